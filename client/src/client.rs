@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_client_core::{LeaseView, SessionCore, SessionState};
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::client::{ControlRequest, ServerStatus};
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::servers::{ConsensusRole, Reported, ServerChange};
@@ -43,7 +44,7 @@ pub struct Client {
 impl Client {
     /// Connects to any of the configured servers. A server that has just started can lack the role
     /// of this client, so the client waits up to [`ClientConfig::connect_timeout`] until it has
-    /// caught up.
+    /// caught up. It waits as long for a server that is too busy for another connection.
     ///
     /// # Errors
     ///
@@ -52,11 +53,14 @@ impl Client {
     pub async fn connect(config: ClientConfig) -> Result<Self, ConnectError> {
         let (began, limit) = (tokio::time::Instant::now(), config.connect_timeout);
         let links = Links::Cluster(Arc::new(Connector::new(config)?));
-        while let Err(error) = links.link(None).await {
-            if !error.awaits_leader() || began.elapsed() >= limit {
+        let mut linked = links.link(None, Urgency::New).await;
+        while let Err(error) = linked {
+            if !error.awaits_leader() && !error.is_busy() {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            let left = limit.saturating_sub(began.elapsed());
+            let again = tokio::time::timeout(left, links.link(None, Urgency::New));
+            linked = again.await.map_err(|_| error)?;
         }
         Ok(Self { links })
     }

@@ -8,6 +8,10 @@ use folkmoot_proto::released::{denial_in, is_not_caught_up};
 
 use super::ConfigError;
 
+/// The reason in [`AttemptError::Failed`] if a server has refused the handshake.
+const BUSY: &str = "the server takes no further connections at present: try again, or see \
+                    `folkmoot cluster status`";
+
 /// The reason a connection to one endpoint failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AttemptError {
@@ -84,6 +88,16 @@ impl From<Closure> for AttemptError {
 }
 
 impl AttemptError {
+    /// Returns the error for a server without the time or the room for another connection.
+    pub(crate) fn busy() -> Self {
+        let reason = BUSY.to_owned();
+        Self::Failed { reason }
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        matches!(self, Self::Failed { reason } if reason == BUSY)
+    }
+
     /// Returns the reason if the server refuses this client's identity, or a request for which it
     /// lacks the right.
     #[must_use]
@@ -141,7 +155,7 @@ pub enum ConnectError {
     /// No endpoint could be reached.
     #[error("cannot reach any server:{}", list(.attempts))]
     NoServerReachable {
-        /// The attempts, one for each endpoint.
+        /// The attempts, one for each endpoint. Beside a busy server, silent ones can be missing.
         attempts: Vec<Attempt>,
     },
     /// A server answered, but no session was opened in time. Most likely the cluster has no leader:
@@ -176,6 +190,12 @@ impl ConnectError {
             _ => false,
         };
         matches!(self, Self::NoServerReachable { attempts } if attempts.iter().any(awaits))
+    }
+
+    /// Returns whether a server runs, but is too busy for another connection.
+    pub(crate) fn is_busy(&self) -> bool {
+        let is_busy = |attempt: &Attempt| attempt.error.is_busy();
+        matches!(self, Self::NoServerReachable { attempts } if attempts.iter().any(is_busy))
     }
 
     /// Returns whether the same call can succeed later.

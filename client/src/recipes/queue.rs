@@ -549,6 +549,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_item_is_given_back_if_the_call_for_the_next_is_dropped_after_a_refusal() {
+        let (session, mut inbox) = unattended(None);
+        let queue = Queue::new(&session, "/queues", "mail");
+        let working = tokio::spawn(async move { queue.take().await?.next().await });
+        request(&mut inbox).await.1.answer(delivered(&[7]));
+        let (_, next) = request(&mut inbox).await;
+        next.answer(Err(Refusal::DiskFull.into()));
+        working.abort();
+        assert!(working.await.is_err());
+        let is_release = |command| matches!(command, Command::Request { operation: Operation::Invoke { operation, .. }, .. } if operation == "release");
+        assert!(std::iter::from_fn(|| inbox.try_recv().ok()).any(is_release));
+    }
+
+    #[tokio::test]
     async fn the_items_of_a_dropped_take_are_given_back() {
         let (session, mut inbox) = unattended(None);
         let queue = Queue::new(&session, "/queues", "mail");

@@ -15,6 +15,7 @@ use folkmoot_client_core::{
     Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
     WatchEvent,
 };
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::client::{ClientFrame, Closure, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
@@ -34,7 +35,8 @@ use crate::session::clock::{self, Alarm};
 use crate::session::pending::{FollowUp, PendingRequest};
 use crate::transport::link::{Link, Notice};
 use crate::transport::links::Links;
-use crate::transport::silence::Arrivals;
+use crate::transport::patience::pause_after;
+use crate::transport::silence::Waiting;
 use crate::transport::stream::{FrameStream, StreamLost};
 
 /// The maximum number of requests and reads without a reply. Handles hold back further ones.
@@ -42,10 +44,6 @@ pub(crate) const BACKLOG_MAX: usize = 8192;
 
 /// The number of bytes in the write buffer at which no more frames are encoded.
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
-
-/// The first and the longest pause between attempts to attach.
-const PAUSE_FIRST: Duration = Duration::from_millis(50);
-const PAUSE_LAST: Duration = Duration::from_secs(1);
 
 /// If an attachment lasted at least this long, the client reconnects without a pause.
 const STEADY: Duration = Duration::from_secs(1);
@@ -85,7 +83,9 @@ struct Attachment {
     stream: FrameStream,
     registered: Option<(SessionId, ConnEpoch)>,
     since: Instant,
-    arrivals: Arrivals,
+    /// A watch was sent, and no frame has arrived since.
+    awaits_watch: bool,
+    waiting: Option<Waiting>,
 }
 
 type Connecting =
@@ -122,6 +122,7 @@ pub(crate) struct Driver {
     avoid: Option<u64>,
     /// The number of attachments that have failed in a row.
     failures: u32,
+    began: Instant,
     /// The deadline for sending the remaining requests. It is set when the last handle is dropped.
     deadline: Option<Instant>,
 }
@@ -158,6 +159,7 @@ impl Driver {
             opened: Some(opened),
             avoid: None,
             failures: 0,
+            began: Instant::now(),
             deadline: None,
         }
     }
@@ -233,13 +235,14 @@ impl Driver {
     fn connect(&mut self) -> Connecting {
         let links = self.links.clone();
         let avoid = self.avoid;
-        let pause = match self.failures {
-            0 => Duration::ZERO,
-            failures => (PAUSE_FIRST * (1 << failures.min(6)) / 2).min(PAUSE_LAST),
+        let pause = pause_after(self.failures);
+        let urgency = match self.opened {
+            Some(_) => Urgency::New,
+            None => Urgency::Resuming,
         };
         Box::pin(async move {
             tokio::time::sleep(pause).await;
-            let link = links.link(avoid).await?;
+            let link = links.link(avoid, urgency).await?;
             let stream = link.open_stream().await.map_err(|error| {
                 let attempt = crate::error::Attempt {
                     endpoint: link.endpoint.clone(),
@@ -270,14 +273,23 @@ impl Driver {
                     stream,
                     registered: None,
                     since,
-                    arrivals: Arrivals::default(),
+                    awaits_watch: false,
+                    waiting: None,
                 });
             }
             Err(error) => {
                 tracing::debug!(%error, "no server can be reached");
                 self.failures = self.failures.saturating_add(1);
-                self.avoid = None;
-                match self.opened.take() {
+                // The former server may be stalled. But its connection needs no handshake, so it gets
+                // the second half of the lease.
+                let (is_busy, now) = (error.is_busy(), clock::now());
+                let left_ms = self.lease.borrow().expires_at.millis_since(now);
+                let is_early =
+                    2 * Duration::from_millis(left_ms) > self.links.config().session_timeout;
+                self.avoid.take_if(|_| !(is_busy && is_early));
+                // The caller's time limit would blame a missing leader.
+                let has_time = self.began.elapsed() < self.links.config().connect_timeout / 2;
+                match self.opened.take_if(|_| !(is_busy && has_time)) {
                     Some(opened) => _ = opened.send(Err(error)),
                     None => self.handle_unreachable(&error),
                 }
@@ -286,7 +298,7 @@ impl Driver {
     }
 
     fn handle_frames(&mut self) {
-        let (now, mut is_noted) = (clock::now(), false);
+        let now = clock::now();
         loop {
             let Some(attachment) = &mut self.attachment else {
                 return;
@@ -295,10 +307,8 @@ impl Driver {
             let lost = match attachment.stream.take::<ServerFrame>() {
                 Ok(None) => return,
                 Ok(Some(frame)) => {
-                    if attachment.arrivals.is_use(now, &frame) && !is_noted {
-                        is_noted = true;
-                        attachment.link.note_use();
-                    }
+                    // A further wait begins with short pauses between its probes.
+                    (attachment.awaits_watch, attachment.waiting) = (false, None);
                     match self.core.handle_frame(now, server, frame) {
                         Ok(()) => {
                             self.carry_out(now);
@@ -314,23 +324,28 @@ impl Driver {
         }
     }
 
-    /// Encodes the frames that can be sent now.
+    /// Encodes the frames that can be sent now, and records whether the session waits for a reply.
     fn fill_write_buffer(&mut self) -> Result<(), StreamLost> {
         let Some(attachment) = &mut self.attachment else {
             return Ok(());
         };
-        let (now, before) = (clock::now(), attachment.stream.queued());
+        let now = clock::now();
         while attachment.stream.queued() < WRITE_BUFFER_BYTES {
             match self.core.poll_frame(now) {
                 Some(mut frame) => {
                     adapt(&mut frame, attachment);
+                    attachment.awaits_watch |= matches!(frame, ClientFrame::Watch(_));
                     attachment.stream.queue(&frame)?;
                 }
                 None => break,
             }
         }
-        if attachment.stream.queued() > before {
-            attachment.link.note_use();
+        // A call that waits in the cluster has had its first reply.
+        let is_attached = attachment.registered.is_some();
+        if is_attached && self.core.backlog() == 0 && !attachment.awaits_watch {
+            attachment.waiting = None;
+        } else if attachment.waiting.is_none() {
+            attachment.waiting = Some(attachment.link.expect_reply());
         }
         Ok(())
     }

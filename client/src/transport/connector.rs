@@ -1,34 +1,35 @@
 //! Finds a server that can be reached, and keeps the connection that a client's sessions share.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use folkmoot_io::names::Names;
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::{ClusterId, ServerId};
 use tokio::sync::{Mutex, watch};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::ClientConfig;
 use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
-use crate::transport::fallback::{Answer, Dial};
+use crate::transport::dialler::{ATTEMPT_TIMEOUT, Dialler, first_of};
 use crate::transport::link::{Greeted, Link};
+use crate::transport::patience::{Patience, jitter, pause_after};
 use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
 use crate::transport::sockets::Sockets;
-use crate::transport::wire::{CLOSE_TIMEOUT, CLOSED, Transport, failed};
+use crate::transport::wire::{CLOSE_TIMEOUT, CLOSED, Transport, Wire};
 
-/// The time limit for connecting to one endpoint, once its name is resolved.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The mean time until a client tries to return to its home, in session timeouts.
+const RETURN_TIMEOUTS: u32 = 4;
+/// The longest session timeout that counts for this.
+const RETURN_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// The time limit for all addresses of an endpoint. It is shorter than [`ATTEMPT_TIMEOUT`], so that
-/// the error of an address is reported and not the timeout.
-const ADDRESSES_TIMEOUT: Duration = Duration::from_millis(1800);
-
-/// The delay after which the next endpoint, or the next address of a name, is tried in parallel. It
-/// exceeds the round trip to a server on another continent.
-const STAGGER: Duration = Duration::from_millis(200);
+/// A client that has left its home again within this time and a timeout waits twice as long before its next return, up
+/// to a factor: the home can have a fault that only a session meets.
+const HOME_PROVED: Duration = Duration::from_secs(10);
+const RETURN_FACTOR_MAX: u32 = 64;
+/// The time after which a failed round no longer lengthens the pauses.
+const FAILURE_LASTS: Duration = Duration::from_secs(5);
 
 /// Creates the connection that the sessions of a client share.
 pub(crate) struct Connector {
@@ -36,6 +37,10 @@ pub(crate) struct Connector {
     renewal: Arc<Renewal>,
     names: Names,
     sockets: Arc<Sockets>,
+    patience: Arc<Patience>,
+    /// The configured endpoint at which the client begins, and to which it returns. Each client draws
+    /// its own, which spreads them over the servers.
+    home: String,
     /// Becomes true when the client closes. Each connection over TCP has a receiver.
     closing: watch::Sender<bool>,
     /// The shared connection, for callers that must not wait for `state`.
@@ -55,6 +60,19 @@ struct State {
     /// The endpoint of the last connection, if that was over TCP. It may be a forwarded port, behind
     /// which no reported address is reachable.
     forwarded: Option<String>,
+    /// The last round of attempts, if it has failed.
+    failure: Option<Failure>,
+    /// The time of the last return to the home, and the factor of the wait before it.
+    returned: Option<(Instant, u32)>,
+}
+
+struct Failure {
+    error: ConnectError,
+    urgency: Urgency,
+    at: Instant,
+    /// The rounds that have failed in a row, and the time of the next one.
+    count: u32,
+    retry_at: Instant,
 }
 
 /// Maximum number of servers that a client remembers.
@@ -92,6 +110,8 @@ impl Connector {
             ..State::default()
         });
         Ok(Self {
+            home: config.endpoints.get(first).cloned().unwrap_or_default(),
+            patience: Arc::new(Patience::new(config.session_timeout)),
             config,
             renewal,
             names: Names::default(),
@@ -113,11 +133,13 @@ impl Connector {
     }
 
     /// Returns the shared connection. If that is closed, or has the generation `avoid`, it connects
-    /// again, preferably to another server.
+    /// again, preferably to another server. An open connection stays until there is a new one.
     pub(crate) async fn link(
         self: &Arc<Self>,
         avoid: Option<u64>,
+        urgency: Urgency,
     ) -> Result<Arc<Link>, ConnectError> {
+        let asked = Instant::now();
         let mut state = self.state.lock().await;
         if let Some(current) = &state.current
             && !current.is_closed()
@@ -125,14 +147,45 @@ impl Connector {
         {
             return Ok(Arc::clone(current));
         }
-        let order = self.next_order(&mut state);
-        state.current = None;
-        let connected = self.race(order, state.cluster).await?;
+        // All sessions that wait share one round, unless it was less urgent.
+        if let Some(failure) = state
+            .failure
+            .as_ref()
+            .filter(|last| last.at > asked && last.urgency <= urgency)
+        {
+            return Err(failure.error.clone());
+        }
+        let connected = self.round(&mut state, urgency).await?;
+        connected.log();
         Ok(self.adopt(&mut state, connected))
     }
 
+    /// Tries each endpoint once, after a pause if the last round has failed.
+    async fn round(&self, state: &mut State, urgency: Urgency) -> Result<Connected, ConnectError> {
+        state
+            .failure
+            .take_if(|last| last.at.elapsed() > FAILURE_LASTS);
+        if let Some(failure) = &state.failure {
+            sleep_until(failure.retry_at).await;
+        }
+        let order = self.next_order(state);
+        state.current.take_if(|link| link.is_closed());
+        let connected = self.race(order, state.cluster, urgency).await;
+        let count = state.failure.as_ref().map_or(0, |last| last.count);
+        let (count, at) = (count.saturating_add(1), Instant::now());
+        state.failure = connected.as_ref().err().map(|error| Failure {
+            error: error.clone(),
+            urgency,
+            at,
+            count,
+            retry_at: at + pause_after(count),
+        });
+        connected
+    }
+
     /// Makes a new connection the shared one.
-    fn adopt(self: &Arc<Self>, state: &mut State, (endpoint, greeted): Connected) -> Arc<Link> {
+    fn adopt(self: &Arc<Self>, state: &mut State, connected: Connected) -> Arc<Link> {
+        let Connected { endpoint, greeted } = connected;
         state.cluster = Some(greeted.welcome.cluster);
         state.generation += 1;
         if self.config.learn_servers {
@@ -147,25 +200,21 @@ impl Connector {
             let names = self.names.clone();
             tokio::spawn(async move { names.look_up(&other).await });
         }
-        let (server, is_tcp) = (
-            greeted.welcome.server,
-            greeted.wire.transport() == Some(Transport::Tcp),
-        );
-        match is_tcp {
-            true => {
-                tracing::info!(endpoint, %server, "connected over TCP, because UDP got no answer")
-            }
-            false => tracing::debug!(endpoint, %server, "connected over QUIC"),
-        }
+        let is_tcp = greeted.wire.transport() == Some(Transport::Tcp);
         state.forwarded = is_tcp.then(|| endpoint.clone());
+        let (is_away, server) = (endpoint != self.home, greeted.welcome.server);
         let link = Arc::new(Link::start(state.generation, endpoint, greeted));
         self.shared.send_replace(Arc::downgrade(&link));
-        let silence = link.silence();
+        let silence = link.silence(self.patience.clone(), self.config.session_timeout);
         let (connector, generation) = (Arc::downgrade(self), state.generation);
         tokio::spawn(async move {
+            // In a box, because most clients never need its memory.
+            let from = (generation, server, &silence.wire);
+            let returning = async { Box::pin(Self::return_home(&connector, from)).await };
             tokio::select! {
                 _ = silence.wire.closed() => {}
-                () = Self::leave_when_silent(connector, generation, &silence) => {}
+                _ = Self::leave_when_silent(&connector, generation, &silence) => {}
+                Some(()) = returning, if is_away => {}
             }
         });
         Arc::clone(state.current.insert(link))
@@ -175,30 +224,81 @@ impl Connector {
     /// from the same one if only UDP or this connection fails. The sessions then lose their streams,
     /// and resume on the new connection. A pause of this process or a lost packet thus costs at most
     /// a handshake.
-    async fn leave_when_silent(connector: Weak<Self>, generation: u64, silence: &Silence) {
+    async fn leave_when_silent(
+        this: &Weak<Self>,
+        generation: u64,
+        silence: &Silence,
+    ) -> Option<()> {
         loop {
-            let packets = silence.begins().await;
-            let Some(connector) = connector.upgrade() else {
-                return;
-            };
-            let (order, cluster) = {
-                let mut state = connector.state.lock().await;
-                if !state.is_at(generation) {
-                    return;
+            let probe = silence.begins().await;
+            let replace = async {
+                loop {
+                    let connector = this.upgrade()?;
+                    // Sessions that give up the connection meanwhile wait for this round.
+                    let mut state = connector.state.lock().await;
+                    if !state.is_at(generation) {
+                        return Some(true);
+                    }
+                    if let Ok(connected) = connector.round(&mut state, Urgency::Resuming).await {
+                        if !silence.lasts(probe) {
+                            return Some(false);
+                        }
+                        connected.log();
+                        connector.adopt(&mut state, connected);
+                        return Some(true);
+                    }
                 }
-                (connector.next_order(&mut state), state.cluster)
             };
-            let connected = tokio::select! {
-                connected = connector.race(order, cluster) => connected,
-                () = silence.ends(packets) => continue,
+            let is_replaced = tokio::select! {
+                is_replaced = Box::pin(replace) => is_replaced?,
+                () = silence.ends(probe) => false,
+            };
+            if is_replaced && silence.lasts(probe) {
+                silence.wire.close("the server did not answer");
+                return Some(());
+            }
+        }
+    }
+
+    /// Moves the sessions from the connection to a `server` back to the home, once that works. After a
+    /// restart, that server would otherwise stay without clients.
+    async fn return_home(
+        this: &Weak<Self>,
+        (generation, server, wire): (u64, ServerId, &Wire),
+    ) -> Option<()> {
+        let (mean, factor) = {
+            let connector = this.upgrade()?;
+            let timeout = connector.config.session_timeout.min(RETURN_TIMEOUT_MAX);
+            let returned = connector.state.lock().await.returned;
+            let failed = returned.filter(|(at, _)| at.elapsed() < HOME_PROVED + timeout);
+            let factor = failed.map_or(1, |(_, factor)| (2 * factor).min(RETURN_FACTOR_MAX));
+            (RETURN_TIMEOUTS * factor * timeout, factor)
+        };
+        loop {
+            sleep(jitter(mean)).await;
+            let connector = this.upgrade()?;
+            let mut dialler = connector.dialler(Urgency::New);
+            dialler.cluster = connector.state.lock().await.cluster;
+            let check = |mut greeted: Greeted| async move {
+                Ok(greeted.has_leader().await?.then_some(greeted))
+            };
+            let endpoint = connector.home.clone();
+            let Ok(Some(greeted)) = dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check).await else {
+                continue;
             };
             let mut state = connector.state.lock().await;
-            if let Ok(connected) = connected
-                && state.is_at(generation)
-                && silence.lasts(packets)
-            {
-                connector.adopt(&mut state, connected);
-                return silence.wire.close("the server did not answer");
+            let transports = (wire.transport(), greeted.wire.transport());
+            let is_worse = transports == (Some(Transport::Quic), Some(Transport::Tcp));
+            // The home can be another name of the present server.
+            if !state.is_at(generation) || greeted.welcome.server == server {
+                return None;
+            }
+            if !is_worse {
+                tracing::debug!(endpoint, "returned to the first server");
+                state.returned = Some((Instant::now(), factor));
+                connector.adopt(&mut state, Connected { endpoint, greeted });
+                wire.close("the client returns to its first server");
+                return Some(());
             }
         }
     }
@@ -249,10 +349,11 @@ impl Connector {
         &self,
         order: Vec<String>,
         cluster: Option<ClusterId>,
+        urgency: Urgency,
     ) -> Result<Connected, ConnectError> {
         let mut failed = Vec::new();
         let attempts = order.into_iter().map(|endpoint| {
-            let mut dialler = self.dialler();
+            let mut dialler = self.dialler(urgency);
             dialler.cluster = cluster;
             if cluster.is_some() {
                 // Sessions wait, and known addresses must get their next attempt. The look-up goes on.
@@ -261,18 +362,21 @@ impl Connector {
             async move {
                 let keep = |greeted| std::future::ready(Ok(greeted));
                 match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, keep).await {
-                    Ok(greeted) => Ok((endpoint, greeted)),
+                    Ok(greeted) => Ok(Connected { endpoint, greeted }),
                     Err(error) => Err(Attempt { endpoint, error }),
                 }
             }
         });
-        first_of(attempts, &mut failed)
+        let is_busy = |attempt: &Attempt| attempt.error.is_busy();
+        first_of(attempts.collect(), &self.patience, is_busy, &mut failed)
             .await
             .ok_or(ConnectError::NoServerReachable { attempts: failed })
     }
 
-    fn dialler(&self) -> Dialler {
+    pub(super) fn dialler(&self, urgency: Urgency) -> Dialler {
         Dialler {
+            urgency,
+            patience: self.patience.clone(),
             renewal: self.renewal.clone(),
             names: self.names.clone(),
             resolve_timeout: self.config.connect_timeout,
@@ -286,7 +390,9 @@ impl Connector {
     pub(crate) async fn connect(&self, endpoint: &str) -> Result<Greeted, AttemptError> {
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
         let keep = |greeted| std::future::ready(Ok(greeted));
-        self.dialler().attempt(endpoint, within, keep).await
+        self.dialler(Urgency::Operator)
+            .attempt(endpoint, within, keep)
+            .await
     }
 
     /// Runs `ask` on a separate connection to an endpoint.
@@ -301,7 +407,9 @@ impl Connector {
             greeted.wire.close(CLOSED);
             answer
         };
-        self.dialler().attempt(endpoint, within, ask).await
+        self.dialler(Urgency::Operator)
+            .attempt(endpoint, within, ask)
+            .await
     }
 
     /// Closes all connections, and waits up to 250 ms for the servers to confirm it.
@@ -333,102 +441,21 @@ impl Connector {
 }
 
 /// An endpoint, and a new connection to it.
-type Connected = (String, Greeted);
-
-#[derive(Clone)]
-struct Dialler {
-    renewal: Arc<Renewal>,
-    names: Names,
-    /// The time limit for a name. The second of two name servers is asked only after five seconds.
-    resolve_timeout: Duration,
-    /// The cluster to which the server must belong.
-    cluster: Option<ClusterId>,
-    closing: watch::Sender<bool>,
-    sockets: Arc<Sockets>,
+struct Connected {
+    endpoint: String,
+    greeted: Greeted,
 }
 
-impl Dialler {
-    /// Resolves a name. Then connects to the first of its addresses that answers, and passes the
-    /// connection to `then`, both `within` this time.
-    async fn attempt<T, Then: Future<Output = Result<T, AttemptError>>>(
-        &self,
-        endpoint: &str,
-        within: Duration,
-        then: impl FnOnce(Greeted) -> Then,
-    ) -> Result<T, AttemptError> {
-        if *self.closing.borrow() {
-            return Err(failed(CLOSED.to_owned()));
-        }
-        let found = timeout(self.resolve_timeout, self.names.addresses(endpoint));
-        let found = match found.await {
-            Ok(found) => found.map_err(|error| error.to_string()),
-            Err(_) => Err("no name server answers".to_owned()),
-        };
-        let mut addresses = found.map_err(|reason| AttemptError::Unresolved { reason })?;
-        // Try one address of each family first, because often one family has no route.
-        if let Some(first) = addresses.first().map(SocketAddr::is_ipv4)
-            && let Some(other) = addresses.iter().position(|a| a.is_ipv4() != first)
-        {
-            addresses.swap(1, other);
-        }
-        self.renewal.renew().await;
-        let attempt = async { then(self.connect_any(addresses).await?).await };
-        let result = timeout(within, attempt).await;
-        result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
-    }
-
-    async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Answer {
-        let until = Instant::now() + ADDRESSES_TIMEOUT;
-        let attempts = addresses.into_iter().map(|address| {
-            // `close` may have missed a new socket.
-            let socket = self.sockets.towards(address);
-            let socket = socket.filter(|_| !*self.closing.borrow());
-            let dial = Dial {
-                address,
-                socket,
-                settings: self.renewal.settings(),
-                cluster: self.cluster,
-                closing: self.closing.subscribe(),
-            };
-            dial.run(until, ADDRESSES_TIMEOUT)
-        });
-        let mut failed = Vec::new();
-        // The attempts that have begun end by themselves, with their errors.
-        let first = timeout_at(until + STAGGER / 2, first_of(attempts, &mut failed)).await;
-        first.ok().flatten().unwrap_or_else(|| {
-            let after = ADDRESSES_TIMEOUT;
-            let silence = AttemptError::NoAnswer { after };
-            // A server's rejection is more helpful than an address that cannot be reached.
-            let rank = |error: &AttemptError| (error.is_retryable(), *error == silence);
-            Err(failed.into_iter().min_by_key(rank).unwrap_or(silence))
-        })
-    }
-}
-
-/// Returns the result of the first attempt that succeeds. Attempts start at intervals of
-/// [`STAGGER`]. The errors of attempts that fail before are added to `failed`.
-async fn first_of<T: Send + 'static, E: Send + 'static>(
-    attempts: impl IntoIterator<Item = impl Future<Output = Result<T, E>> + Send + 'static>,
-    failed: &mut Vec<E>,
-) -> Option<T> {
-    let mut running = JoinSet::new();
-    let mut delay = Duration::ZERO;
-    for attempt in attempts {
-        running.spawn(async move {
-            tokio::time::sleep(delay).await;
-            attempt.await
-        });
-        delay += STAGGER;
-    }
-    while let Some(joined) = running.join_next().await {
-        match joined {
-            Ok(Ok(first)) => return Some(first),
-            Ok(Err(error)) => failed.push(error),
-            // The runtime is being shut down.
-            Err(_) => break,
+impl Connected {
+    fn log(&self) {
+        let (endpoint, server) = (&self.endpoint, self.greeted.welcome.server);
+        match self.greeted.wire.transport() {
+            Some(Transport::Tcp) => {
+                tracing::info!(endpoint, %server, "connected over TCP, because UDP got no answer")
+            }
+            _ => tracing::debug!(endpoint, %server, "connected over QUIC"),
         }
     }
-    None
 }
 
 fn check_endpoint(endpoint: &str) -> Result<(), ConfigError> {
@@ -464,9 +491,7 @@ fn secure_u64() -> u64 {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::net::{Ipv4Addr, UdpSocket};
-
-    use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version};
+    use folkmoot_proto::handshake::SERVER_NAME;
 
     use super::*;
 
@@ -506,65 +531,5 @@ pub(crate) mod tests {
         let made = rcgen::generate_simple_self_signed(names).unwrap();
         let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
         ClientConfig::new(["unused:1"], certificate.clone(), certificate, key)
-    }
-
-    /// Starts a server that only closes the connection after the handshake.
-    fn listen(credentials: &ClientConfig) -> quinn::Endpoint {
-        use rustls::pki_types::pem::PemObject;
-        use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-        let chain = vec![CertificateDer::from_pem_slice(&credentials.certificate).unwrap()];
-        let key = PrivateKeyDer::from_pem_slice(&credentials.key).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut config = rustls::ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(chain, key)
-            .unwrap();
-        config.alpn_protocols = Protocol::Client.names(Version::NEWEST);
-        let crypto = quinn::crypto::rustls::QuicServerConfig::try_from(config).unwrap();
-        let config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
-        let server = quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let accepting = server.clone();
-        tokio::spawn(async move {
-            while let Some(incoming) = accepting.accept().await {
-                tokio::spawn(async move {
-                    let connection = incoming.await?;
-                    let _control = connection.accept_bi().await?;
-                    connection.close(0_u32.into(), b"reached");
-                    Ok::<_, quinn::ConnectionError>(())
-                });
-            }
-        });
-        server
-    }
-
-    #[tokio::test]
-    async fn an_address_that_does_not_answer_does_not_delay_one_that_does() {
-        let credentials = credentials();
-        let server = listen(&credentials);
-        let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let addresses = vec![silent.local_addr().unwrap(), server.local_addr().unwrap()];
-        let dialler = Connector::new(credentials).unwrap().dialler();
-        let connecting = dialler.connect_any(addresses);
-        let connected = tokio::time::timeout(Duration::from_secs(1), connecting).await;
-        assert_eq!(
-            connected.map(Result::err),
-            Ok(Some(failed("reached".to_owned())))
-        );
-        assert_eq!(dialler.sockets.bound().count(), 1, "none for IPv6");
-    }
-
-    #[tokio::test]
-    async fn an_untrusted_server_is_reported_rather_than_an_address_without_answer() {
-        let server = listen(&credentials());
-        let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let addresses = vec![silent.local_addr().unwrap(), server.local_addr().unwrap()];
-        let dialler = Connector::new(credentials()).unwrap().dialler();
-        let connected = dialler.connect_any(addresses).await.err();
-        assert!(
-            matches!(connected, Some(AttemptError::NotTrusted { .. })),
-            "{connected:?}"
-        );
     }
 }

@@ -2,23 +2,26 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::ClusterId;
 use folkmoot_proto::handshake::SERVER_NAME;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use crate::error::AttemptError;
 use crate::transport::link::{self, Greeted};
+use crate::transport::patience::{Patience, jitter, limit};
 use crate::transport::tcp;
 use crate::transport::tls::Settings;
 use crate::transport::wire::{Wire, failed};
 
-/// The time for QUIC's handshake before TCP begins. QUIC sends its first packet four times within it,
-/// and it exceeds the round trip to another continent.
+/// The usual time for QUIC's handshake before TCP begins. QUIC sends its first packet again within
+/// it, and it exceeds the round trip to another continent.
 const HEAD_START: Duration = Duration::from_millis(300);
 /// The further time for the hello, if the handshake has passed. Some firewalls drop only later packets.
 const HELLO_HEAD_START: Duration = Duration::from_millis(500);
@@ -26,8 +29,13 @@ const HELLO_HEAD_START: Duration = Duration::from_millis(500);
 const PROBE_AFTER: Duration = Duration::from_millis(20);
 /// Too short for a QUIC packet, so that a server ignores it.
 const PROBE: [u8; 1] = [0];
-/// The pause between attempts over TCP, while a server or a forwarder starts.
+/// The first pause between attempts over TCP, while a server or a forwarder starts.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// A refusal counts as an answer that has taken this long: the other servers are probably busy too.
+const BUSY_ANSWER: Duration = Duration::from_millis(400);
+/// The turns of this process that a handshake and a hello need. Giving up earlier would waste the
+/// server's work.
+pub(super) const TURNS: u32 = 12;
 /// The shortest time that QUIC gets after TCP has connected.
 const LAST_CHANCE_MIN: Duration = Duration::from_millis(50);
 
@@ -40,6 +48,8 @@ pub(super) struct Dial {
     /// `None` if this machine has no UDP for the address's family.
     pub(super) socket: Option<quinn::Endpoint>,
     pub(super) settings: Settings,
+    pub(super) urgency: Urgency,
+    pub(super) patience: Arc<Patience>,
     /// The cluster to which the server must belong.
     pub(super) cluster: Option<ClusterId>,
     pub(super) closing: watch::Receiver<bool>,
@@ -55,9 +65,12 @@ impl Dial {
     ) -> Result<Answer, AttemptError> {
         let (has_handshake, mut obstacle) = (AtomicBool::new(false), None);
         let fallback = async {
-            let is_refused = timeout(HEAD_START, self.refused()).await.is_ok();
+            let is_refused = tokio::select! {
+                () = self.refused() => true,
+                () = self.patience.wait(HEAD_START) => false,
+            };
             if !is_refused && has_handshake.load(Ordering::Relaxed) {
-                sleep(HELLO_HEAD_START).await;
+                self.patience.wait(HELLO_HEAD_START).await;
             }
             self.fall_back(&mut obstacle).await
         };
@@ -68,8 +81,12 @@ impl Dial {
                 answer = fallback => answer,
             }
         };
-        let first = timeout_at(until, first).await;
-        first.unwrap_or_else(|_| {
+        let left = until.saturating_duration_since(Instant::now());
+        let first = limit(left, TURNS, first).await;
+        if matches!(&first, Some(Err(error)) if error.is_busy()) {
+            self.patience.observe(BUSY_ANSWER, Instant::now());
+        }
+        first.unwrap_or_else(|| {
             Err(match obstacle {
                 None => AttemptError::NoAnswer { after: within },
                 Some(AttemptError::Failed { reason }) => {
@@ -86,25 +103,30 @@ impl Dial {
         let Some(socket) = &self.socket else {
             return std::future::pending().await;
         };
-        let connecting = socket.connect_with(self.settings.quic.clone(), self.address, SERVER_NAME);
+        let (began, config) = (Instant::now(), self.settings.quic(self.urgency));
+        let connecting = socket.connect_with(config, self.address, SERVER_NAME);
         let connection = match connecting.map_err(|error| failed(error.to_string()))?.await {
             Err(quinn::ConnectionError::TimedOut) => return std::future::pending().await,
             connected => connected.map_err(link::connection_error)?,
         };
         has_handshake.store(true, Ordering::Relaxed);
-        Ok(self.greet(Wire::Quic(connection)).await)
+        let answer = self.greet(Wire::Quic(connection)).await;
+        self.patience.observe(began.elapsed(), Instant::now());
+        Ok(answer)
     }
 
     /// Tries TCP until a server answers. Records the last failure in `obstacle`.
     async fn fall_back(&self, obstacle: &mut Option<AttemptError>) -> Result<Answer, AttemptError> {
+        let mut pause = RETRY_AFTER;
         loop {
-            let began = Instant::now();
-            match tcp::Connection::open(self.address, &self.settings, self.closing.clone()).await {
+            let (began, settings) = (Instant::now(), (&self.settings, self.urgency));
+            match tcp::Connection::open(self.address, settings, self.closing.clone()).await {
                 Ok(connection) => {
                     let answer = self.greet(Wire::Tcp(connection)).await;
                     return Ok(self.last_chance(began.elapsed()).await.unwrap_or(answer));
                 }
                 Err(Some(error @ AttemptError::CertificateRefused { .. })) => return Err(error),
+                Err(Some(error)) if error.is_busy() => return Err(error),
                 // Another program can have the TCP port, so QUIC keeps its time.
                 Err(error @ Some(AttemptError::NotTrusted { .. })) => {
                     *obstacle = error;
@@ -112,7 +134,8 @@ impl Dial {
                 }
                 Err(error) => *obstacle = error,
             }
-            sleep(RETRY_AFTER).await;
+            sleep(jitter(pause)).await;
+            pause += pause / 2;
         }
     }
 
@@ -138,7 +161,7 @@ impl Dial {
     /// Returns if this machine or the network refuses UDP for the address. Only a connected socket
     /// gets such errors on all systems, and QUIC's is shared.
     async fn refused(&self) {
-        sleep(PROBE_AFTER).await;
+        self.patience.wait(PROBE_AFTER).await;
         let any: IpAddr = match self.address {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use folkmoot_client_core::{Heartbeat, Heartbeats};
@@ -13,11 +14,12 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::servers::ChangeRefused;
 use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick, Zxid};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 use crate::error::{AttemptError, BackupError};
 use crate::session::clock;
-use crate::transport::silence::Silence;
+use crate::transport::patience::Patience;
+use crate::transport::silence::{Expectations, Silence, Waiting};
 use crate::transport::stream::{FrameStream, StreamLost};
 use crate::transport::wire::{CLOSED, NOT_FOR_CLIENTS, Transport, Wire, failed};
 
@@ -77,8 +79,7 @@ pub(crate) struct Link {
     wire: Wire,
     version: Version,
     control: mpsc::UnboundedSender<Control>,
-    used: Arc<Notify>,
-    probe: Arc<Notify>,
+    expectations: Arc<Expectations>,
 }
 
 impl Greeted {
@@ -138,7 +139,7 @@ impl Link {
             control: stream,
             welcome,
         } = greeted;
-        let probe = Arc::<Notify>::default();
+        let expectations = Arc::<Expectations>::default();
         let (control, commands) = mpsc::unbounded_channel();
         let (reported, servers) = watch::channel(welcome.servers);
         let version = stream.version();
@@ -149,7 +150,7 @@ impl Link {
             heartbeats: Heartbeats::default(),
             notices: BTreeMap::new(),
             servers: reported,
-            probe: probe.clone(),
+            expectations: expectations.clone(),
         };
         tokio::spawn(task.run());
         Self {
@@ -160,17 +161,17 @@ impl Link {
             wire,
             version,
             control,
-            used: Arc::default(),
-            probe,
+            expectations,
         }
     }
 
     /// Returns the means to notice the silence of this link's connection.
-    pub(crate) fn silence(&self) -> Silence {
+    pub(crate) fn silence(&self, patience: Arc<Patience>, session_timeout: Duration) -> Silence {
         Silence {
             wire: self.wire.clone(),
-            used: self.used.clone(),
-            probe: self.probe.clone(),
+            expectations: self.expectations.clone(),
+            patience,
+            session_timeout,
         }
     }
 
@@ -184,9 +185,9 @@ impl Link {
         self.wire.transport()
     }
 
-    /// Records that a session sends or receives something, so that silence matters.
-    pub(crate) fn note_use(&self) {
-        self.used.notify_one();
+    /// Records that a session waits for a reply, until the result is dropped.
+    pub(crate) fn expect_reply(&self) -> Waiting {
+        Waiting::new(self.expectations.clone())
     }
 
     /// Returns the servers of the cluster, as last reported.
@@ -205,7 +206,7 @@ impl Link {
         };
         // quinn has no event for this.
         while connection.stats().frame_rx.connection_close == 0 {
-            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
@@ -268,6 +269,15 @@ fn report() -> impl FnMut(ControlReply) -> Option<Report> {
 
 /// The requests that have a connection of their own.
 impl Greeted {
+    /// Returns whether the server has a leader, and has caught up with it. It reports that after its welcome.
+    pub(crate) async fn has_leader(&mut self) -> Result<bool, AttemptError> {
+        let select = |reply| match reply {
+            ControlReply::Leader { leader } => Some(leader.is_some()),
+            _ => None,
+        };
+        ask(&self.wire, &mut self.control, &[], select).await
+    }
+
     /// Asks the server for its status and its health.
     pub(crate) async fn status(&mut self) -> Result<Report, AttemptError> {
         let requests: &[_] = match self.control.version() >= Version::V3 {
@@ -420,7 +430,7 @@ struct ControlTask {
     /// The channels for acknowledgements, by session.
     notices: BTreeMap<SessionId, Notices>,
     servers: watch::Sender<Servers>,
-    probe: Arc<Notify>,
+    expectations: Arc<Expectations>,
 }
 
 impl ControlTask {
@@ -445,7 +455,7 @@ impl ControlTask {
                 },
                 progress = self.stream.progress() => progress?,
                 // Servers of all releases ignore another hello.
-                () = self.probe.notified() => self.stream.queue(&ControlRequest::Hello { cluster: None })?,
+                () = self.expectations.probe.notified() => self.stream.queue(&ControlRequest::Hello { cluster: None })?,
                 () = clock::sleep_until(due) => {}
             }
             while let Some(reply) = self.stream.take()? {
@@ -453,6 +463,9 @@ impl ControlTask {
             }
             if let Some(Heartbeat { sequence, sessions }) = self.heartbeats.poll(clock::now()) {
                 let heartbeat = ControlRequest::Heartbeat { sequence, sessions };
+                self.expectations
+                    .heartbeat
+                    .send_replace(self.wire.packets());
                 self.stream.queue(&heartbeat)?;
             }
         }
@@ -526,6 +539,8 @@ pub(crate) fn connection_error(error: quinn::ConnectionError) -> AttemptError {
             };
             if code == NO_APPLICATION_PROTOCOL {
                 failed(NOT_FOR_CLIENTS.to_owned())
+            } else if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED {
+                AttemptError::busy()
             } else if TLS_ALERTS.contains(&code) {
                 // The TLS library of a server puts this before the server's own reasons.
                 let reason = reason.trim_start_matches("unexpected error: ").to_owned();

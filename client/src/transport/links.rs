@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use folkmoot_io::pipes;
+use folkmoot_io::urgency::Urgency;
 use tokio::sync::Mutex;
 
 use crate::ClientConfig;
@@ -36,9 +37,13 @@ impl Links {
 
     /// Returns the shared connection. If there are other servers, it does not have the generation
     /// `avoid`.
-    pub(crate) async fn link(&self, avoid: Option<u64>) -> Result<Arc<Link>, ConnectError> {
+    pub(crate) async fn link(
+        &self,
+        avoid: Option<u64>,
+        urgency: Urgency,
+    ) -> Result<Arc<Link>, ConnectError> {
         match self {
-            Self::Cluster(connector) => connector.link(avoid).await,
+            Self::Cluster(connector) => connector.link(avoid, urgency).await,
             Self::Local(local) => local.link().await.map_err(|error| {
                 let endpoint = ENDPOINT.to_owned();
                 let attempts = vec![Attempt { endpoint, error }];

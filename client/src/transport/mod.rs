@@ -1,9 +1,11 @@
 //! Connections to servers.
 
 pub(crate) mod connector;
+mod dialler;
 mod fallback;
 pub(crate) mod link;
 pub(crate) mod links;
+pub(crate) mod patience;
 pub(crate) mod renewal;
 pub(crate) mod silence;
 mod sockets;

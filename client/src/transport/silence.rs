@@ -1,114 +1,163 @@
-//! Notices quickly that a server no longer answers.
+//! Notices that a server no longer answers.
 //!
 //! QUIC reports the end of a server only after its idle timeout, and hosts send too few errors for
-//! all their clients. A connection that falls silent therefore sends a probe, which the server's
+//! all their clients. A client that waits for a reply therefore sends a probe, which the server's
 //! QUIC acknowledges within milliseconds, however busy its execution is. Over TCP, the probe is a ping
 //! of HTTP/2, and each read counts as a packet.
+//!
+//! An idle client waits only for the replies to its heartbeats, and gives them much more time.
 
-use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use folkmoot_proto::Tick;
-use folkmoot_proto::client::ServerFrame;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::transport::patience::Patience;
 use crate::transport::wire::Wire;
 
-/// The time without a packet after which a connection that is in use sends a probe.
+/// The time without a packet after which a client that waits for a reply sends a probe. It doubles with
+/// each probe that is answered while the reply is not.
 const QUIET: Duration = Duration::from_millis(25);
-/// The same for an idle connection, where the probe takes the place of a keep-alive.
-const IDLE: Duration = Duration::from_millis(450);
-/// The time for the answer to a probe, in addition to three round trips. QUIC repeats a lost probe
+const QUIET_MAX: Duration = Duration::from_millis(800);
+/// The usual time for the answer to a probe, in addition to three round trips. QUIC repeats a lost probe
 /// twice within it.
 const PATIENCE: Duration = Duration::from_millis(90);
+/// The session timeout is divided by this number for the time after a heartbeat until a probe, and again
+/// for the answer to that.
+const HEARTBEAT_DIVISOR: u32 = 16;
 
-/// Decides which frames from the server mean that a connection is in use.
+/// The replies that the sessions of a connection wait for.
 #[derive(Default)]
-pub(crate) struct Arrivals {
-    last_change: Option<Tick>,
+pub(crate) struct Expectations {
+    waiting: AtomicUsize,
+    /// A session has begun to wait.
+    asked: Notify,
+    /// The count of packets before the last heartbeat was sent.
+    pub(super) heartbeat: watch::Sender<u64>,
+    /// Asks the control stream to send a probe.
+    pub(super) probe: Notify,
 }
 
-impl Arrivals {
-    pub(crate) fn is_use(&mut self, now: Tick, frame: &ServerFrame) -> bool {
-        match frame {
-            // Idle watches get this frame regularly.
-            ServerFrame::Progress { .. } => false,
-            // Silence after a single change is normal. All its watchers would probe at once.
-            ServerFrame::Events { .. } | ServerFrame::Map(_) => {
-                let last = self.last_change.replace(now);
-                last.is_some_and(|last| Duration::from_micros(now.0.saturating_sub(last.0)) < QUIET)
-            }
-            _ => true,
-        }
+/// Exists while a session waits for a reply.
+pub(crate) struct Waiting(Arc<Expectations>);
+
+impl Waiting {
+    pub(super) fn new(expectations: Arc<Expectations>) -> Self {
+        expectations.waiting.fetch_add(1, Ordering::Relaxed);
+        expectations.asked.notify_one();
+        Self(expectations)
     }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A probe without an answer.
+#[derive(Clone, Copy)]
+pub(crate) struct Unanswered {
+    /// The count of packets until then.
+    packets: u64,
+    sent: Instant,
 }
 
 pub(crate) struct Silence {
-    pub(crate) wire: Wire,
-    /// A session has sent or received something.
-    pub(crate) used: Arc<Notify>,
-    /// Asks the control stream to send a probe.
-    pub(crate) probe: Arc<Notify>,
+    pub(super) wire: Wire,
+    pub(super) expectations: Arc<Expectations>,
+    pub(super) patience: Arc<Patience>,
+    pub(super) session_timeout: Duration,
 }
 
 impl Silence {
-    /// Waits until the server has not answered a probe. Returns the count of packets until then.
-    pub(crate) async fn begins(&self) -> u64 {
+    /// Waits until the server has not answered a probe.
+    pub(crate) async fn begins(&self) -> Unanswered {
+        tokio::select! {
+            probe = self.after_request() => probe,
+            Some(probe) = self.after_heartbeat() => probe,
+        }
+    }
+
+    async fn after_request(&self) -> Unanswered {
+        let Expectations { waiting, asked, .. } = &*self.expectations;
+        let (is_waiting, mut quiet) = (|| waiting.load(Ordering::Relaxed) > 0, QUIET);
         loop {
-            let mut packets = self.packets();
-            let is_used = tokio::time::timeout(IDLE, self.used.notified())
-                .await
-                .is_ok();
-            if is_used {
-                packets = self.until_quiet().await;
-            } else if self.packets() != packets {
+            while !is_waiting() {
+                asked.notified().await;
+                quiet = QUIET;
+            }
+            let packets = self.wire.packets();
+            // A busy connection must not wake this task with each request.
+            if quiet == QUIET {
+                sleep(quiet).await;
+            } else if timeout(quiet, asked.notified()).await.is_ok() {
+                quiet = QUIET;
                 continue;
             }
-            // The probe also covers the uses so far.
-            pin!(self.used.notified()).enable();
-            let sent_before = self.sent();
-            let until = Instant::now() + PATIENCE + 3 * self.send_probe();
-            if tokio::time::timeout_at(until, self.ends(packets))
-                .await
-                .is_err()
-                && self.lasts(packets)
-                // The flow control of an overloaded server can hold the probe back.
-                && sent_before.is_none_or(|before| self.sent() > Some(before))
-            {
-                return packets;
+            if self.wire.packets() != packets {
+                continue;
+            }
+            if is_waiting() {
+                std::pin::pin!(asked.notified()).enable();
+                if let Some(probe) = self.probe(packets, PATIENCE).await {
+                    return probe;
+                }
+                quiet = (2 * quiet).min(QUIET_MAX);
             }
         }
     }
 
-    /// Returns whether no packet has arrived since there were this many.
-    pub(crate) fn lasts(&self, packets: u64) -> bool {
-        self.packets() == packets
+    async fn after_heartbeat(&self) -> Option<Unanswered> {
+        let mut heartbeats = self.expectations.heartbeat.subscribe();
+        let usual = (self.session_timeout / HEARTBEAT_DIVISOR).max(PATIENCE);
+        loop {
+            heartbeats.changed().await.ok()?;
+            let packets = *heartbeats.borrow_and_update();
+            self.patience.wait(usual).await;
+            if self.wire.packets() == packets
+                && let Some(probe) = self.probe(packets, usual).await
+            {
+                return Some(probe);
+            }
+        }
+    }
+
+    /// Sends a probe, and returns it if it gets no answer.
+    async fn probe(&self, packets: u64, usual: Duration) -> Option<Unanswered> {
+        let (sent, sent_before) = (Instant::now(), self.sent());
+        let probe = Unanswered { packets, sent };
+        let usual = usual + 3 * self.send_probe();
+        tokio::select! {
+            biased;
+            () = self.ends(probe) => return None,
+            () = self.patience.wait(usual) => {}
+        }
+        // The flow control of an overloaded server can hold the probe back.
+        let has_left = sent_before.is_none_or(|before| self.sent() > Some(before));
+        (has_left && self.lasts(probe)).then_some(probe)
+    }
+
+    /// Returns whether no packet has arrived since a probe.
+    pub(crate) fn lasts(&self, probe: Unanswered) -> bool {
+        self.wire.packets() == probe.packets
     }
 
     /// Waits until another packet has arrived.
-    pub(crate) async fn ends(&self, packets: u64) {
-        while self.lasts(packets) {
+    pub(crate) async fn ends(&self, probe: Unanswered) {
+        while self.lasts(probe) {
             sleep(QUIET).await;
         }
-    }
-
-    async fn until_quiet(&self) -> u64 {
-        loop {
-            let packets = self.packets();
-            sleep(QUIET).await;
-            if self.lasts(packets) {
-                return packets;
-            }
-        }
+        self.patience.observe(probe.sent.elapsed(), Instant::now());
     }
 
     /// Sends a probe, and returns the time of a round trip.
     fn send_probe(&self) -> Duration {
         match &self.wire {
             Wire::Quic(connection) => {
-                self.probe.notify_one();
+                self.expectations.probe.notify_one();
                 connection.rtt()
             }
             Wire::Tcp(connection) => {
@@ -125,33 +174,5 @@ impl Silence {
             Wire::Quic(connection) => Some(connection.stats().udp_tx.datagrams),
             Wire::Tcp(_) | Wire::Pipes(_) => None,
         }
-    }
-
-    fn packets(&self) -> u64 {
-        match &self.wire {
-            Wire::Quic(connection) => connection.stats().udp_rx.datagrams,
-            Wire::Tcp(connection) => connection.activity().reads(),
-            Wire::Pipes(_) => 0,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use folkmoot_proto::{WatchId, Zxid};
-
-    use super::*;
-
-    #[test]
-    fn only_changes_in_quick_succession_lead_to_a_probe() {
-        let change = ServerFrame::Events {
-            watch: WatchId(1),
-            zxid: Zxid(1),
-            changes: Vec::new(),
-            last: true,
-        };
-        let mut arrivals = Arrivals::default();
-        let uses = [0, 100, 110, 200].map(|millis| arrivals.is_use(Tick(millis * 1000), &change));
-        assert_eq!(uses, [false, false, true, false]);
     }
 }

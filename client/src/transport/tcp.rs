@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use folkmoot_io::tcp::{self, Activity, Reader, Socket, Writer};
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version};
 use h2::client::{ResponseFuture, SendRequest};
 use rustls::AlertDescription;
@@ -57,7 +58,7 @@ impl Connection {
     /// Returns no error if nothing listens at the address.
     pub(crate) async fn open(
         address: SocketAddr,
-        settings: &Settings,
+        (settings, urgency): (&Settings, Urgency),
         closing: watch::Receiver<bool>,
     ) -> Result<Self, Option<AttemptError>> {
         let stream = TcpStream::connect(address).await.map_err(|error| {
@@ -67,7 +68,7 @@ impl Connection {
         let handshake = async {
             let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
             let socket = Socket::new(stream, activity.clone())?;
-            let connector = TlsConnector::from(settings.tcp.clone());
+            let connector = TlsConnector::from(Arc::new(settings.tcp(urgency)));
             let mut tls = connector.connect(name, socket).await?;
             // The server sends either its settings, or its rejection of the certificate.
             tls.fill_buf().await?;
@@ -84,7 +85,7 @@ impl Connection {
         let task = Task {
             reason: reason.0.clone(),
             activity: activity.clone(),
-            idle: settings.idle.min(tcp::IDLE_MAX),
+            idle: settings.idle,
             closing,
         };
         tokio::spawn(task.run(tls, started));
@@ -107,7 +108,7 @@ impl Connection {
 
     /// Opens the stream with this path.
     pub(crate) fn request(&self, path: &str) -> Result<(Writer, Response), String> {
-        let opened = request(&mut self.0.requests.clone(), path);
+        let opened = request(&mut self.0.requests.clone(), post(path));
         opened.map_err(|error| self.close_reason().unwrap_or(error))
     }
 
@@ -127,9 +128,15 @@ impl Connection {
     }
 }
 
-fn request(requests: &mut SendRequest<Bytes>, path: &str) -> Result<(Writer, Response), String> {
-    let request = http::Request::post(format!("https://{SERVER_NAME}{path}")).body(());
-    let request = request.map_err(|error| error.to_string())?;
+fn post(path: &str) -> http::request::Builder {
+    http::Request::post(format!("https://{SERVER_NAME}{path}"))
+}
+
+fn request(
+    requests: &mut SendRequest<Bytes>,
+    request: http::request::Builder,
+) -> Result<(Writer, Response), String> {
+    let request = request.body(()).map_err(|error| error.to_string())?;
     let sent = requests.send_request(request, false);
     let (response, stream) = sent.map_err(|error| error.to_string())?;
     Ok((Writer(stream), Response::Expected(response)))
@@ -228,7 +235,8 @@ async fn multiplex(
     let Ok((mut requests, mut http)) = builder.handshake(tls).await else {
         return lost();
     };
-    let Ok((_writer, own)) = request(&mut requests, tcp::CONNECTION) else {
+    let first = post(tcp::CONNECTION).header(tcp::IDLE_MS, idle.as_millis().to_string());
+    let Ok((_writer, own)) = request(&mut requests, first) else {
         return lost();
     };
     let _ = started.send(requests);
@@ -260,6 +268,7 @@ fn handshake_error(error: &io::Error) -> AttemptError {
         Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
             not_for_clients()
         }
+        Some(rustls::Error::AlertReceived(AlertDescription::InternalError)) => AttemptError::busy(),
         // Unlike QUIC, TLS over TCP has no room for the server's own words.
         Some(rustls::Error::AlertReceived(
             AlertDescription::BadCertificate

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use folkmoot_io::verifier::ServerVerifier;
-use folkmoot_io::{pem, text};
+use folkmoot_io::urgency::Urgency;
+use folkmoot_io::verifier::{ServerVerifier, native_provider};
+use folkmoot_io::{pem, tcp, text};
 use folkmoot_proto::access::BearerToken;
 use folkmoot_proto::handshake::{Protocol, Version};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig};
@@ -12,9 +13,13 @@ use quinn::crypto::rustls::{HandshakeData, QuicClientConfig};
 use crate::ClientConfig;
 use crate::config::is_token;
 use crate::error::ConfigError;
+use crate::transport::connector::secure_bytes;
 
 /// The minimum idle timeout. A shorter one would close connections while a busy machine pauses.
 const IDLE_MIN: Duration = Duration::from_millis(1500);
+
+/// The most that QUIC permits. After the mark, 14 random bytes are left, and RFC 9000 §7.2 asks for 8.
+const CONNECTION_ID_BYTES: usize = 20;
 
 /// The flow control windows: 16 MiB of unread events and replies for a connection, 4 MiB for a
 /// stream.
@@ -28,15 +33,42 @@ const ACK_DELAY: Duration = Duration::from_millis(15);
 /// for the delay.
 const INITIAL_WINDOW: u64 = 64 * 1024;
 
+/// The first packet is sent again after three times this, which is more than its longest wait in a busy
+/// server.
+const INITIAL_RTT: Duration = Duration::from_millis(40);
+/// With this step, QUIC tries only the packet size of Ethernet. A search for the exact size would be half
+/// of the packets of a new connection.
+const MTU_STEP: u16 = 200;
+
 /// The settings with which a client connects, and proves its identity.
 #[derive(Clone)]
 pub(crate) struct Settings {
-    pub(crate) quic: quinn::ClientConfig,
-    pub(crate) tcp: Arc<rustls::ClientConfig>,
+    quic: quinn::ClientConfig,
+    tcp: Arc<rustls::ClientConfig>,
     /// The time without data after which a connection ends.
     pub(crate) idle: Duration,
     /// The token for the hello, if the client has no certificate.
     pub(crate) token: Option<BearerToken>,
+}
+
+impl Settings {
+    /// Returns the configuration of QUIC, with a mark in the first connection id.
+    pub(crate) fn quic(&self, urgency: Urgency) -> quinn::ClientConfig {
+        let marked = move || {
+            let bytes = urgency.mark().iter().copied().chain(secure_bytes());
+            quinn::ConnectionId::new(&bytes.take(CONNECTION_ID_BYTES).collect::<Vec<_>>())
+        };
+        let mut config = self.quic.clone();
+        config.initial_dst_cid_provider(Arc::new(marked));
+        config
+    }
+
+    /// Returns the configuration of TLS over TCP, with a mark that no server selects as the protocol.
+    pub(crate) fn tcp(&self, urgency: Urgency) -> rustls::ClientConfig {
+        let mut config = rustls::ClientConfig::clone(&self.tcp);
+        config.alpn_protocols.push(urgency.mark().into());
+        config
+    }
 }
 
 /// Checks the certificates, or the token, and returns the settings with them.
@@ -54,7 +86,7 @@ pub(crate) fn settings(config: &ClientConfig) -> Result<Settings, ConfigError> {
             .add(certificate)
             .map_err(|error| refuse("CA")(error.to_string()))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(native_provider());
     let verifier = ServerVerifier::new(Arc::new(roots), provider.clone())
         .map_err(|error| refuse("CA")(error.to_string()))?;
     let tls = rustls::ClientConfig::builder_with_provider(provider)
@@ -79,8 +111,8 @@ pub(crate) fn settings(config: &ClientConfig) -> Result<Settings, ConfigError> {
             )
         };
     tls.alpn_protocols = Protocol::Client.names(Version::NEWEST);
+    let idle = (config.session_timeout / 2).clamp(IDLE_MIN, tcp::IDLE_MAX);
     let tcp = Arc::new(tls);
-    let idle = (config.session_timeout / 5).max(IDLE_MIN);
     let crypto =
         QuicClientConfig::try_from(tcp.clone()).map_err(|error| refuse("CA")(error.to_string()))?;
     let mut quic = quinn::ClientConfig::new(Arc::new(crypto));
@@ -101,8 +133,8 @@ pub(crate) fn version(connection: &quinn::Connection) -> Option<Version> {
 }
 
 /// Returns the transport settings. The idle timeout ends a connection if no other server answers
-/// either. It is much shorter than the session timeout, and keep-alives are sent after a quarter of
-/// it.
+/// either. It is half of the session timeout, so that the server notices a dead client before
+/// its session expires. With a timeout of up to 75 s, heartbeats come before a keep-alive is due.
 fn transport(idle: Duration) -> quinn::TransportConfig {
     let mut frequency = quinn::AckFrequencyConfig::default();
     frequency
@@ -110,12 +142,15 @@ fn transport(idle: Duration) -> quinn::TransportConfig {
         .max_ack_delay(Some(ACK_DELAY));
     let mut congestion = quinn::congestion::CubicConfig::default();
     congestion.initial_window(INITIAL_WINDOW);
+    let mut discovery = quinn::MtuDiscoveryConfig::default();
+    discovery.minimum_change(MTU_STEP);
     let mut transport = quinn::TransportConfig::default();
     transport
-        .initial_rtt(Duration::from_millis(10))
+        .initial_rtt(INITIAL_RTT)
+        .mtu_discovery_config(Some(discovery))
         .congestion_controller_factory(Arc::new(congestion))
         .ack_frequency_config(Some(frequency))
-        .keep_alive_interval(Some(idle / 4))
+        .keep_alive_interval(Some(idle / 2))
         .max_idle_timeout(quinn::IdleTimeout::try_from(idle).ok())
         // For a backup.
         .max_concurrent_uni_streams(quinn::VarInt::from_u32(1))

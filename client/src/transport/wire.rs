@@ -65,6 +65,15 @@ impl Wire {
         }
     }
 
+    /// Returns the count of received packets, or of reads over TCP.
+    pub(crate) fn packets(&self) -> u64 {
+        match self {
+            Self::Quic(connection) => connection.stats().udp_rx.datagrams,
+            Self::Tcp(connection) => connection.activity().reads(),
+            Self::Pipes(_) => 0,
+        }
+    }
+
     /// Opens a stream. The first one is the control stream.
     pub(crate) async fn open(&self, version: Version) -> Result<FrameStream, AttemptError> {
         Ok(match self {

@@ -10,4 +10,5 @@ pub mod pipes;
 pub mod tcp;
 pub mod text;
 pub mod units;
+pub mod urgency;
 pub mod verifier;

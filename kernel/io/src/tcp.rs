@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// The path of the first request. The bytes of its response acknowledge data, and its trailer
 /// [`REASON`] closes the connection.
@@ -28,13 +28,19 @@ pub const BACKUP: &str = "/v1/backup";
 pub const REPORTS: &str = "/v1/reports";
 /// The trailer with the reason for which the server closes the connection.
 pub const REASON: &str = "folkmoot-reason";
+/// The header of the first request with the milliseconds without data after which the client gives the
+/// connection up.
+pub const IDLE_MS: &str = "folkmoot-idle-ms";
 
 /// The unread bytes of one stream. TCP has no priorities, so a heartbeat can wait behind this much.
 pub const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// The longest time without data after which a connection ends.
-pub const IDLE_MAX: Duration = Duration::from_secs(10);
-/// The longest time between two pings.
-const PING_EVERY_MAX: Duration = Duration::from_secs(1);
+/// The longest time without data after which a client ends a connection. It sends a keep-alive after
+/// half of that, within the 30 s for which routers keep the translation of a UDP address.
+pub const IDLE_MAX: Duration = Duration::from_secs(30);
+/// A longer round trip is measured again a few times, because the first ping can have met an overload.
+const SLOW: Duration = Duration::from_millis(20);
+const REPEATS: u32 = 3;
+const REPEAT_AFTER: Duration = Duration::from_secs(10);
 /// The bytes that one stream sends before the next one has its turn.
 const TURN_BYTES: usize = 64 * 1024;
 
@@ -55,7 +61,7 @@ impl Activity {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// Returns the smoothed round trip of pings.
+    /// Returns the shortest round trip of pings.
     pub fn rtt(&self) -> Duration {
         Duration::from_micros(self.rtt_micros.load(Ordering::Relaxed))
     }
@@ -78,11 +84,12 @@ impl Activity {
         }
     }
 
-    /// Sends pings, and returns once no data has arrived for the time `idle`.
+    /// Returns once no data has arrived for the time `idle`. Sends a ping after half of it, and one at
+    /// the beginning, which measures the round trip.
     pub async fn keep_alive(&self, pings: Option<h2::PingPong>, idle: Duration) {
         let pinging = async {
             if let Some(pings) = pings {
-                self.ping(pings, (idle / 4).min(PING_EVERY_MAX)).await;
+                self.ping(pings).await;
             }
             std::future::pending().await
         };
@@ -94,6 +101,9 @@ impl Activity {
                 let reads = self.reads();
                 sleep(idle / STEPS).await;
                 quiet = if self.reads() == reads { quiet + 1 } else { 0 };
+                if quiet == STEPS / 2 {
+                    self.probe();
+                }
             }
         };
         tokio::select! {
@@ -102,16 +112,16 @@ impl Activity {
         }
     }
 
-    async fn ping(&self, mut pings: h2::PingPong, every: Duration) {
-        let mut sent = Instant::now();
+    async fn ping(&self, mut pings: h2::PingPong) {
+        let (mut sent, mut shortest, mut repeats) = (Instant::now(), Duration::MAX, 0..REPEATS);
         while pings.ping(h2::Ping::opaque()).await.is_ok() {
-            let smoothed = match self.rtt() {
-                Duration::ZERO => sent.elapsed(),
-                before => (7 * before + sent.elapsed()) / 8,
-            };
-            let micros = u64::try_from(smoothed.as_micros()).unwrap_or(u64::MAX);
+            shortest = shortest.min(sent.elapsed());
+            let micros = u64::try_from(shortest.as_micros()).unwrap_or(u64::MAX);
             self.rtt_micros.store(micros, Ordering::Relaxed);
-            let _ = timeout(every, self.probe.notified()).await;
+            tokio::select! {
+                () = self.probe.notified() => {}
+                () = sleep(REPEAT_AFTER), if shortest > SLOW && repeats.next().is_some() => {}
+            }
             sent = Instant::now();
         }
     }

@@ -1,4 +1,4 @@
-//! The check of a server's certificate.
+//! The check of a server's certificate, and the cryptography of native connections.
 
 use std::sync::Arc;
 
@@ -9,6 +9,29 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
+
+/// Returns the ring provider, with AES-128-GCM first: it is the fastest cipher on processors with
+/// AES instructions.
+#[must_use]
+pub fn provider() -> CryptoProvider {
+    let mut provider = rustls::crypto::ring::default_provider();
+    let first = rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| suite.suite() != first);
+    provider
+}
+
+/// Returns the provider for Folkmoot's own protocols. It lacks P-384, which takes ten times as long as
+/// X25519, and which some versions of rustls prefer.
+#[must_use]
+pub fn native_provider() -> CryptoProvider {
+    use rustls::crypto::ring::kx_group::{SECP256R1, X25519};
+    CryptoProvider {
+        kx_groups: vec![X25519, SECP256R1],
+        ..provider()
+    }
+}
 
 /// Verifies a server's certificate, which can also have the names of the first release.
 #[derive(Debug)]

@@ -12,6 +12,9 @@ use tokio::sync::Notify;
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
 
+/// The most connections that a server takes, whatever its memory.
+pub(crate) const CONNECTIONS_MAX: usize = 64 * 1024;
+
 /// The budget of a server. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Buffers(Arc<Budget>);
@@ -22,6 +25,10 @@ struct Budget {
     /// The sum of the accounts that are not evicted.
     bytes: AtomicUsize,
     accounts: Mutex<HashMap<u64, Weak<Account>>>,
+    /// The number of connections for which the server has memory.
+    connections_max: AtomicUsize,
+    /// Locked while a thread removes an excess, so that two do not evict for the same one.
+    evicting: Mutex<()>,
     next_id: AtomicU64,
     problems: Problems,
 }
@@ -43,6 +50,8 @@ impl Buffers {
             bytes_max,
             bytes: AtomicUsize::new(0),
             accounts: Mutex::default(),
+            connections_max: AtomicUsize::new(CONNECTIONS_MAX),
+            evicting: Mutex::default(),
             next_id: AtomicU64::new(0),
             problems,
         }))
@@ -58,6 +67,15 @@ impl Buffers {
 
     pub(crate) fn connections(&self) -> usize {
         lock(&self.0.accounts).len()
+    }
+
+    pub(crate) fn connections_max(&self) -> usize {
+        self.0.connections_max.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_connections_max(&self, connections: usize) {
+        let connections = connections.min(CONNECTIONS_MAX);
+        self.0.connections_max.store(connections, Ordering::Relaxed);
     }
 
     /// Returns the bytes of events at which watches fall behind, so that their clients need not be
@@ -123,7 +141,10 @@ impl Account {
             None => return,
         };
         if total > budget.bytes_max {
-            self.budget.evict_largest();
+            let _evicting = lock(&budget.evicting);
+            if self.budget.bytes() > budget.bytes_max {
+                self.budget.evict_largest();
+            }
         }
     }
 

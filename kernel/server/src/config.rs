@@ -64,7 +64,7 @@ mod tls;
 mod zookeeper;
 
 use std::net::SocketAddr;
-use std::num::{NonZeroU32, NonZeroUsize};
+use std::num::{NonZeroU8, NonZeroU32, NonZeroUsize};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -142,6 +142,10 @@ pub struct Endpoint {
     /// true. Servers connect to each other only over UDP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tcp: Option<bool>,
+    /// The number of threads for the connections of clients. The default leaves two processors to
+    /// consensus and execution.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub threads: Option<NonZeroU8>,
 }
 
 /// Regular backups of the cluster's state, as this server has it.
@@ -378,6 +382,12 @@ impl ServerConfig {
                 reason: "servers connect to each other only over UDP: remove peer.tcp".to_owned(),
             });
         }
+        if self.peer.threads.is_some() {
+            return Err(ConfigError::Malformed {
+                path: path.to_owned(),
+                reason: "one thread serves the other servers: remove peer.threads".to_owned(),
+            });
+        }
         if let Some(Err(error)) = self.http.as_ref().map(Http::check) {
             let (path, reason) = (path.to_owned(), error.to_string());
             return Err(ConfigError::Malformed { path, reason });
@@ -513,6 +523,20 @@ key = "server.key"
         assert_eq!(with("[client]").expect("valid").client.tcp, Some(false));
         let error = with("[peer]").expect_err("a key of clients");
         assert!(error.to_string().contains("remove peer.tcp"), "{error}");
+    }
+
+    #[test]
+    fn only_clients_have_a_number_of_threads() {
+        let with = |table: &str, count| {
+            parse(&TEXT.replace(table, &format!("{table}\nthreads = {count}")))
+        };
+        assert_eq!(
+            with("[client]", 3).expect("valid").client.threads,
+            NonZeroU8::new(3)
+        );
+        assert!(with("[client]", 0).is_err());
+        let error = with("[peer]", 3).expect_err("a key of clients");
+        assert!(error.to_string().contains("remove peer.threads"), "{error}");
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl Fatal {
             .map_err(|source| StartError::Thread { what: name, source })
     }
 
-    /// Spawns a task of the network thread, and stops the server if the task panics. The runtime
+    /// Spawns a task that serves a peer or a client, and stops the server if the task panics. The runtime
     /// would catch the panic, and the stream or peer that the task served would stay silent
     /// forever.
     pub(crate) fn spawn<T: Send + 'static>(

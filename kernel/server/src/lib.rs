@@ -1,11 +1,11 @@
 //! The server process around the state machines of `folkmoot-core`, which do no I/O themselves. It
 //! passes them input from sockets, disk and clocks, and carries out their actions.
 //!
-//! There are three main threads (rule R7). *Network* runs a single-threaded tokio runtime with the
-//! QUIC endpoints and consensus, *execution* runs execution and plugins, and *log* writes and
-//! syncs. Checkpoints, snapshots, compilation and policies have their own threads. Every thread
-//! runs the same loop: take all queued events, read the clock, make one step, and send the results
-//! together.
+//! There are four main threads (rule R7). *Network* runs consensus and the connections between
+//! servers, *clients* runs those of clients, *execution* runs execution and plugins, and *log* writes
+//! and syncs. A large machine has several threads for clients. Checkpoints, snapshots, compilation and
+//! policies have their own threads. Every thread runs the same loop: take all queued events, read the
+//! clock, make one step, and send the results together.
 //!
 //! The modules import in one direction, in the order of `xtask/tests/conventions.rs`. `server` and
 //! `threads` start everything, and `services` and the modules below it hold what the threads share.

@@ -40,10 +40,12 @@ pub enum ProblemKind {
     InternalError,
     /// Leaders leave work undone, because it meets a bug.
     Suspended,
+    /// New connections are refused, for lack of time or of memory.
+    Connections,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::NameServer,
@@ -56,6 +58,7 @@ impl ProblemKind {
         Self::Audit,
         Self::InternalError,
         Self::Suspended,
+        Self::Connections,
     ];
 
     /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`].
@@ -73,6 +76,7 @@ impl ProblemKind {
             Self::Audit => "audit",
             Self::InternalError => "internal-error",
             Self::Suspended => "suspended",
+            Self::Connections => "connections",
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::error::StartError;
 use crate::execution::plugins::Plugins;
 use crate::execution::{ExecutionThread, OUTPUT_TURNS_MAX};
 use crate::host::{self, HostThread};
+use crate::listeners::quic::{ClientsThread, TurnReceiver};
 use crate::listeners::zookeeper::{self, ZooKeeperThread};
 use crate::listeners::{Ids, Listeners, quic};
 use crate::metrics::Observer;
@@ -28,7 +29,7 @@ use crate::network::{Links, NetworkThread, Replica};
 use crate::parts::Parts;
 use crate::services::{ExecutionQueue, Services};
 use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
-use crate::transport::tcp;
+use crate::transport::{self, tcp};
 use crate::views::{EnsembleView, ExecutionView, LastBackup};
 
 /// The bound sockets of a server.
@@ -85,7 +86,7 @@ pub(crate) fn start(
     }
     let mut threads: Vec<Thread> = vec![("host", Box::new(|| host.run()))];
 
-    let (listeners, client_ids) = listen(&parts, sockets.zookeeper, &services, &mut threads)?;
+    let (listeners, turns) = listen(&parts, sockets.zookeeper, &services, &mut threads)?;
     listeners.subscribe(&mut execution);
     let (keeper, archive) =
         Keeper::new(&parts.config, parts.data.bootstrap.cluster, &services).unzip();
@@ -104,6 +105,13 @@ pub(crate) fn start(
     let (log_results, inputs) = mpsc::unbounded_channel();
     let (checkpoints, jobs) = CheckpointQueue::new();
     let (output, outputs) = mpsc::channel(OUTPUT_TURNS_MAX);
+    let first_keys = transport::first_reset_keys(&parts.identity, parts.config.id);
+    let keys = parts.data.directory.reset_keys(first_keys);
+    let runtime_of_clients = runtime_with("clients", quic::threads(&parts.config))?;
+    let ports = (sockets.client, sockets.tcp, &keys);
+    let (serving, clients, entrance) =
+        ClientsThread::new(&runtime_of_clients, &parts, ports, turns, &services)?;
+    threads.push(as_task("clients", runtime_of_clients, serving.run()));
     let links = Links {
         outputs,
         inputs,
@@ -111,13 +119,12 @@ pub(crate) fn start(
         checkpoints: checkpoints.clone(),
         feeds: archive.into_iter().chain(audit).collect(),
         state_limit,
-        client_ids,
+        clients,
         stop,
     };
-    let own = (sockets.peer, sockets.client, sockets.tcp);
+    let own = (sockets.peer, &keys);
     let runtime = runtime("network")?;
     let network = NetworkThread::new(&runtime, &parts, own, replica, links, &services)?;
-    let entrance = network.entrance(&runtime);
     threads.push(as_task("network", runtime, network.run()));
 
     let Parts { data, fatal, .. } = parts;
@@ -159,22 +166,23 @@ pub(crate) fn start(
     })
 }
 
-/// Creates the listeners, and adds their threads. Also returns the ids for QUIC, whose listener runs
-/// on the network thread.
+/// Creates the listeners, and adds their threads. Also returns the queue and the ids for QUIC, whose
+/// listener needs the network thread.
 fn listen(
     parts: &Parts,
     zookeeper: Option<zookeeper::Bound>,
     services: &Services,
     threads: &mut Vec<Thread>,
-) -> Result<(Listeners, Ids), StartError> {
+) -> Result<(Listeners, (TurnReceiver, Ids)), StartError> {
     let mut listeners = Listeners::default();
-    let client_ids = listeners.add(|ids| (quic::Frames::default(), ids));
+    let (sender, receiver) = quic::mailbox(services.view.clone());
+    let turns = listeners.add(|ids| (sender, (receiver, ids)));
     if let Some(bound) = zookeeper {
         let limits = &parts.data.bootstrap.limits;
         let gateway = listeners.add(|ids| ZooKeeperThread::new(bound, limits, services, ids));
         threads.push(as_task("zookeeper", runtime("zookeeper")?, gateway.serve()));
     }
-    Ok((listeners, client_ids))
+    Ok((listeners, turns))
 }
 
 fn random() -> Result<u64, StartError> {
@@ -221,10 +229,18 @@ fn create_execution(
 
 /// Creates the runtime of one thread.
 fn runtime(what: &'static str) -> Result<tokio::runtime::Runtime, StartError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|source| StartError::Thread { what, source })
+    runtime_with(what, 1)
+}
+
+/// Creates a runtime whose tasks share a number of threads.
+fn runtime_with(what: &'static str, threads: usize) -> Result<tokio::runtime::Runtime, StartError> {
+    let mut builder = match threads {
+        1 => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    let builder = builder.worker_threads(threads).thread_name(what);
+    let runtime = builder.enable_all().build();
+    runtime.map_err(|source| StartError::Thread { what, source })
 }
 
 /// Returns a thread that runs a loop until it ends.

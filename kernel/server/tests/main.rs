@@ -6,6 +6,7 @@ mod checkpoint;
 mod cluster;
 mod full_disk;
 mod identities;
+mod overload;
 mod partitions;
 mod refused;
 mod support;

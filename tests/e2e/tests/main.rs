@@ -40,6 +40,7 @@ mod s3;
 mod servers;
 mod sharded_kv;
 mod standard_plugins;
+mod storms;
 mod support;
 mod text;
 mod top;

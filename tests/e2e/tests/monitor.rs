@@ -47,7 +47,7 @@ impl Monitor {
         };
         let describe = || format!("{expected:?} in {:?}", get(&self.0, "/readyz"));
         let text = wait_until("the checks", look, describe);
-        let live = "ok      network\nok      execution\n".to_owned();
+        let live = "ok      network\nok      execution\nok      clients\n".to_owned();
         assert_eq!(get(&self.0, "/livez").unwrap(), (200, live));
         text
     }

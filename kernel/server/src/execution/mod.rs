@@ -22,7 +22,7 @@ use crate::clock;
 use crate::error::RunError;
 use crate::execution::announcements::Announcements;
 use crate::execution::plugins::Plugins;
-use crate::listeners::{Listeners, quic};
+use crate::listeners::Listeners;
 use crate::metrics::Observer;
 use crate::services::{ExecutionInbox, Services, ToExecution};
 use crate::snapshots::checkpoint::CheckpointQueue;
@@ -39,7 +39,6 @@ const IDLE: Duration = Duration::from_millis(500);
 /// The output of one turn for the network thread.
 #[derive(Debug, Default)]
 pub(crate) struct TurnOutput {
-    pub(crate) clients: quic::Frames,
     /// Messages to peers, in order.
     pub(crate) peers: Vec<(ServerId, ExecutionMessage)>,
     /// Inputs for consensus, in order.
@@ -48,7 +47,7 @@ pub(crate) struct TurnOutput {
 
 impl TurnOutput {
     fn is_empty(&self) -> bool {
-        self.clients.is_empty() && self.peers.is_empty() && self.consensus.is_empty()
+        self.peers.is_empty() && self.consensus.is_empty()
     }
 }
 
@@ -119,7 +118,6 @@ impl ExecutionThread {
                 return;
             };
             announcements.end_turn(&mut self.execution);
-            self.listeners.end_turn(&mut output.clients);
             if !output.is_empty() || reported.elapsed() >= REPORT_DELAY {
                 let applied = self.applied.take().map(ConsensusInput::Applied);
                 output.consensus.extend(applied);
@@ -128,6 +126,7 @@ impl ExecutionThread {
             if !output.is_empty() && self.output.blocking_send(output).is_err() {
                 return;
             }
+            self.listeners.end_turn();
         }
     }
 

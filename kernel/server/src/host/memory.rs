@@ -8,6 +8,10 @@ use rustix::process::{Resource, getrlimit};
 /// The memory that is kept free for everything but the state, unless an eighth of all is more, or
 /// half of it less. It holds buffers, recent entries, checkpoints and compilations.
 const RESERVE_BYTES: u64 = 192 << 20;
+/// The memory that a further connection is expected to take, with its session.
+pub(super) const CONNECTION_BYTES: u64 = 64 << 10;
+/// The connections that a server takes without any free memory.
+const CONNECTIONS_MIN: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Memory {
@@ -52,12 +56,25 @@ impl Memory {
     /// Only half of the spare memory is granted at a time, because a write takes more than its size
     /// until it is in a checkpoint. The limit approaches the reserve as the state grows.
     pub(super) fn state_bytes_max(self, size: u64) -> u64 {
-        let all = self.free.saturating_add(size);
-        let reserve = RESERVE_BYTES.max(all / 8).min(all / 2);
+        let (all, reserve) = (self.free.saturating_add(size), self.reserve(size));
         match self.free.checked_sub(reserve) {
             Some(spare) => size + spare / 2,
             None => all - reserve,
         }
+    }
+
+    /// Returns the number up to which the `open` connections can grow. They may take half of the
+    /// reserve, so that a server with a full state still takes the clients of one that has failed.
+    pub(super) fn connections_max(self, size: u64, open: usize) -> usize {
+        let reserve = self.reserve(size.saturating_add(open as u64 * CONNECTION_BYTES));
+        let more = self.free.saturating_sub(reserve / 2) / CONNECTION_BYTES;
+        let more = usize::try_from(more).unwrap_or(usize::MAX);
+        open.saturating_add(more).max(CONNECTIONS_MIN)
+    }
+
+    fn reserve(self, size: u64) -> u64 {
+        let all = self.free.saturating_add(size);
+        RESERVE_BYTES.max(all / 8).min(all / 2)
     }
 }
 
@@ -149,6 +166,26 @@ mod tests {
         assert_eq!(final_size(1024, 1), 1024 - 192);
         assert_eq!(final_size(8192, 1), 7168);
         assert_eq!(final_size(1024, 2), (1024 - 192) / 2);
+    }
+
+    #[test]
+    fn connections_leave_half_of_the_reserve() {
+        let most = |memory_mib: u64, state_mib: u64| {
+            let mut open = 0;
+            for _ in 0..100 {
+                let used = state_mib * MIB + open as u64 * CONNECTION_BYTES;
+                let memory = Memory {
+                    free: (memory_mib * MIB).saturating_sub(used),
+                    limited_by: "",
+                };
+                open = memory.connections_max(state_mib * MIB, open);
+            }
+            open
+        };
+        assert_eq!(most(1024, 0), (1024 - 96) * 16);
+        assert_eq!(most(1024, 1024 - 192), 96 * 16);
+        assert_eq!(most(1024, 1024), CONNECTIONS_MIN);
+        assert!(most(4096, 0) > 50_000);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use self::memory::Memory;
+use self::memory::{CONNECTION_BYTES, Memory};
 use crate::config;
 use crate::metrics::Process;
 use crate::problems::ProblemKind;
@@ -49,8 +49,8 @@ pub(crate) struct HostThread {
     configured: Option<u64>,
     limit: StateLimit,
     services: Services,
-    /// The largest size that the state has had in this process.
-    state_bytes_most: u64,
+    /// The most that the state and the connections have taken together in this process.
+    used_bytes_most: u64,
     is_full: bool,
 }
 
@@ -62,10 +62,10 @@ impl HostThread {
             configured,
             limit: limit.clone(),
             services: services.clone(),
-            state_bytes_most: 0,
+            used_bytes_most: 0,
             is_full: false,
         };
-        thread.limit_state();
+        thread.set_limits();
         (thread, limit)
     }
 
@@ -76,7 +76,7 @@ impl HostThread {
             if self.services.fatal.stops_within(LOOK_EVERY) {
                 return;
             }
-            self.limit_state();
+            self.set_limits();
             if look % LOOKS_PER_COUNT == 0 {
                 self.count_files();
             }
@@ -90,13 +90,19 @@ impl HostThread {
         }
     }
 
-    fn limit_state(&mut self) {
+    /// Sets the limits of the state and of the connections.
+    fn set_limits(&mut self) {
         let size = self.services.view.status().state_bytes;
-        self.state_bytes_most = self.state_bytes_most.max(size);
+        let connections = self.services.buffers.connections();
+        // A connection frees at least half of what it is expected to take.
+        let used = size + connections as u64 * CONNECTION_BYTES / 2;
+        self.used_bytes_most = self.used_bytes_most.max(used);
         // Without a free file descriptor, the last limit stays.
-        let Some(memory) = Memory::read(self.state_bytes_most - size) else {
+        let Some(memory) = Memory::read(self.used_bytes_most - used) else {
             return;
         };
+        let buffers = &self.services.buffers;
+        buffers.set_connections_max(memory.connections_max(size, connections));
         let of_host = memory.state_bytes_max(size);
         let (limit, remedy) = match self.configured {
             Some(limit) if limit <= of_host => (limit, "memory.state_bytes_max in server.toml"),

@@ -24,9 +24,8 @@ pub(crate) trait Listener: Send {
     /// show that the state is wrong.
     fn push(&mut self, action: ExecutionAction);
 
-    /// Passes on the actions of a turn. A listener on the network thread adds them to `network`, so
-    /// that the thread wakes up once.
-    fn end_turn(&mut self, network: &mut quic::Frames);
+    /// Passes on the actions of a turn.
+    fn end_turn(&mut self);
 }
 
 /// The unused ids of a listener, for its streams and connections. Cheap to clone.
@@ -92,9 +91,9 @@ impl Listeners {
         None
     }
 
-    pub(crate) fn end_turn(&mut self, network: &mut quic::Frames) {
+    pub(crate) fn end_turn(&mut self) {
         for listener in &mut self.0 {
-            listener.end_turn(network);
+            listener.end_turn();
         }
     }
 }
@@ -114,7 +113,7 @@ mod tests {
             self.send(action).expect("a receiver");
         }
 
-        fn end_turn(&mut self, _: &mut quic::Frames) {}
+        fn end_turn(&mut self) {}
     }
 
     #[test]

@@ -24,6 +24,12 @@ pub(crate) struct Figures {
     pub(crate) leader_changes: u64,
     pub(crate) certificate_expires: Option<SystemTime>,
 
+    // The threads of clients.
+    pub(crate) clients_turned: Option<Tick>,
+    /// By [`Urgency`](folkmoot_io::urgency::Urgency).
+    pub(crate) handshakes: [u64; 4],
+    pub(crate) refused_handshakes: [u64; 4],
+
     // The execution thread.
     pub(super) execution_turned: Option<Tick>,
     /// The state contains every write that was acknowledged before this time.

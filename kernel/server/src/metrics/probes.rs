@@ -55,6 +55,7 @@ pub(super) fn liveness(sample: &Sample) -> Vec<Check> {
     let threads = [
         ("network", sample.figures.network_turned),
         ("execution", sample.figures.execution_turned),
+        ("clients", sample.figures.clients_turned),
     ];
     threads.map(check).into()
 }
@@ -116,9 +117,10 @@ mod tests {
         sample.figures.network_turned = Some(sample.now);
         assert!(failed(liveness(&sample)).is_empty());
         sample.now = sample.now.plus_millis(1);
-        assert_eq!(failed(liveness(&sample)), ["execution"]);
+        assert_eq!(failed(liveness(&sample)), ["execution", "clients"]);
         sample.now = sample.now.plus_millis(60_000);
         sample.figures.execution_turned = Some(sample.now);
+        sample.figures.clients_turned = Some(sample.now);
         assert_eq!(failed(liveness(&sample)), ["network"]);
     }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use folkmoot_core::state::FEATURE_LEVEL;
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::servers::ConsensusRole;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -119,6 +120,11 @@ fn clients(sample: &Sample) -> Vec<Family> {
     let refusals = ["disk-full", "memory-full", "quota-exceeded", "mount-throttled", "plugin-fault"];
     vec![
         gauge("folkmoot_connections", "The connections of this server's clients.").if_known(running.map(|of| of.connections)),
+        gauge("folkmoot_connections_limit", "The connections for which this server has memory.").if_known(running.map(|of| of.connections_max)),
+        counter("folkmoot_handshakes_total", "The handshakes with native clients that have begun: operator, resuming, unknown or new.")
+            .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.handshakes)),
+        counter("folkmoot_refused_handshakes_total", "Those for which the server had no time or no memory. Their clients try again.")
+            .by(&["client"], Urgency::ALL.map(Urgency::name).into_iter().zip(figures.refused_handshakes)),
         gauge("folkmoot_tcp_connections", "The connections of clients that have fallen back from QUIC to TCP.").if_known(running.map(|of| of.tcp_connections)),
         gauge("folkmoot_watches", "Their watches, without those of ZooKeeper's clients.").if_known(running.map(|of| of.status.watches)),
         gauge("folkmoot_buffer_bytes", "The size of their buffers.").if_known(running.map(|of| of.buffer_bytes)),

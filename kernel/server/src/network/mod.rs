@@ -1,4 +1,4 @@
-//! The network thread: the QUIC endpoints, on a single-threaded runtime, and consensus.
+//! The network thread: consensus and the connections between servers, on a single-threaded runtime.
 //!
 //! Tasks read and write streams. One loop owns consensus and all shared state: it takes all queued
 //! events, reads the clock, makes one turn, and sends the results together.
@@ -30,8 +30,7 @@ use crate::data::log::LogLink;
 use crate::data::servers_file::ServersFile;
 use crate::error::RunError;
 use crate::execution::TurnOutput;
-use crate::listeners::Ids;
-use crate::listeners::quic::{self, ClientsContext, ListenerEvent};
+use crate::listeners::quic::{ClientsLink, OperatorEvent};
 use crate::network::certificates::Certificates;
 use crate::peers::snapshots::Snapshots;
 use crate::peers::socket::PeerSocket;
@@ -39,27 +38,23 @@ use crate::peers::{self, LocalServer, PeerEvent, PeersContext, dial, room};
 use crate::services::{Services, ToExecution};
 use crate::snapshots::checkpoint::CheckpointQueue;
 use crate::store::LogFeed;
-use crate::transport::{close, tcp};
+use crate::transport::close;
 use crate::views::StateLimit;
 
 pub(crate) use start::Replica;
 
-/// Maximum number of events of clients, and of peers, that wait for the loop. Beyond it, readers wait.
+/// Maximum number of events of peers that wait for the loop. Beyond it, readers wait.
 const EVENTS_MAX: usize = 4096;
 /// Maximum number of events of one kind that are handled before consensus runs and the clock is
 /// read again.
 const TURN_EVENTS_MAX: usize = 4096;
 /// The time in which a leader that is stopping tries to transfer its leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
-/// The time in which a server that is stopping sends its last messages.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The maximum time between two turns of the loop.
 const IDLE: Duration = Duration::from_millis(100);
 /// The time for which the only founder of a cluster waits with a new data directory. If the cluster
 /// has grown and this machine was set up again, the others dial it at least twice meanwhile.
 const FOUNDER_WAIT: Duration = Duration::from_secs(2);
-/// Sent to clients when the server stops.
-const STOPPING: &str = "the server is stopping";
 
 /// Whether the data directory is that of the only server with which the cluster began. Nobody can
 /// confirm such a directory, so it may be a new one in place of a lost one (rule R21).
@@ -82,7 +77,7 @@ pub(crate) struct Links {
     /// The recipients of committed entries: the archive and the audit log, if this server has them.
     pub(crate) feeds: Vec<LogFeed>,
     pub(crate) state_limit: StateLimit,
-    pub(crate) client_ids: Ids,
+    pub(crate) clients: ClientsLink,
     pub(crate) stop: oneshot::Receiver<()>,
 }
 
@@ -99,13 +94,8 @@ pub(crate) struct NetworkThread {
     founder: Founder,
     peer_socket: Arc<PeerSocket>,
     peer_endpoint: quinn::Endpoint,
-    client_endpoint: quinn::Endpoint,
-    tcp: Option<tcp::Arrivals>,
     certificates: Option<Certificates>,
     peers_context: PeersContext,
-    clients_context: ClientsContext,
-    /// From the tasks of the clients' streams.
-    listener_events: mpsc::Receiver<ListenerEvent>,
     /// From the tasks of the peers' streams.
     peer_events: mpsc::Receiver<PeerEvent>,
     snapshots: Snapshots,
@@ -117,9 +107,6 @@ pub(crate) struct NetworkThread {
 impl NetworkThread {
     /// Serves until the server stops, then closes the connections.
     pub(crate) async fn run(mut self) {
-        self.clients_context
-            .greeting
-            .set_servers(for_clients(&self.first_servers));
         let mut peers = dial::Peers::new(self.peer_endpoint.clone(), self.peers_context.clone());
         peers.follow(&self.first_servers);
         if let Some(certificates) = self.certificates.take() {
@@ -138,20 +125,8 @@ impl NetworkThread {
                 FOUNDER_WAIT.as_secs()
             );
         }
-        let mut accepting = vec![
-            self.services.fatal.spawn(peers::accept(
-                self.peer_endpoint.clone(),
-                self.peers_context.clone(),
-            )),
-            self.services.fatal.spawn(quic::accept(
-                self.client_endpoint.clone(),
-                self.clients_context.clone(),
-            )),
-        ];
-        accepting.extend(self.tcp.take().map(|arrivals| {
-            let (quic, context) = (self.client_endpoint.clone(), self.clients_context.clone());
-            (self.services.fatal).spawn(quic::tcp::accept(arrivals, quic, context))
-        }));
+        let accepting = peers::accept(self.peer_endpoint.clone(), self.peers_context.clone());
+        let accepting = self.services.fatal.spawn(accepting);
         let mut state = Loop {
             peers,
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
@@ -162,7 +137,6 @@ impl NetworkThread {
                 self.services.ensemble.clone(),
                 self.election_timeout_ms,
             ),
-            clients: quic::Clients::new(self.services.buffers.bytes_max() / 2),
             stalls: stall::Stalls::new(self.election_timeout_ms),
             inbox: Vec::new(),
             execution: Vec::new(),
@@ -172,13 +146,13 @@ impl NetworkThread {
         self.servers_changed(&mut state);
         let mut metrics = self.services.metrics.clone().map(metrics::Publisher::new);
         let mut stopping: Option<Instant> = None;
-        let mut has_events = false;
         loop {
             let due = state.held_until.unwrap_or_else(|| self.due());
             let due = due.min(stopping.unwrap_or_else(in_an_hour));
-            let (mut from_clients, mut from_peers) = (Vec::new(), Vec::new());
+            let mut from_peers = Vec::new();
             tokio::select! {
-                _ = self.listener_events.recv_many(&mut from_clients, TURN_EVENTS_MAX) => {}
+                // One in each turn, so that operators cannot delay consensus.
+                Some(event) = self.links.clients.events.recv() => self.operator_event(&mut state, event),
                 _ = self.peer_events.recv_many(&mut from_peers, TURN_EVENTS_MAX) => {}
                 output = self.links.outputs.recv() => match output {
                     Some(output) => self.output(&mut state, output),
@@ -186,24 +160,21 @@ impl NetworkThread {
                 },
                 Some(input) = self.links.inputs.recv() => state.inbox.push(input),
                 () = tokio::time::sleep_until(due) => {}
-                () = std::future::ready(()), if has_events => {}
                 _ = &mut self.links.stop, if stopping.is_none() => {
                     stopping = Some(Instant::now() + TRANSFER_TIMEOUT);
                     state.inbox.push(ConsensusInput::TransferLeadership);
                 }
             }
-            self.take_all(&mut state, from_clients, from_peers);
+            self.take_all(&mut state, from_peers);
             self.turn(&mut state);
-            has_events = state.clients.send_events();
             if let Some(metrics) = &mut metrics {
                 metrics.end_turn(&self.consensus, &self.own);
             }
             // Without waiting events, the writers of the streams run next anyway.
-            if has_events
-                || !(self.listener_events.is_empty()
-                    && self.peer_events.is_empty()
-                    && self.links.outputs.is_empty()
-                    && self.links.inputs.is_empty())
+            if !(self.links.clients.events.is_empty()
+                && self.peer_events.is_empty()
+                && self.links.outputs.is_empty()
+                && self.links.inputs.is_empty())
             {
                 tokio::task::yield_now().await;
             }
@@ -216,8 +187,9 @@ impl NetworkThread {
             }
         }
         self.services.queue.send(vec![ToExecution::Stop]);
-        state.clients.stop(STOPPING);
-        self.close_connections(accepting).await;
+        self.links.clients.events.close();
+        accepting.abort();
+        close::close_endpoint(&self.peer_endpoint).await;
     }
 
     /// Returns the time of the next turn, if no event arrives before.
@@ -228,18 +200,8 @@ impl NetworkThread {
         Instant::now() + wait
     }
 
-    /// Handles the queued inputs, up to a limit for each kind. Clients come first, so that no message
-    /// of a peer overtakes a client's heartbeat that is already queued.
-    fn take_all(
-        &mut self,
-        state: &mut Loop,
-        mut from_clients: Vec<ListenerEvent>,
-        mut from_peers: Vec<PeerEvent>,
-    ) {
-        take(&mut from_clients, || self.listener_events.try_recv().ok());
-        for event in from_clients {
-            self.listener_event(state, event);
-        }
+    /// Handles the queued inputs, up to a limit for each kind.
+    fn take_all(&mut self, state: &mut Loop, mut from_peers: Vec<PeerEvent>) {
         take(&mut from_peers, || self.peer_events.try_recv().ok());
         for event in from_peers {
             self.peer_event(state, event);
@@ -252,33 +214,21 @@ impl NetworkThread {
         let mut inputs = Vec::new();
         take(&mut inputs, || self.links.inputs.try_recv().ok());
         state.inbox.extend(inputs);
-        state
-            .clients
-            .drained(&self.clients_context.drained, &mut state.execution);
     }
 
-    fn listener_event(&mut self, state: &mut Loop, event: ListenerEvent) {
+    fn operator_event(&mut self, state: &mut Loop, event: OperatorEvent) {
         match event {
-            ListenerEvent::Operator {
-                connection,
+            OperatorEvent::Request {
                 credential,
                 request,
-                turn,
+                reply,
             } => {
-                let reply = self.answer(&credential.identity, &request, &state.peers);
-                state.clients.send_on_controls(Some(connection), &reply);
-                drop(turn);
+                // This fails only if the client has gone.
+                let _ = reply.send(self.answer(&credential.identity, &request, &state.peers));
             }
-            ListenerEvent::Reply(connection, reply) => {
-                state.clients.send_on_controls(Some(connection), &reply);
-            }
-            ListenerEvent::Reports(answers) => {
+            OperatorEvent::Reports(answers) => {
                 let own = self.report(&state.peers);
                 state.round.begin(own, &state.peers, answers);
-            }
-            ListenerEvent::Clients(event) => {
-                let leader = self.consensus.leader();
-                state.clients.handle(event, leader, &mut state.execution);
             }
         }
     }
@@ -358,7 +308,6 @@ impl NetworkThread {
 
     /// Carries out the results of a turn of execution.
     fn output(&self, state: &mut Loop, output: TurnOutput) {
-        state.clients.send(&output.clients, &mut state.execution);
         for (to, message) in output.peers {
             state.peers.send(to, &PeerMessage::Execution(message));
         }
@@ -470,10 +419,8 @@ impl NetworkThread {
             }
             self.servers_file.store(committed);
         }
-        let servers = for_clients(committed);
-        if let Some(welcome) = self.clients_context.greeting.set_servers(servers) {
-            state.clients.send_on_controls(None, &welcome);
-        }
+        let greeting = &self.links.clients.greeting;
+        greeting.set_servers(for_clients(committed));
     }
 
     /// Handles the end of a peer's process. None of its messages follow.
@@ -503,26 +450,6 @@ impl NetworkThread {
             self.consensus.transfer_leadership(now, Some(to));
         }
     }
-
-    async fn close_connections(self, accepting: Vec<tokio::task::JoinHandle<()>>) {
-        for task in accepting {
-            task.abort();
-        }
-        // Gives the writers time to send queued messages, but does not wait for clients that do not
-        // read.
-        let written = Instant::now() + CLOSE_TIMEOUT / 3;
-        tokio::time::sleep_until(written).await;
-        for endpoint in [&self.client_endpoint, &self.peer_endpoint] {
-            endpoint.close(quinn::VarInt::from_u32(0), STOPPING.as_bytes());
-        }
-        let idle = async {
-            self.client_endpoint.wait_idle().await;
-            self.peer_endpoint.wait_idle().await;
-        };
-        // Without the limit, this would wait for an unreachable peer until its connection times
-        // out.
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, idle).await;
-    }
 }
 
 /// The state of the loop.
@@ -534,7 +461,6 @@ struct Loop {
     handover: handover::Handover,
     round: reports::Round,
     ensemble: ensemble::Publisher,
-    clients: quic::Clients,
     stalls: stall::Stalls,
     inbox: Vec<ConsensusInput>,
     /// Inputs that are sent to execution at the end of the turn.

@@ -1,4 +1,4 @@
-//! Creates consensus, the endpoints and the network thread.
+//! Creates consensus, the endpoint for peers and the network thread.
 
 use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
@@ -7,22 +7,21 @@ use folkmoot_core::consensus::{Consensus, ConsensusConfig, RecoveredLog};
 use folkmoot_proto::Digest;
 use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::peer::PeerProcess;
-use quinn::Runtime as _;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
-use super::{EVENTS_MAX, Founder, Links, NetworkThread};
+use super::{EVENTS_MAX, Founder, Links, NetworkThread, for_clients};
 use crate::clock;
 use crate::data::servers_file::ServersFile;
 use crate::error::{EndpointError, StartError};
-use crate::listeners::quic::{ClientsContext, Entrance, Greeting, OwnCertificate};
+use crate::listeners::quic::ClientsLink;
 use crate::network::certificates::Certificates;
 use crate::parts::Parts;
 use crate::peers::snapshots::Snapshots;
 use crate::peers::socket::PeerSocket;
 use crate::peers::{LocalServer, PeersContext};
 use crate::services::Services;
-use crate::transport::{self, tcp};
+use crate::transport::{self, ResetKeys};
 
 /// Consensus, and the facts of its start.
 pub(crate) struct Replica {
@@ -68,7 +67,7 @@ impl NetworkThread {
     pub(crate) fn new(
         runtime: &Runtime,
         parts: &Parts,
-        (peer_socket, client_socket, tcp): (UdpSocket, UdpSocket, tcp::Bound),
+        (peer_socket, keys): (UdpSocket, &ResetKeys),
         replica: Replica,
         links: Links,
         services: &Services,
@@ -87,14 +86,11 @@ impl NetworkThread {
         };
         let _entered = runtime.enter();
         let peer_socket = Arc::new(PeerSocket::new(peer_socket).map_err(EndpointError::from)?);
-        let certificates = open_endpoints(parts, peer_socket.clone(), client_socket)?;
-        let tcp = tcp::Arrivals::new(tcp, certificates.tcp.clone()).map_err(EndpointError::from)?;
-        let own_certificate = OwnCertificate {
-            files: Mutex::new(config.tls.clone()),
-            server: own.server,
-            protocol: parts.identity.protocol,
-        };
-        let (listener_sender, listener_events) = mpsc::channel(EVENTS_MAX);
+        let certificates = open_endpoint(parts, (peer_socket.clone(), keys), &links.clients)?;
+        links
+            .clients
+            .greeting
+            .set_servers(for_clients(&data.servers));
         let (peer_sender, peer_events) = mpsc::channel(EVENTS_MAX);
         let snapshots = Snapshots {
             own: own.clone(),
@@ -111,10 +107,6 @@ impl NetworkThread {
             snapshots.clone(),
             services,
         );
-        let (greeting, ids) = (
-            Greeting::new(own.cluster, own.server),
-            links.client_ids.clone(),
-        );
         Ok(Self {
             bootstrap: data.bootstrap_bytes.clone(),
             first_servers: data.servers.clone(),
@@ -124,19 +116,8 @@ impl NetworkThread {
             founder: replica.founder,
             peer_socket,
             peer_endpoint: certificates.peers.clone(),
-            client_endpoint: certificates.clients.clone(),
             peers_context,
-            clients_context: ClientsContext::new(
-                listener_sender,
-                greeting,
-                own_certificate,
-                &config.client.advertise,
-                services,
-                ids,
-            ),
-            tcp: Some(tcp),
             certificates: Some(certificates),
-            listener_events,
             peer_events,
             snapshots,
             space: data.log.space(),
@@ -145,25 +126,15 @@ impl NetworkThread {
             own,
         })
     }
-
-    /// Returns the entrance to this thread, which runs on `runtime`.
-    pub(crate) fn entrance(&self, runtime: &Runtime) -> Entrance {
-        let context = self.clients_context.clone();
-        Entrance::new(context, runtime.handle().clone())
-    }
 }
 
-/// Returns the endpoints for peers and clients, with the files of their certificates.
-fn open_endpoints(
+/// Returns the endpoint for peers, with the files of the certificates and their other users.
+fn open_endpoint(
     parts: &Parts,
-    peers: Arc<PeerSocket>,
-    clients: UdpSocket,
+    (peers, keys): (Arc<PeerSocket>, &ResetKeys),
+    clients: &ClientsLink,
 ) -> Result<Certificates, StartError> {
     let identity = &parts.identity;
-    let first_keys = transport::first_reset_keys(identity, parts.config.id);
-    let keys = parts.data.directory.reset_keys(first_keys);
-    let clients = quinn::TokioRuntime.wrap_udp_socket(clients);
-    let clients = clients.map_err(EndpointError::from)?;
     Ok(Certificates {
         files: parts.config.tls.clone(),
         server: parts.config.id,
@@ -172,9 +143,9 @@ fn open_endpoints(
         expiry: identity.expiry(),
         problems: parts.options.problems.clone(),
         metrics: parts.options.metrics.clone(),
-        peers: transport::endpoint(peers, &keys, identity.peer_server()?, Protocol::Peer)?,
-        clients: transport::endpoint(clients, &keys, identity.client_server()?, Protocol::Client)?,
-        tcp: Arc::new(Mutex::new(Arc::new(identity.client_server()?))),
+        peers: transport::endpoint(peers, keys, identity.peer_server()?, Protocol::Peer)?,
+        clients: clients.endpoint.clone(),
+        tcp: clients.tcp.clone(),
         dial_config: Arc::new(Mutex::new(transport::dialler(identity.peer_client()?)?)),
     })
 }

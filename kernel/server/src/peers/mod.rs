@@ -273,7 +273,8 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: PeersContext) {
         let context = context.clone();
         fatal.spawn(async move {
             let began = Instant::now();
-            if let Some(connection) = transport::handshake(incoming, "peer").await {
+            let (from, accepted) = (incoming.remote_address(), incoming.accept());
+            if let Some(connection) = transport::handshake(from, accepted, "peer").await {
                 serve(connection, began, context).await;
             }
         });

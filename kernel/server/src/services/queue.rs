@@ -16,6 +16,8 @@ use super::state_access::StateRequest;
 /// Maximum bytes of client frames that wait for execution. Beyond it, their streams are not read,
 /// and QUIC's flow control slows the clients down.
 const CLIENT_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The same for heartbeats, which thus never wait for the room that requests take.
+const HEARTBEAT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that a frame is counted for in addition to its size, for its place in the queue.
 const FRAME_BYTES_MIN: usize = 256;
 
@@ -55,6 +57,7 @@ pub(crate) struct ExecutionQueue {
     sender: Sender<Vec<ToExecution>>,
     receives: Arc<OnceLock<Thread>>,
     budget: Arc<Semaphore>,
+    heartbeat_budget: Arc<Semaphore>,
 }
 
 /// The other end of the queue.
@@ -96,6 +99,7 @@ impl ExecutionQueue {
             sender,
             receives: receives.clone(),
             budget: Arc::new(Semaphore::new(CLIENT_BYTES_MAX)),
+            heartbeat_budget: Arc::new(Semaphore::new(HEARTBEAT_BYTES_MAX)),
         };
         (queue, ExecutionInbox { receiver, receives })
     }
@@ -104,8 +108,13 @@ impl ExecutionQueue {
     /// permit once they are handled. Returns none if the server stops.
     pub(crate) async fn admit(&self, frames: usize, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let cost = (bytes + frames * FRAME_BYTES_MIN).min(CLIENT_BYTES_MAX);
-        let permits = u32::try_from(cost).unwrap_or(u32::MAX);
-        self.budget.clone().acquire_many_owned(permits).await.ok()
+        acquire(&self.budget, cost).await
+    }
+
+    /// Does the same for a heartbeat.
+    pub(crate) async fn admit_heartbeat(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let cost = (bytes + FRAME_BYTES_MIN).min(HEARTBEAT_BYTES_MAX);
+        acquire(&self.heartbeat_budget, cost).await
     }
 
     /// Sends items, in order. Drops them if the execution thread has ended, which reports the reason
@@ -120,6 +129,11 @@ impl ExecutionQueue {
     }
 }
 
+async fn acquire(budget: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+    budget.clone().acquire_many_owned(permits).await.ok()
+}
+
 #[cfg(test)]
 mod tests {
     use folkmoot_proto::ServerId;
@@ -129,6 +143,15 @@ mod tests {
     const ITEMS: usize = 10_000;
     /// The maximum time for one item, also on a busy machine.
     const PATIENCE: Duration = Duration::from_secs(20);
+
+    #[test]
+    fn a_heartbeat_passes_requests_that_fill_the_queue() {
+        use futures_util::FutureExt as _;
+        let queue = ExecutionQueue::new().0;
+        let full = queue.admit(1, CLIENT_BYTES_MAX).now_or_never();
+        assert!(full.is_some() && queue.admit(1, 1).now_or_never().is_none());
+        assert!(queue.admit_heartbeat(1).now_or_never().is_some());
+    }
 
     /// Two threads wait for each other in turn. A lost wake-up stops both, and so their reports.
     #[test]

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use folkmoot_io::pem::{self, PemError};
-use folkmoot_io::verifier::ServerVerifier;
+pub(crate) use folkmoot_io::verifier::provider;
+use folkmoot_io::verifier::{ServerVerifier, native_provider};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::renamed::former_server_name;
@@ -238,7 +239,7 @@ impl Identity {
     pub(crate) fn peer_client(&self) -> Result<rustls::ClientConfig, CertificateError> {
         let verifier = ServerVerifier::new(self.roots.clone(), self.provider.clone())
             .map_err(|error| self.key_error(&error))?;
-        let mut config = rustls::ClientConfig::builder_with_provider(self.provider.clone())
+        let mut config = rustls::ClientConfig::builder_with_provider(native_provider().into())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| self.key_error(&error))?
             .dangerous()
@@ -268,7 +269,7 @@ impl Identity {
         verifier: impl ClientCertVerifier + 'static,
         protocol: Protocol,
     ) -> Result<rustls::ServerConfig, CertificateError> {
-        let mut config = rustls::ServerConfig::builder_with_provider(self.provider.clone())
+        let mut config = rustls::ServerConfig::builder_with_provider(native_provider().into())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| self.key_error(&error))?
             .with_client_cert_verifier(Arc::new(verifier))
@@ -319,17 +320,6 @@ fn check_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), rustls
         Some(former) if check(&former).is_ok() => Ok(()),
         _ => Err(error),
     })
-}
-
-/// Returns the ring provider, with AES-128-GCM first: it is the fastest cipher on processors with
-/// AES instructions.
-pub(crate) fn provider() -> CryptoProvider {
-    let mut provider = rustls::crypto::ring::default_provider();
-    let first = rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
-    provider
-        .cipher_suites
-        .sort_by_key(|suite| suite.suite() != first);
-    provider
 }
 
 pub(crate) fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {

@@ -1,6 +1,7 @@
 //! The reasons a connection is closed, as a text for people and as a code for programs.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use folkmoot_proto::access::Denial;
 use folkmoot_proto::client::Closure;
@@ -9,6 +10,11 @@ use folkmoot_proto::{ClusterId, ServerId};
 use quinn::VarInt;
 
 use crate::error::RunError;
+
+/// Sent to clients and peers when the server stops.
+pub(crate) const STOPPING: &str = "the server is stopping";
+/// The time in which a server that is stopping sends its last messages.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The reason a connection is closed. Other connections are not affected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -135,4 +141,13 @@ pub(crate) fn close(connection: &quinn::Connection, reason: Close) {
 /// Closes the connection, and sends the code of the reason and `text` to the other side.
 pub(crate) fn close_quietly(connection: &quinn::Connection, reason: &Close, text: &str) {
     connection.close(VarInt::from_u32(reason.code()), text.as_bytes());
+}
+
+/// Closes all connections of an endpoint, because the server is stopping.
+pub(crate) async fn close_endpoint(endpoint: &quinn::Endpoint) {
+    // Gives the writers time to send queued messages, but does not wait for clients that do not read.
+    tokio::time::sleep(CLOSE_TIMEOUT / 3).await;
+    endpoint.close(VarInt::from_u32(0), STOPPING.as_bytes());
+    // Without the limit, this would wait for an unreachable peer until its connection times out.
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
 }

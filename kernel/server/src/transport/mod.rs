@@ -27,6 +27,12 @@ const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Servers are a few milliseconds apart, so the first retransmission should not wait for QUIC's
 /// default of 333 ms.
 const INITIAL_RTT: Duration = Duration::from_millis(10);
+/// The same for clients. A first answer is sent again after three times this, and each repetition adds
+/// to the work of a client that is slow.
+const CLIENT_INITIAL_RTT: Duration = Duration::from_millis(40);
+/// With this step, QUIC tries only the packet size of Ethernet on a client's connection. A search for
+/// the exact size would be half of the packets of a new connection.
+const CLIENT_MTU_STEP: u16 = 200;
 /// Twice the maximum size of a frame, so that transfer never pauses within a frame.
 const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Maximum bytes in flight on a connection, over all its streams.
@@ -50,11 +56,14 @@ const PEER_ACK_DELAY: Duration = Duration::from_millis(15);
 /// ten packets would wait for the delay.
 const INITIAL_WINDOW_BYTES: u64 = 64 * 1024;
 
-/// The interval of keep-alive packets on an idle connection.
+/// The time without a packet from a peer after which the server sends a keep-alive.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// A client's connection is closed after this time without a packet. Its sessions continue to
-/// exist.
-const CLIENT_IDLE_MS: u32 = 10_000;
+/// The same for a client. Its heartbeats and its own keep-alives come earlier, unless it is of an
+/// earlier release and has a very long session timeout.
+const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(20);
+/// A client's connection is closed after this time without a packet, or after the shorter one that the
+/// client sets. Its sessions continue to exist.
+const CLIENT_IDLE_MS: u32 = 60_000;
 /// The same for a peer's connection. It is shorter, because forwarded requests wait for the next
 /// connection.
 const PEER_IDLE_MS: u32 = 3_000;
@@ -117,9 +126,13 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
 }
 
 /// Completes the handshake of a peer or a client, or logs why it has failed.
-pub(crate) async fn handshake(incoming: quinn::Incoming, who: &str) -> Option<quinn::Connection> {
-    let from = canonical(incoming.remote_address());
-    match incoming.await {
+pub(crate) async fn handshake(
+    from: SocketAddr,
+    accepted: Result<quinn::Connecting, quinn::ConnectionError>,
+    who: &str,
+) -> Option<quinn::Connection> {
+    let from = canonical(from);
+    match async { accepted?.await }.await {
         Ok(connection) => return Some(connection),
         // Clients try several servers at once, and keep the first that answers. A peer gives up an
         // attempt whose packets have waited for this server's start.
@@ -171,7 +184,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// Returns an endpoint on a bound socket. Must be called within the network thread's runtime.
+/// Returns an endpoint on a bound socket. Must be called within the runtime that serves it.
 pub(crate) fn endpoint(
     socket: Arc<dyn quinn::AsyncUdpSocket>,
     reset_keys: &ResetKeys,
@@ -292,5 +305,13 @@ fn transport(protocol: Protocol) -> TransportConfig {
         .max_concurrent_bidi_streams(VarInt::from_u32(bidirectional))
         .max_concurrent_uni_streams(VarInt::from_u32(unidirectional))
         .datagram_receive_buffer_size(None);
+    if protocol == Protocol::Client {
+        let mut discovery = quinn::MtuDiscoveryConfig::default();
+        discovery.minimum_change(CLIENT_MTU_STEP);
+        config
+            .initial_rtt(CLIENT_INITIAL_RTT)
+            .mtu_discovery_config(Some(discovery))
+            .keep_alive_interval(Some(CLIENT_KEEP_ALIVE));
+    }
     config
 }

@@ -13,7 +13,6 @@ use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio_rustls::TlsAcceptor;
 
 use crate::config::ServerConfig;
 use crate::lock::lock;
@@ -48,7 +47,7 @@ impl Drop for Counted {
     }
 }
 
-/// The port before the network thread runs.
+/// The port before its listener runs.
 pub(crate) struct Bound {
     pub(crate) port: Port,
     listener: Option<TcpListener>,
@@ -163,7 +162,7 @@ pub(crate) struct Arrivals {
 }
 
 impl Arrivals {
-    /// Must be called within the network thread's runtime.
+    /// Must be called within the runtime of clients.
     pub(crate) fn new(bound: Bound, settings: Settings) -> io::Result<Self> {
         let listener = bound.listener.map(tokio::net::TcpListener::from_std);
         Ok(Self {
@@ -173,8 +172,8 @@ impl Arrivals {
         })
     }
 
-    pub(crate) fn tls(&self) -> TlsAcceptor {
-        TlsAcceptor::from(lock(&self.settings).clone())
+    pub(crate) fn tls(&self) -> Arc<rustls::ServerConfig> {
+        lock(&self.settings).clone()
     }
 
     /// Waits for a connection, and returns it with the client's address.

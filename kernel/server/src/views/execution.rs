@@ -98,6 +98,14 @@ impl ExecutionView {
         self.busy_since.store(now.0.max(1), Ordering::Relaxed);
     }
 
+    /// Runs a wait between two turns, which counts as a stall if it lasts (rule R19).
+    pub(crate) fn while_busy<T>(&self, wait: impl FnOnce() -> T) -> T {
+        self.begin_turn(crate::clock::now().tick);
+        let result = wait();
+        self.busy_since.store(0, Ordering::Relaxed);
+        result
+    }
+
     pub(crate) fn end_turn(&self, execution: &Execution) {
         let (status, gate) = (execution.status(), Gate::new(execution.state()));
         let address = |status: &ExecutionStatus| status.plugins.as_deref().map(<[_]>::as_ptr);

@@ -28,6 +28,17 @@ pub(crate) fn endpoint(ca: &str, identity: &Issued, protocol: Protocol) -> quinn
 
 /// Returns an endpoint that uses a certificate and offers these names of protocols.
 pub(crate) fn endpoint_with(ca: &str, identity: &Issued, alpn: Vec<Vec<u8>>) -> quinn::Endpoint {
+    let mut endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().expect("an address"))
+        .expect("a loopback port");
+    endpoint.set_default_client_config(client_config(ca, identity, alpn));
+    endpoint
+}
+
+pub(crate) fn client_config(
+    ca: &str,
+    identity: &Issued,
+    alpn: Vec<Vec<u8>>,
+) -> quinn::ClientConfig {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = rustls::RootCertStore::empty();
     for authority in CertificateDer::pem_slice_iter(ca.as_bytes()) {
@@ -49,10 +60,7 @@ pub(crate) fn endpoint_with(ca: &str, identity: &Issued, alpn: Vec<Vec<u8>>) -> 
     };
     tls.alpn_protocols = alpn;
     let crypto = QuicClientConfig::try_from(tls).expect("a cipher for QUIC");
-    let mut endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().expect("an address"))
-        .expect("a loopback port");
-    endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(crypto)));
-    endpoint
+    quinn::ClientConfig::new(Arc::new(crypto))
 }
 
 /// Waits until the server closes the connection, and returns its reason as a client shows it.

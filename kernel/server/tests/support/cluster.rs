@@ -208,6 +208,7 @@ fn configure(
         listen: address,
         advertise: address.to_string(),
         tcp: None,
+        threads: None,
     };
     ServerConfig {
         id: server,
@@ -215,7 +216,11 @@ fn configure(
         bootstrap: path("bootstrap.json"),
         protocol: None,
         peer: endpoint(peer),
-        client: endpoint(client),
+        // The tests of whole processes have the default, which is one thread on a small machine.
+        client: Endpoint {
+            threads: std::num::NonZeroU8::new(3),
+            ..endpoint(client)
+        },
         tls: Tls {
             ca: directory.join("ca.pem"),
             certificate,

@@ -200,3 +200,32 @@ async fn until(holds: impl Fn() -> bool) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
+
+/// A heartbeat takes four packets, and a busy machine makes QUIC repeat some. Probes or keep-alives each
+/// second would take more than twenty between two heartbeats.
+#[test]
+fn an_idle_connection_carries_only_its_heartbeats() {
+    let (cluster, runtime) = (Cluster::start(1), runtime());
+    let idle = [Transport::Quic, Transport::Tcp].map(|transport| {
+        let forwarder = Forwarder::new(&cluster.endpoint(1));
+        forwarder.pass_udp(transport == Transport::Quic);
+        let config = config(&cluster, &forwarder).session_timeout(Duration::from_secs(30));
+        (connect(&runtime, &config, transport, PATIENCE), forwarder)
+    });
+    let count = async |(client, forwarder): &(Client, Forwarder)| {
+        let session = client.open_session().await.unwrap();
+        let mut changes = session.state_changes();
+        let mut counts = Vec::new();
+        for _ in 0..4 {
+            changes.lease_changed().await;
+            counts.push(forwarder.packets());
+        }
+        let packets = counts[3] - counts[2];
+        assert!(
+            (2..=12).contains(&packets),
+            "{packets} over {:?}",
+            client.transport()
+        );
+    };
+    runtime.block_on(async { tokio::join!(count(&idle[0]), count(&idle[1])) });
+}

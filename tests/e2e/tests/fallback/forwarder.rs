@@ -19,6 +19,7 @@ struct Rules {
     passes_udp: AtomicBool,
     is_slow: AtomicBool,
     connections: AtomicUsize,
+    packets: AtomicUsize,
     /// The number of the first connection that is not stalled.
     stalled_below: AtomicUsize,
     cut: Notify,
@@ -75,6 +76,11 @@ impl Forwarder {
         self.rules.connections.load(SeqCst)
     }
 
+    /// Returns the number of datagrams and of reads over TCP so far, in both directions.
+    pub(super) fn packets(&self) -> usize {
+        self.rules.packets.load(SeqCst)
+    }
+
     /// Keeps the present TCP connections open, but passes none of their bytes.
     pub(super) fn stall(&self) {
         self.rules.stalled_below.store(self.connections(), SeqCst);
@@ -115,6 +121,7 @@ async fn copy(
         if number < rules.stalled_below.load(SeqCst) {
             return std::future::pending().await;
         }
+        rules.packets.fetch_add(1, SeqCst);
         match read? {
             0 => return Ok(()),
             length => to.write_all(&bytes[..length]).await?,
@@ -140,12 +147,14 @@ async fn datagrams(socket: Arc<UdpSocket>, to: SocketAddr, rules: Arc<Rules>) {
                 let mut bytes = vec![0; 65_536];
                 while let Ok(length) = replies.recv(&mut bytes).await {
                     if rules.passes_udp.load(SeqCst) {
+                        rules.packets.fetch_add(1, SeqCst);
                         let _ = socket.send_to(&bytes[..length], from).await;
                     }
                 }
             });
             own
         });
+        rules.packets.fetch_add(1, SeqCst);
         let _ = own.send_to(&bytes[..length], to).await;
     }
 }

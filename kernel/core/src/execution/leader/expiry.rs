@@ -204,7 +204,7 @@ impl Leader {
     /// a queued attachment delays the expiry, because it arrived earlier.
     /// The heartbeats of other servers may still be held up in a stalled thread of this process. A
     /// session therefore expires only after a quorum round that began after its deadline: that round
-    /// has passed through the same threads. A stalled listener is an outage (rule R53).
+    /// has passed through the same threads. The listeners have others: see rule R53.
     fn silent_sessions(&self, cx: &Context) -> Vec<SessionId> {
         if !self.executor.may_execute(cx) {
             return Vec::new();

@@ -12,8 +12,8 @@ use crate::mutation::{self, Mutation};
 use crate::state::View;
 
 /// Maximum number of touches that wait for a round. Further ones are dropped: clients send
-/// heartbeats regularly.
-const WAITING_MAX: usize = 16 * 1024;
+/// heartbeats regularly. After an election, each connection of the cluster can have one.
+const WAITING_MAX: usize = 256 * 1024;
 
 /// Heartbeats of clients that one server forwards together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,8 +119,8 @@ impl Touches {
         true
     }
 
-    /// Returns the leader's active time when the last completed round began. All input that arrived
-    /// before then was handled before the round completed.
+    /// Returns the leader's active time when the last completed round began. All messages of peers that
+    /// arrived before then were handled before the round completed.
     pub(super) fn confirmed(&self) -> Tick {
         self.confirmed
     }

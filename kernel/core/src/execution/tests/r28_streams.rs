@@ -70,20 +70,27 @@ fn an_idle_watch_gets_its_progress_with_heartbeats_unless_the_history_runs_away(
     };
     let mut cluster = Cluster::with_limits(3, limits);
     let (idle, mut writer) = (cluster.open(server(2)), cluster.open(server(1)));
+    // A watch with unread frames gets no progress.
+    let read = |cluster: &mut Cluster| {
+        let (stream, bytes) = (idle.stream, usize::MAX);
+        cluster.client_event(server(2), ClientEvent::Drained { stream, bytes });
+        cluster.run();
+        summary(&cluster.frames(&idle))
+    };
     cluster.tell(&idle, watch("/quiet"));
-    cluster.frames(&idle);
+    read(&mut cluster);
     cluster.call_ok(&mut writer, create("/a"));
     cluster.pass_ms(1_500);
-    assert_eq!(summary(&cluster.frames(&idle)), []);
+    assert_eq!(read(&mut cluster), []);
     cluster.heartbeat(&idle, 1);
     cluster.pass_ms(100);
     let progress = ("progress", cluster.last_zxid().0);
-    assert_eq!(summary(&cluster.frames(&idle)), [progress]);
+    assert_eq!(read(&mut cluster), [progress]);
 
     cluster.call_ok(&mut writer, create_sized("/b", 8 * 1024));
     cluster.pass_ms(1_000);
     let progress = ("progress", cluster.last_zxid().0);
-    assert_eq!(summary(&cluster.frames(&idle)), [progress]);
+    assert_eq!(read(&mut cluster), [progress]);
 }
 
 /// A client waits for a lock, is disconnected while the lock is granted, and returns. The events

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::session::interrupted;
 use crate::api::error::ApiError;
 
-/// The least time between two events of progress. The kernel reports it far more often.
+/// The least time between two events of progress. The kernel reports it with each heartbeat.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use folkmoot_core::access::Permitted;
 use folkmoot_core::access::control::{BackUp, Control, Heartbeat, OperatorRequest, Renewal};
-use folkmoot_core::execution::{ClientEvent, ConnectionId};
+use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::client::{ControlReply, ControlRequest};
 use folkmoot_proto::servers::ChangeRefused;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
-use super::{Client, ClientsContext, ClientsEvent, Handle, ListenerEvent, audit};
+use super::{Client, ClientsContext, ClientsEvent, Handle, OperatorEvent, audit, registry};
 use crate::listeners::admission::until_denied;
 use crate::lock::lock;
 use crate::snapshots::transfer::{self, SnapshotError};
@@ -21,9 +21,6 @@ pub(super) struct ControlStream {
     client: Client,
     id: ConnectionId,
     context: ClientsContext,
-    /// A client that floods the server with status requests must not fill the queue that all
-    /// connections share.
-    status_turns: Arc<Semaphore>,
     backup_turns: Arc<Semaphore>,
 }
 
@@ -33,7 +30,6 @@ impl ControlStream {
             client,
             id,
             context,
-            status_turns: Arc::new(Semaphore::new(1)),
             backup_turns: Arc::new(Semaphore::new(1)),
         }
     }
@@ -46,7 +42,16 @@ impl ControlStream {
             let (requests, bytes) = match reader.read::<ControlRequest>().await {
                 Ok(Some(read)) => read,
                 Ok(None) => return client.close(Close::Gone),
-                Err(error) => return client.close(Close::from(error)),
+                Err(error) => {
+                    if !error.is_senders_fault() {
+                        client.handle.wait_for_reason().await;
+                    }
+                    // A second close would hide that the client has closed the connection.
+                    if !client.handle.is_closed() {
+                        client.close(Close::from(error));
+                    }
+                    return;
+                }
             };
             for request in requests {
                 let gate = services.view.gate();
@@ -73,14 +78,12 @@ impl ControlStream {
         match request {
             Control::Operator(_) if !may_begin => {
                 let result = Box::new(Err(ChangeRefused::NotLeading { leader: None }));
-                let reply = ListenerEvent::Reply(self.id, ControlReply::ServersChanged { result });
-                // This fails only while the server stops.
-                let _ = self.context.events.send(reply).await;
+                self.reply(ControlReply::ServersChanged { result }).await;
             }
             _ if !may_begin => self.client.close(Close::NotLogged),
             Control::Hello => {}
             Control::Heartbeat(heartbeat) => self.heartbeat(heartbeat, bytes).await,
-            Control::Operator(request) => self.ask_loop(request).await,
+            Control::Operator(request) => self.ask_network(request).await,
             Control::Renew(renewal) => self.renew(renewal).await,
             Control::BackUp(request) => {
                 let turn = self.backup_turns.clone().acquire_owned().await;
@@ -96,27 +99,36 @@ impl ControlStream {
     async fn heartbeat(&self, heartbeat: Permitted<Heartbeat>, bytes: usize) {
         let Heartbeat { sequence, sessions } = heartbeat.into_inner();
         let rtt_micros = self.client.handle.rtt().as_micros();
-        let event = ClientEvent::Heartbeat {
-            connection: self.id,
+        let heartbeat = registry::Heartbeat {
             sequence,
             arrived: clock::now().tick,
             rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
             sessions,
         };
-        let permit = self.context.services.queue.admit(1, bytes).await;
-        let event = ClientsEvent::Heartbeat(Box::new(event), permit);
+        let permit = self.context.services.queue.admit_heartbeat(bytes).await;
+        let event = ClientsEvent::Heartbeat(self.id, heartbeat, permit);
         self.context.send(event).await;
     }
 
-    async fn ask_loop(&self, request: Permitted<OperatorRequest>) {
-        let event = ListenerEvent::Operator {
-            connection: self.id,
+    /// Waits for the reply, so that a flood of one client's requests leaves room for those of others.
+    async fn ask_network(&self, request: Permitted<OperatorRequest>) {
+        let (reply, replied) = oneshot::channel();
+        let event = OperatorEvent::Request {
             credential: self.client.authenticated.credential.clone(),
             request,
-            turn: self.status_turns.clone().acquire_owned().await.ok(),
+            reply,
         };
-        // This fails only while the server stops.
-        let _ = self.context.events.send(event).await;
+        // These fail only while the server stops.
+        let _ = self.context.operators.send(event).await;
+        if let Ok(reply) = replied.await {
+            self.reply(reply).await;
+        }
+    }
+
+    async fn reply(&self, reply: ControlReply) {
+        self.context
+            .send(ClientsEvent::Reply(Some(self.id), reply))
+            .await;
     }
 
     /// Replaces the certificate of this server.
@@ -137,9 +149,8 @@ impl ControlStream {
                 "an operator has replaced the certificate of this server"
             );
         }
-        let reply = ListenerEvent::Reply(self.id, ControlReply::CertificateRenewed { result });
-        // This fails only while the server stops.
-        let _ = self.context.events.send(reply).await;
+        self.reply(ControlReply::CertificateRenewed { result })
+            .await;
     }
 }
 

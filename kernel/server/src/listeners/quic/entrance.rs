@@ -62,12 +62,12 @@ pub struct Report {
 #[derive(Clone, Debug)]
 pub struct Entrance {
     context: ClientsContext,
-    network: tokio::runtime::Handle,
+    runtime: tokio::runtime::Handle,
 }
 
 impl Entrance {
-    pub(crate) fn new(context: ClientsContext, network: tokio::runtime::Handle) -> Self {
-        Self { context, network }
+    pub(super) fn new(context: ClientsContext, runtime: tokio::runtime::Handle) -> Self {
+        Self { context, runtime }
     }
 
     #[must_use]
@@ -117,7 +117,7 @@ impl Entrance {
         let (ours, theirs) = pipes::Connection::pair();
         let handle = Handle::Pipes(ours, client.from);
         let proved = Some(client.authenticated.clone());
-        let _entered = self.network.enter();
+        let _entered = self.runtime.enter();
         let fatal = &self.context.services.fatal;
         fatal.spawn(serve(handle, proved, self.context.clone()));
         theirs
@@ -155,7 +155,7 @@ mod tests {
     use folkmoot_core::execution::ClientEvent;
     use folkmoot_proto::client::{ControlReply, ControlRequest};
 
-    use super::super::{Clients, ListenerEvent};
+    use super::super::Clients;
     use super::*;
     use crate::services::ToExecution;
 
@@ -178,10 +178,7 @@ mod tests {
 
         let (mut clients, mut inputs) = (Clients::new(1 << 20), Vec::new());
         let mut next_input = async || loop {
-            let Some(ListenerEvent::Clients(event)) = events.recv().await else {
-                panic!("an event of a client");
-            };
-            clients.handle(event, None, &mut inputs);
+            clients.handle(events.recv().await.unwrap(), &mut inputs);
             if let Some(ToExecution::Input(ExecutionInput::Client(event), _)) = inputs.pop() {
                 return event;
             }

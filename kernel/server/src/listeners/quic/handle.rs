@@ -13,6 +13,9 @@ use crate::transport;
 use crate::transport::close::{Close, close_quietly};
 use crate::transport::stream::{Sink, Source};
 
+/// The time after which a stream counts as lost alone.
+const REASON_TIMEOUT: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Debug)]
 pub(super) enum Handle {
     Quic(quinn::Connection),
@@ -103,6 +106,14 @@ impl Handle {
             Self::Quic(connection) => connection.close_reason().is_some(),
             Self::Tcp(connection) => connection.is_closed(),
             Self::Pipes(connection, _) => connection.close_reason().is_some(),
+        }
+    }
+
+    /// Waits for the reason why a stream was lost. Over TCP, its reader can be faster than the task that
+    /// records the end of the connection.
+    pub(super) async fn wait_for_reason(&self) {
+        if let Self::Tcp(connection) = self {
+            let _ = tokio::time::timeout(REASON_TIMEOUT, connection.ended()).await;
         }
     }
 

@@ -5,12 +5,14 @@ mod audit;
 mod control;
 mod entrance;
 mod handle;
+mod handshakes;
 mod hello;
 mod output;
 mod pacing;
 mod registry;
 mod reports;
-pub(crate) mod tcp;
+mod tcp;
+mod thread;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -19,12 +21,13 @@ use std::time::Duration;
 
 use folkmoot_core::access::Permitted;
 use folkmoot_core::access::control::OperatorRequest;
-use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
+use folkmoot_core::execution::{ConnectionId, StreamId};
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, ServerId};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::buffers::Meter;
 use crate::config::Tls;
@@ -40,42 +43,36 @@ use crate::transport::stream::{FrameReader, Outgoing, Sink, Source};
 use control::ControlStream;
 pub use entrance::{Admitted, Entrance, NotAdmitted, Presented, Report};
 use handle::Handle;
-pub(crate) use output::Frames;
-pub(crate) use registry::Clients;
-use registry::{Connection, SessionStream};
+use handshakes::Handshakes;
+pub(crate) use output::{TurnReceiver, mailbox};
+use registry::{Clients, Connection, Heartbeat, SessionStream};
 pub(crate) use reports::Answers;
+pub(crate) use thread::{ClientsLink, ClientsThread, threads};
 
-/// Maximum number of client connections to one server.
-const CONNECTIONS_MAX: usize = 16 * 1024;
 /// The number of unfinished handshakes beyond which a client must first prove its address. Packets
 /// with forged addresses could otherwise take the place of all connections.
 const HANDSHAKES_MAX: usize = 512;
-/// A connection is closed if the client does not send its hello within this time.
+/// A connection is closed if its handshake, or then its hello, takes longer.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a client that is no longer admitted receives its last frames, such as the ends
 /// of its watches.
 const LAST_FRAMES: Duration = Duration::from_millis(200);
 
-/// An event of this listener, for the network thread's loop.
+/// A question that only the network thread can answer.
 #[derive(Debug)]
-pub(crate) enum ListenerEvent {
-    Clients(ClientsEvent),
-    /// The connection's next request waits until `turn` is dropped.
-    Operator {
-        connection: ConnectionId,
+pub(crate) enum OperatorEvent {
+    Request {
         credential: Arc<Credential>,
         request: Permitted<OperatorRequest>,
-        turn: Option<OwnedSemaphorePermit>,
+        reply: oneshot::Sender<ControlReply>,
     },
-    /// The reply to a request that needs nothing from the network thread.
-    Reply(ConnectionId, ControlReply),
     /// A client needs the reports of all servers.
     Reports(Answers),
 }
 
 /// An event of a client connection, for [`Clients`].
 #[derive(Debug)]
-pub(crate) enum ClientsEvent {
+enum ClientsEvent {
     /// A client has sent its hello.
     Opened(ConnectionId, Connection),
     /// A client has opened a session's stream.
@@ -91,7 +88,9 @@ pub(crate) enum ClientsEvent {
         stream: StreamId,
         by_client: bool,
     },
-    Heartbeat(Box<ClientEvent>, Option<OwnedSemaphorePermit>),
+    Heartbeat(ConnectionId, Heartbeat, Option<OwnedSemaphorePermit>),
+    /// A frame for one control stream, or for all.
+    Reply(Option<ConnectionId>, ControlReply),
     /// The client closed the connection, or the connection was lost.
     Closed {
         connection: ConnectionId,
@@ -99,35 +98,35 @@ pub(crate) enum ClientsEvent {
     },
 }
 
+/// The servers for clients, with their addresses.
+type Servers = Vec<(ServerId, String)>;
+
 /// The content of the server's answer to a hello.
 #[derive(Debug)]
 pub(crate) struct Greeting {
     cluster: ClusterId,
     server: ServerId,
-    /// The servers for clients, with their addresses.
-    servers: Mutex<Vec<(ServerId, String)>>,
+    servers: watch::Sender<Servers>,
 }
 
 impl Greeting {
-    pub(crate) fn new(cluster: ClusterId, server: ServerId) -> Self {
+    fn new(cluster: ClusterId, server: ServerId) -> Self {
         Self {
             cluster,
             server,
-            servers: Mutex::default(),
+            servers: watch::Sender::default(),
         }
     }
 
-    /// Sets the servers. Returns the answer with them if they have changed.
-    pub(crate) fn set_servers(&self, servers: Vec<(ServerId, String)>) -> Option<ControlReply> {
-        let mut known = lock(&self.servers);
-        let has_changed = *known != servers;
-        *known = servers;
-        drop(known);
-        has_changed.then(|| self.welcome())
+    /// Sets the servers. All clients get them if they have changed.
+    pub(crate) fn set_servers(&self, servers: Servers) {
+        if *self.servers.borrow() != servers {
+            self.servers.send_replace(servers);
+        }
     }
 
     fn welcome(&self) -> ControlReply {
-        let servers = lock(&self.servers);
+        let servers = self.servers.borrow();
         ControlReply::Welcome {
             cluster: self.cluster,
             server: self.server,
@@ -139,7 +138,7 @@ impl Greeting {
 /// Bytes that were sent on session streams since they were last taken. Execution subtracts them
 /// from the buffers of watches.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Drained(Arc<Mutex<HashMap<StreamId, usize>>>);
+struct Drained(Arc<Mutex<HashMap<StreamId, usize>>>);
 
 impl Drained {
     fn add(&self, stream: StreamId, bytes: usize) {
@@ -155,19 +154,21 @@ impl Drained {
 
 /// The files with this server's certificate, and what it must contain.
 #[derive(Debug)]
-pub(crate) struct OwnCertificate {
+struct OwnCertificate {
     /// Locked while they are replaced: two replacements at once could mix their files.
-    pub(crate) files: Mutex<Tls>,
-    pub(crate) server: ServerId,
-    pub(crate) protocol: Version,
+    files: Mutex<Tls>,
+    server: ServerId,
+    protocol: Version,
 }
 
 /// Values shared by the tasks of all client connections.
 #[derive(Clone, Debug)]
-pub(crate) struct ClientsContext {
-    events: mpsc::Sender<ListenerEvent>,
-    pub(crate) greeting: Arc<Greeting>,
-    pub(crate) drained: Drained,
+struct ClientsContext {
+    events: mpsc::Sender<ClientsEvent>,
+    operators: mpsc::Sender<OperatorEvent>,
+    greeting: Arc<Greeting>,
+    drained: Drained,
+    handshakes: Arc<Handshakes>,
     backups: Arc<Semaphore>,
     certificate: Arc<OwnCertificate>,
     reports: Arc<reports::Kept>,
@@ -176,39 +177,47 @@ pub(crate) struct ClientsContext {
 }
 
 impl ClientsContext {
-    pub(crate) fn new(
-        events: mpsc::Sender<ListenerEvent>,
+    fn new(
+        (events, operators): (mpsc::Sender<ClientsEvent>, mpsc::Sender<OperatorEvent>),
         greeting: Greeting,
         certificate: OwnCertificate,
-        endpoint: &str,
+        (endpoint, threads): (&str, usize),
         services: &Services,
         ids: Ids,
     ) -> Self {
+        let (services, threads) = (Arc::new(services.clone()), threads.try_into());
+        let handshakes = Handshakes::new(threads.unwrap_or(u32::MAX), services.clone());
         Self {
             events,
+            operators,
+            handshakes: Arc::new(handshakes),
             greeting: Arc::new(greeting),
             drained: Drained::default(),
             backups: Arc::new(Semaphore::new(1)),
             certificate: Arc::new(certificate),
             reports: Arc::new(reports::Kept::new(endpoint)),
-            services: Arc::new(services.clone()),
+            services,
             ids,
         }
     }
 
     async fn send(&self, event: ClientsEvent) {
         // This fails only while the server stops.
-        let _ = self.events.send(ListenerEvent::Clients(event)).await;
+        let _ = self.events.send(event).await;
     }
 }
 
-/// Returns whether the server can take another connection, over either transport.
-fn has_room(quic: &quinn::Endpoint, context: &ClientsContext) -> bool {
-    quic.open_connections() + context.services.tcp.connections() <= CONNECTIONS_MAX
+/// Sends each new list of servers to all clients, behind the events of those that have the former one.
+async fn announce_servers(context: ClientsContext) {
+    let mut servers = context.greeting.servers.subscribe();
+    while servers.changed().await.is_ok() {
+        let welcome = context.greeting.welcome();
+        context.send(ClientsEvent::Reply(None, welcome)).await;
+    }
 }
 
 /// Accepts clients until the endpoint is closed.
-pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
+async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
     // Each unfinished handshake has a clone.
     let handshakes = Arc::new(());
     while let Some(incoming) = endpoint.accept().await {
@@ -217,19 +226,21 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
             let _ = incoming.retry();
             continue;
         }
-        if !has_room(&endpoint, &context) {
-            tracing::warn!(from = %incoming.remote_address(), "refused a client: the server has too many client connections");
-            incoming.refuse();
-            continue;
-        }
         let fatal = context.services.fatal.clone();
         let context = context.clone();
         let handshake = handshakes.clone();
         fatal.spawn(async move {
-            let connected = transport::handshake(incoming, "client").await;
+            let urgency = Urgency::find([&incoming.orig_dst_cid()[..]]);
+            let Some(turn) = context.handshakes.turn(urgency).await else {
+                return incoming.refuse();
+            };
+            let (from, accepted) = (incoming.remote_address(), turn.answer(|| incoming.accept()));
+            let connecting = transport::handshake(from, accepted, "client");
+            let connected = tokio::time::timeout(HELLO_TIMEOUT, connecting).await;
             drop(handshake);
-            if let Some(connection) = connected {
-                serve(Handle::Quic(connection), None, context).await;
+            if let Ok(Some(connection)) = connected {
+                // In a box, so that a refused client does not cost its memory.
+                Box::pin(serve(Handle::Quic(connection), None, context)).await;
             }
         });
     }
@@ -282,7 +293,7 @@ async fn serve(connection: Handle, proved: Option<Authenticated>, context: Clien
         streams: Arc::default(),
     };
     let mut evicted = std::pin::pin!(account.evicted());
-    let mut identity = None;
+    let (mut identity, servers) = (None, context.greeting.servers.subscribe());
     let greeted = tokio::select! {
         greeted = hello::greet(&connection, proved, &budget, &context, &mut identity) => greeted,
         () = tokio::time::sleep(HELLO_TIMEOUT) => Err(Close::NoHello),
@@ -319,15 +330,15 @@ async fn serve(connection: Handle, proved: Option<Authenticated>, context: Clien
         std::future::pending().await
     };
     tokio::select! {
-        () = serve_streams(&client, control, reader, budget, context.clone()) => {}
+        () = serve_streams(&client, (control, reader, servers), budget, context.clone()) => {}
         () = ended => {}
     }
 }
 
+/// Serves a connection whose welcome had the `servers`.
 async fn serve_streams(
     client: &Client,
-    control: Outgoing,
-    reader: FrameReader,
+    (control, reader, servers): (Outgoing, FrameReader, watch::Receiver<Servers>),
     budget: Budget,
     context: ClientsContext,
 ) {
@@ -337,8 +348,15 @@ async fn serve_streams(
         client: client.clone(),
         control,
         unread: budget.unread.clone(),
+        is_direct: connection.is_direct(),
+        is_early: !context.services.view.status().has_caught_up,
+        unacknowledged: None,
     };
     context.send(ClientsEvent::Opened(id, opened)).await;
+    if servers.has_changed().unwrap_or(false) {
+        let welcome = context.greeting.welcome();
+        context.send(ClientsEvent::Reply(Some(id), welcome)).await;
+    }
     let control = ControlStream::new(client.clone(), id, context.clone());
     let control = context.services.fatal.spawn(control.serve(reader));
     let mut allowed = transport::SESSION_STREAMS_FIRST;
@@ -427,7 +445,10 @@ async fn read_session(
                 client.close(Close::from(error));
                 break true;
             }
-            Err(_) => break client.handle.is_closed_by_client(),
+            Err(_) => {
+                client.handle.wait_for_reason().await;
+                break client.handle.is_closed_by_client();
+            }
         }
     };
     let by_client = by_client && client.handle.is_direct();
@@ -444,7 +465,7 @@ mod tests {
     use super::*;
 
     /// Returns the context of a server whose threads do not run, and the events for its loop.
-    pub(super) fn context() -> (ClientsContext, mpsc::Receiver<ListenerEvent>) {
+    pub(super) fn context() -> (ClientsContext, mpsc::Receiver<ClientsEvent>) {
         let greeting = Greeting::new(ClusterId([1; 16]), ServerId(1));
         let (events, inbox) = mpsc::channel(1);
         let services = Services::idle().0;
@@ -459,8 +480,8 @@ mod tests {
             protocol: Version::NEWEST,
         };
         let ids = Ids::new(ListenerId(0));
-        let context =
-            ClientsContext::new(events, greeting, certificate, "localhost:1", &services, ids);
+        let (senders, place) = ((events, mpsc::channel(1).0), ("localhost:1", 1));
+        let context = ClientsContext::new(senders, greeting, certificate, place, &services, ids);
         (context, inbox)
     }
 

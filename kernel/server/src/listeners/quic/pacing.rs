@@ -1,7 +1,7 @@
-//! Sends events to a few streams in each turn of the network thread.
+//! Sends events to a few streams in each turn of the loop of clients.
 //!
 //! Tasks run in the order in which they were woken. With all watchers of a change woken at once,
-//! replies and the messages of consensus would wait for thousands of packets.
+//! replies and heartbeats would wait for thousands of packets.
 
 use std::collections::VecDeque;
 

@@ -1,11 +1,11 @@
-//! The open connections and streams of clients, as the network thread's loop knows them.
+//! The open connections and streams of clients, as their loop has registered them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ServerFrame};
-use folkmoot_proto::{ServerId, frame};
+use folkmoot_proto::{ConnEpoch, ServerId, SessionId, Tick, frame};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
 
@@ -13,6 +13,7 @@ use super::output::{Frames, StreamOutput};
 use super::pacing::Pacing;
 use super::{Client, ClientsEvent, Drained, Handle};
 use crate::buffers::Meter;
+use crate::clock;
 use crate::services::ToExecution;
 use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
@@ -26,10 +27,13 @@ const STREAM_WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 const CONNECTION_WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Maximum bytes that wait for a client that does not read its control stream.
 const CONTROL_WAITING_BYTES_MAX: usize = 1024 * 1024;
+/// The age up to which a new leader gets a heartbeat that has no acknowledgement, in milliseconds. It
+/// covers an election. An older one would keep the session of a dead client for much longer.
+const REPEATED_AGE_MS_MAX: u64 = 2_000;
 
 /// The open connections and streams.
 #[derive(Debug)]
-pub(crate) struct Clients {
+pub(super) struct Clients {
     /// The bytes that the windows of all connections share.
     windows_bytes: usize,
     /// The share of each connection.
@@ -38,14 +42,47 @@ pub(crate) struct Clients {
     streams: HashMap<StreamId, SessionStream>,
     of_connection: BTreeSet<(ConnectionId, StreamId)>,
     pacing: Pacing,
+    /// The leader that execution has last reported.
+    leader: Option<ServerId>,
+}
+
+/// The fields of [`ClientEvent::Heartbeat`].
+#[derive(Clone, Debug)]
+pub(super) struct Heartbeat {
+    pub(super) sequence: u64,
+    pub(super) arrived: Tick,
+    pub(super) rtt_micros: u32,
+    pub(super) sessions: Vec<(SessionId, ConnEpoch)>,
+}
+
+impl Heartbeat {
+    fn is_recent(&self, now: Tick) -> bool {
+        now.millis_since(self.arrived) <= REPEATED_AGE_MS_MAX
+    }
+
+    fn input(self, connection: ConnectionId) -> ExecutionInput {
+        ExecutionInput::Client(ClientEvent::Heartbeat {
+            connection,
+            sequence: self.sequence,
+            arrived: self.arrived,
+            rtt_micros: self.rtt_micros,
+            sessions: self.sessions,
+        })
+    }
 }
 
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(super) struct Connection {
     pub(super) client: Client,
     pub(super) control: Outgoing,
     /// Bytes that wait for the client on all its streams.
     pub(super) unread: Meter,
+    /// See [`Handle::is_direct`].
+    pub(super) is_direct: bool,
+    /// The server had not caught up since its start.
+    pub(super) is_early: bool,
+    /// A heartbeat that may be lost with the leader.
+    pub(super) unacknowledged: Option<Heartbeat>,
 }
 
 impl Connection {
@@ -62,7 +99,7 @@ impl Connection {
 }
 
 #[derive(Debug)]
-pub(crate) struct SessionStream {
+pub(super) struct SessionStream {
     pub(super) connection: ConnectionId,
     pub(super) outgoing: Outgoing,
     pub(super) tasks: [AbortHandle; 2],
@@ -85,7 +122,7 @@ impl SessionStream {
 }
 
 impl Clients {
-    pub(crate) fn new(windows_bytes: usize) -> Self {
+    pub(super) fn new(windows_bytes: usize) -> Self {
         Self {
             windows_bytes,
             window_bytes: 0,
@@ -93,6 +130,7 @@ impl Clients {
             streams: HashMap::new(),
             of_connection: BTreeSet::new(),
             pacing: Pacing::default(),
+            leader: None,
         }
     }
 
@@ -109,19 +147,26 @@ impl Clients {
         new.set_windows(self.window_bytes);
     }
 
-    /// Handles an event, and adds inputs for execution to `inputs`. `leader` is sent to new
-    /// connections.
-    pub(crate) fn handle(
-        &mut self,
-        event: ClientsEvent,
-        leader: Option<ServerId>,
-        inputs: &mut Vec<ToExecution>,
-    ) {
+    /// Returns whether execution must get an event at once. An HTTP client waits for its heartbeat.
+    pub(super) fn is_urgent(&self, event: &ClientsEvent) -> bool {
+        let ClientsEvent::Heartbeat(connection, ..) = event else {
+            return true;
+        };
+        let connection = self.connections.get(connection);
+        connection.is_some_and(|open| !open.is_direct)
+    }
+
+    /// Handles an event, and adds inputs for execution to `inputs`.
+    pub(super) fn handle(&mut self, event: ClientsEvent, inputs: &mut Vec<ToExecution>) {
         match event {
             ClientsEvent::Opened(connection, opened) => {
+                // A client leaves a working server for this one only if it reports a leader.
+                let leader = self
+                    .leader
+                    .filter(|_| !(opened.is_direct && opened.is_early));
                 let reply = ControlReply::Leader { leader };
                 let _ = opened.control.push_frame(&reply, opened.client.version);
-                if opened.client.handle.is_direct() {
+                if opened.is_direct {
                     self.share_windows(&opened.client.handle);
                 }
                 self.connections.insert(connection, opened);
@@ -143,13 +188,54 @@ impl Clients {
                     inputs.push(ExecutionInput::Client(event).into());
                 }
             }
-            ClientsEvent::Heartbeat(event, permit) => {
-                inputs.push(ToExecution::Input(ExecutionInput::Client(*event), permit));
+            ClientsEvent::Heartbeat(connection, heartbeat, permit) => {
+                self.keep(connection, &heartbeat);
+                inputs.push(ToExecution::Input(heartbeat.input(connection), permit));
             }
+            ClientsEvent::Reply(connection, reply) => self.send_on_controls(connection, &reply),
             ClientsEvent::Closed {
                 connection,
                 by_client,
             } => self.closed(connection, by_client, inputs),
+        }
+    }
+
+    /// Keeps a heartbeat for all sessions of a connection until it is acknowledged. That of a new
+    /// session has only this one, and a faulty client could name any number.
+    fn keep(&mut self, id: ConnectionId, heartbeat: &Heartbeat) {
+        let named = heartbeat.sessions.len();
+        let streams = (id, StreamId(0))..=(id, StreamId(u64::MAX));
+        let streams = self.of_connection.range(streams).take(named).count();
+        if let Some(connection) = self.connections.get_mut(&id)
+            && connection.is_direct
+            && named == streams
+        {
+            let kept = connection.unacknowledged.as_ref();
+            if kept.is_none_or(|kept| {
+                kept.sessions.len() <= named || !kept.is_recent(heartbeat.arrived)
+            }) {
+                connection.unacknowledged = Some(heartbeat.clone());
+            }
+        }
+    }
+
+    /// Gives a new leader the heartbeats that were lost with the former one, or arrived without one.
+    /// Their clients would otherwise all move to other servers, although this one works. The relay of
+    /// HTTP repeats its own.
+    fn leader_changed(&mut self, leader: Option<ServerId>, inputs: &mut Vec<ToExecution>) {
+        self.leader = leader;
+        let (notice, now) = (ControlReply::Leader { leader }, clock::now().tick);
+        for (&id, connection) in &self.connections {
+            let kept = connection.unacknowledged.as_ref();
+            let repeated = kept.filter(|kept| leader.is_some() && kept.is_recent(now));
+            inputs.extend(repeated.map(|kept| kept.clone().input(id).into()));
+            // The libraries only log the notice, so it leaves with the next acknowledgement.
+            let mut bytes = Vec::new();
+            let _ = frame::encode(&notice, connection.client.version, &mut bytes);
+            connection.check(connection.control.push_quietly(&bytes));
+            if !connection.is_direct {
+                connection.control.wake();
+            }
         }
     }
 
@@ -205,12 +291,12 @@ impl Clients {
     }
 
     /// Sends the waiting events of some streams. Returns whether others are left.
-    pub(crate) fn send_events(&mut self) -> bool {
+    pub(super) fn send_events(&mut self) -> bool {
         self.pacing.turn()
     }
 
     /// Reports the bytes that were sent since the last call to execution.
-    pub(crate) fn drained(&self, drained: &Drained, inputs: &mut Vec<ToExecution>) {
+    pub(super) fn drained(&self, drained: &Drained, inputs: &mut Vec<ToExecution>) {
         for (stream, bytes) in drained.take() {
             if self
                 .streams
@@ -223,17 +309,40 @@ impl Clients {
         }
     }
 
-    /// Sends the frames of a turn of execution.
-    pub(crate) fn send(&mut self, frames: &Frames, inputs: &mut Vec<ToExecution>) {
+    /// Sends the frames of a turn of execution. Returns whether it expects a report on some of them.
+    pub(super) fn send(&mut self, frames: &Frames, inputs: &mut Vec<ToExecution>) -> bool {
+        let is_metered = frames.streams.values().any(|stream| stream.is_metered);
+        // The progress of idle watches shares the packet of an acknowledgement.
+        let answered = frames.controls.iter().filter(|_| is_metered);
+        let answered = answered.filter_map(|(connection, _)| *connection).collect();
         for stream in frames.streams.values() {
-            self.send_on_stream(stream, inputs);
+            self.send_on_stream(stream, &answered, inputs);
         }
         for (connection, reply) in &frames.controls {
+            match (*connection, reply) {
+                (None, &ControlReply::Leader { leader }) => {
+                    self.leader_changed(leader, inputs);
+                    continue;
+                }
+                (Some(id), ControlReply::HeartbeatAck { sequence, .. }) => {
+                    if let Some(open) = self.connections.get_mut(&id) {
+                        open.unacknowledged
+                            .take_if(|kept| kept.sequence == *sequence);
+                    }
+                }
+                _ => {}
+            }
             self.send_on_controls(*connection, reply);
         }
+        is_metered
     }
 
-    fn send_on_stream(&mut self, output: &StreamOutput, inputs: &mut Vec<ToExecution>) {
+    fn send_on_stream(
+        &mut self,
+        output: &StreamOutput,
+        answered: &HashSet<ConnectionId>,
+        inputs: &mut Vec<ToExecution>,
+    ) {
         let stream = output.stream;
         let Some(session) = self.streams.get_mut(&stream) else {
             return;
@@ -245,9 +354,10 @@ impl Clients {
             let identity = client.map(Client::identity);
             tracing::warn!(identity, "refused a read or a watch: {reason}");
         }
+        let leaves_now = output.has_reply || answered.contains(&session.connection);
         let waiting = match output.frames.is_empty() {
             true => 0,
-            false => (self.pacing).push(&session.outgoing, &output.frames, output.has_reply),
+            false => (self.pacing).push(&session.outgoing, &output.frames, leaves_now),
         };
         let is_read = waiting <= STREAM_WAITING_BYTES_MAX
             && connection.is_none_or(|connection| connection.check(0));
@@ -273,7 +383,7 @@ impl Clients {
     }
 
     /// Sends a frame on the control stream of one connection, or of all connections.
-    pub(crate) fn send_on_controls(&self, connection: Option<ConnectionId>, reply: &ControlReply) {
+    fn send_on_controls(&self, connection: Option<ConnectionId>, reply: &ControlReply) {
         let one = connection.map(|connection| self.connections.get(&connection));
         let all = one.is_none().then(|| self.connections.values());
         for connection in one.flatten().into_iter().chain(all.into_iter().flatten()) {
@@ -284,12 +394,14 @@ impl Clients {
                 Ok(waiting) => _ = connection.check(waiting),
                 Err(error) => tracing::error!(%error, "cannot encode a control frame"),
             }
+            // The notice of a new leader can be in the queue, without having woken the writer.
+            connection.control.wake();
         }
     }
 
     /// Closes all streams with a reason, because the server is stopping. The sessions continue to
     /// exist.
-    pub(crate) fn stop(&mut self, reason: &str) {
+    pub(super) fn stop(&mut self, reason: &str) {
         let frame = ServerFrame::Closing {
             reason: Closure::Other(reason.to_owned()),
         };
@@ -307,6 +419,74 @@ impl Clients {
                 .control
                 .push_frame(&closing, connection.client.version);
             connection.control.finish();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::handshake::Version;
+
+    use super::*;
+    use crate::listeners::admission::Authenticated;
+
+    const ID: ConnectionId = ConnectionId(1);
+
+    fn with_one_session() -> Clients {
+        let from = "127.0.0.1:1".parse().unwrap();
+        let client = Client {
+            handle: Handle::Pipes(folkmoot_io::pipes::Connection::pair().0, from),
+            version: Version::NEWEST,
+            authenticated: Authenticated::anonymous("client", from),
+        };
+        let connection = Connection {
+            client,
+            control: Outgoing::default(),
+            unread: Meter::default(),
+            is_direct: true,
+            is_early: false,
+            unacknowledged: None,
+        };
+        let mut clients = Clients::new(1 << 20);
+        clients.handle(ClientsEvent::Opened(ID, connection), &mut Vec::new());
+        clients.of_connection.insert((ID, StreamId(1)));
+        clients
+    }
+
+    /// Passes on a control frame, and returns the number of inputs that it causes.
+    fn send(clients: &mut Clients, to: Option<ConnectionId>, reply: ControlReply) -> usize {
+        let (mut frames, mut inputs) = (Frames::default(), Vec::new());
+        frames.controls.push((to, reply));
+        clients.send(&frames, &mut inputs);
+        inputs.len()
+    }
+
+    #[test]
+    fn a_new_leader_gets_the_heartbeats_that_have_no_acknowledgement() {
+        let mut clients = with_one_session();
+        let heartbeat = Heartbeat {
+            sequence: 7,
+            // No pause of this test makes it too old.
+            arrived: clock::now().tick.plus_millis(3_600_000),
+            rtt_micros: 0,
+            sessions: vec![(SessionId(1), ConnEpoch(1))],
+        };
+        assert!(!heartbeat.is_recent(heartbeat.arrived.plus_millis(REPEATED_AGE_MS_MAX + 1)));
+        clients.handle(
+            ClientsEvent::Heartbeat(ID, heartbeat, None),
+            &mut Vec::new(),
+        );
+        let elect =
+            |clients: &mut Clients, leader| send(clients, None, ControlReply::Leader { leader });
+        assert_eq!(elect(&mut clients, None), 0);
+        for (sequence, repeated) in [(6, 1), (7, 0)] {
+            let sessions = Vec::new();
+            send(
+                &mut clients,
+                Some(ID),
+                ControlReply::HeartbeatAck { sequence, sessions },
+            );
+            assert_eq!(elect(&mut clients, Some(ServerId(2))), repeated);
         }
     }
 }

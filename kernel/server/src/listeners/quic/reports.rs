@@ -10,7 +10,7 @@ use folkmoot_proto::health::ServerHealth;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep_until};
 
-use super::{ClientsContext, ListenerEvent, Report};
+use super::{ClientsContext, OperatorEvent, Report};
 use crate::transport::close::Close;
 
 /// The time for which the reports of all servers are used again. It bounds the work that clients
@@ -72,7 +72,7 @@ impl ClientsContext {
             let mut last = self.reports.last.lock().await;
             let began = Instant::now();
             let Some(round) = last.as_ref().filter(|round| round.kept_until > began) else {
-                let reports = collect(&self.events, &self.reports.endpoint).await;
+                let reports = collect(&self.operators, &self.reports.endpoint).await;
                 *last = Some(Round {
                     began,
                     kept_until: Instant::now() + REPORTS_KEPT,
@@ -92,11 +92,11 @@ impl ClientsContext {
 
 /// Runs a round, and returns a report for each server. `endpoint` stands for this server while its
 /// log does not list it.
-async fn collect(events: &mpsc::Sender<ListenerEvent>, endpoint: &str) -> Vec<Report> {
+async fn collect(events: &mpsc::Sender<OperatorEvent>, endpoint: &str) -> Vec<Report> {
     let (sender, mut arrivals) = mpsc::unbounded_channel();
     let (mut endpoints, mut answers) = (BTreeMap::new(), BTreeMap::new());
     let round = async {
-        events.send(ListenerEvent::Reports(sender)).await.ok()?;
+        events.send(OperatorEvent::Reports(sender)).await.ok()?;
         let (here, own) = arrivals.recv().await?;
         endpoints.insert(here, endpoint.to_owned());
         let listed = own.iter().flat_map(|(status, _)| &status.members).flatten();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use folkmoot_io::tcp::{self, Activity, Reader, Socket, Writer};
+use folkmoot_io::urgency::{BUSY_ALERT, Urgency};
 use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::frame;
 use folkmoot_proto::handshake::{Protocol, Version};
@@ -17,10 +18,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::{Client, ClientsContext, HANDSHAKES_MAX, HELLO_TIMEOUT, Handle, has_room, serve};
+use super::{Client, ClientsContext, HANDSHAKES_MAX, HELLO_TIMEOUT, Handle, serve};
 use crate::transport::tcp::Arrivals;
 use crate::transport::{CLIENT_WINDOW_BYTES_MIN, SESSION_STREAMS_MAX};
 
@@ -32,6 +33,8 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The time after which data that has no reply yet is acknowledged. A client's ping waits behind its
 /// upload, and it would take the server for silent.
 const ACKNOWLEDGE_AFTER: Duration = Duration::from_millis(25);
+/// The least time without data after which a connection ends. Clients of earlier releases name none.
+const IDLE_MIN: Duration = Duration::from_secs(10);
 /// The size of a request's head, as HTTP/2 counts it.
 const HEAD_BYTES_MAX: u32 = 1024;
 /// The memory for the bookkeeping of small frames that wait to be read. It suffices for one on each
@@ -141,6 +144,11 @@ impl Connection {
         end(&self.state, End::ByServer(reason));
     }
 
+    pub(super) async fn ended(&self) {
+        let mut state = self.state.subscribe();
+        let _ = state.wait_for(|state| state.end.is_some()).await;
+    }
+
     pub(super) fn is_closed(&self) -> bool {
         self.state.borrow().end.is_some()
     }
@@ -151,14 +159,16 @@ impl Connection {
 }
 
 /// Accepts clients until the task is aborted.
-pub(crate) async fn accept(mut arrivals: Arrivals, quic: quinn::Endpoint, context: ClientsContext) {
+pub(super) async fn accept(mut arrivals: Arrivals, context: ClientsContext) {
     let strangers = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     // Further clients wait in the socket's backlog.
     while let Ok(slot) = strangers.clone().acquire_owned().await {
         let (socket, from) = arrivals.next().await;
-        let port = &context.services.tcp;
-        let Some(counted) = has_room(&quic, &context).then(|| port.count()).flatten() else {
-            tracing::warn!(%from, "refused a client: the server has too many client connections");
+        let Some(counted) = context.services.tcp.count() else {
+            context.handshakes.refused(
+                "this server refuses connections over TCP, because they have a quarter of its open \
+                 files: raise the limit, with LimitNOFILE or ulimit -n",
+            );
             continue;
         };
         let (tls, own) = (arrivals.tls(), context.clone());
@@ -198,12 +208,12 @@ async fn stays_a_stranger(slot: OwnedSemaphorePermit, state: &watch::Sender<Stat
 async fn connect(
     socket: TcpStream,
     from: SocketAddr,
-    tls: TlsAcceptor,
+    tls: Arc<rustls::ServerConfig>,
     state: &watch::Sender<State>,
     context: ClientsContext,
 ) -> io::Result<()> {
     let activity = Arc::<Activity>::default();
-    let handshake = tls.accept(Socket::new(socket, activity.clone())?).await;
+    let handshake = handshake(Socket::new(socket, activity.clone())?, tls, &context).await;
     let mut tls = handshake.inspect_err(|error| {
         // Probes of load balancers, and clients that have chosen another way, just leave.
         if error.kind() == io::ErrorKind::InvalidData {
@@ -218,6 +228,24 @@ async fn connect(
         end(state, End::ByClient);
     }
     ended.map_err(io::Error::other)
+}
+
+/// Reads the client's first message, and answers it in its turn.
+async fn handshake(
+    socket: Socket,
+    tls: Arc<rustls::ServerConfig>,
+    context: &ClientsContext,
+) -> io::Result<TlsStream<Socket>> {
+    let mut first = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
+    let urgency = Urgency::find(first.client_hello().alpn().into_iter().flatten());
+    if let Some(turn) = context.handshakes.turn(urgency).await {
+        return turn.answer(|| first.into_stream(tls)).await;
+    }
+    // Earlier releases would report that this port is not one for clients.
+    if urgency != Urgency::Unknown {
+        first.io.write_all(&BUSY_ALERT).await?;
+    }
+    Err(io::ErrorKind::ConnectionRefused.into())
 }
 
 /// Runs HTTP/2, and has the listener serve its streams.
@@ -242,6 +270,9 @@ async fn multiplex(
     if first.uri().path() != tcp::CONNECTION {
         return Err(h2::Reason::PROTOCOL_ERROR.into());
     }
+    let idle_ms = first.headers().get(tcp::IDLE_MS);
+    let idle_ms = idle_ms.and_then(|text| text.to_str().ok()?.parse().ok());
+    let idle = Duration::from_millis(idle_ms.unwrap_or(0)).clamp(IDLE_MIN, tcp::IDLE_MAX);
     drop(first);
     let mut own = Writer(respond.send_response(Response::new(()), false)?);
     let fatal = context.services.fatal.clone();
@@ -259,7 +290,7 @@ async fn multiplex(
     tokio::select! {
         biased;
         routed = route(&mut http, connection, routes) => routed?,
-        () = activity.keep_alive(pings, tcp::IDLE_MAX) => {}
+        () = activity.keep_alive(pings, idle) => {}
         () = acknowledging => {}
     }
     let Some(End::ByServer(reason)) = connection.state.borrow().end.clone() else {

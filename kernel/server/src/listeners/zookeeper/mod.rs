@@ -40,7 +40,7 @@ use crate::clock;
 use crate::config::ZooKeeper;
 use crate::error::RunError;
 use crate::listeners::admission::{Rejection, denied_read, has_passed, until_denied};
-use crate::listeners::{Ids, Listener, quic};
+use crate::listeners::{Ids, Listener};
 use crate::lock::lock;
 use crate::services::{Services, ToExecution};
 use crate::transport::stream::Outgoing;
@@ -95,7 +95,7 @@ impl Listener for GatewayLink {
 
     /// Most writes come from the clients of other servers, and no client of this one watches them.
     /// The caller handles these itself if the gateway is idle, which costs less than waking it.
-    fn end_turn(&mut self, _: &mut quic::Frames) {
+    fn end_turn(&mut self) {
         if self.turn.is_empty() {
             return;
         }

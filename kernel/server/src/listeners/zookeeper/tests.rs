@@ -18,7 +18,7 @@ fn gateway() -> (GatewayLink, ZooKeeperThread) {
 
 fn send(link: &mut GatewayLink, action: ExecutionAction) {
     link.push(action);
-    link.end_turn(&mut quic::Frames::default());
+    link.end_turn();
 }
 
 fn unwatched_change(zxid: u64) -> ExecutionAction {

@@ -1,0 +1,254 @@
+//! Attempts to connect: to the addresses of one endpoint, and to one endpoint after the other.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_io::names::Names;
+use folkmoot_io::urgency::Urgency;
+use folkmoot_proto::ClusterId;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::error::AttemptError;
+use crate::transport::fallback::{Answer, Dial, TURNS};
+use crate::transport::link::Greeted;
+use crate::transport::patience::{Patience, lapse, limit};
+use crate::transport::renewal::Renewal;
+use crate::transport::sockets::Sockets;
+use crate::transport::wire::{CLOSED, failed};
+
+/// The time limit for connecting to one endpoint, once its name is resolved.
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time limit for all addresses of an endpoint. It is shorter than [`ATTEMPT_TIMEOUT`], so that
+/// the error of an address is reported and not the timeout.
+const ADDRESSES_TIMEOUT: Duration = Duration::from_millis(1800);
+
+/// The usual delay after which the next endpoint, or the next address of a name, is tried in parallel.
+/// It exceeds the round trip to a server on another continent.
+const STAGGER: Duration = Duration::from_millis(200);
+
+#[derive(Clone)]
+pub(super) struct Dialler {
+    pub(super) renewal: Arc<Renewal>,
+    pub(super) names: Names,
+    /// The time limit for a name. The second of two name servers is asked only after five seconds.
+    pub(super) resolve_timeout: Duration,
+    /// The cluster to which the server must belong.
+    pub(super) cluster: Option<ClusterId>,
+    pub(super) closing: watch::Sender<bool>,
+    pub(super) sockets: Arc<Sockets>,
+    pub(super) urgency: Urgency,
+    pub(super) patience: Arc<Patience>,
+}
+
+impl Dialler {
+    /// Resolves a name. Then connects to the first of its addresses that answers, and passes the
+    /// connection to `then`, both `within` this time.
+    pub(super) async fn attempt<T, Then: Future<Output = Result<T, AttemptError>>>(
+        &self,
+        endpoint: &str,
+        within: Duration,
+        then: impl FnOnce(Greeted) -> Then,
+    ) -> Result<T, AttemptError> {
+        if *self.closing.borrow() {
+            return Err(failed(CLOSED.to_owned()));
+        }
+        let found = timeout(self.resolve_timeout, self.names.addresses(endpoint));
+        let found = match found.await {
+            Ok(found) => found.map_err(|error| error.to_string()),
+            Err(_) => Err("no name server answers".to_owned()),
+        };
+        let mut addresses = found.map_err(|reason| AttemptError::Unresolved { reason })?;
+        // Try one address of each family first, because often one family has no route.
+        if let Some(first) = addresses.first().map(SocketAddr::is_ipv4)
+            && let Some(other) = addresses.iter().position(|a| a.is_ipv4() != first)
+        {
+            addresses.swap(1, other);
+        }
+        self.renewal.renew().await;
+        let attempt = async { then(self.connect_any(addresses).await?).await };
+        let result = limit(within, TURNS + 4, attempt).await;
+        result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
+    }
+
+    async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Answer {
+        let until = Instant::now() + ADDRESSES_TIMEOUT;
+        let attempts = addresses.into_iter().map(|address| {
+            // `close` may have missed a new socket.
+            let socket = self.sockets.towards(address);
+            let socket = socket.filter(|_| !*self.closing.borrow());
+            let dial = Dial {
+                address,
+                socket,
+                settings: self.renewal.settings(),
+                urgency: self.urgency,
+                patience: self.patience.clone(),
+                cluster: self.cluster,
+                closing: self.closing.subscribe(),
+            };
+            dial.run(until, ADDRESSES_TIMEOUT)
+        });
+        let mut failed = Vec::new();
+        // Unless a server is busy, the attempts that have begun end by themselves, with their errors.
+        let first = first_of(
+            attempts.collect(),
+            &self.patience,
+            AttemptError::is_busy,
+            &mut failed,
+        );
+        let first = limit(ADDRESSES_TIMEOUT + STAGGER / 2, TURNS + 2, first).await;
+        first.flatten().unwrap_or_else(|| {
+            let after = ADDRESSES_TIMEOUT;
+            let silence = AttemptError::NoAnswer { after };
+            // A server's rejection is more helpful than an address that cannot be reached.
+            let rank =
+                |error: &AttemptError| (error.is_retryable(), !error.is_busy(), *error == silence);
+            Err(failed.into_iter().min_by_key(rank).unwrap_or(silence))
+        })
+    }
+}
+
+/// Returns the result of the first attempt that succeeds. Attempts start at intervals of [`STAGGER`],
+/// or of more while servers are slow. The errors of attempts that fail before are added to `failed`.
+///
+/// If a server `is_busy`, this does not wait long for silent ones: the next round is the better chance.
+pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(
+    attempts: Vec<impl Future<Output = Result<T, E>> + Send + 'static>,
+    patience: &Patience,
+    is_busy: fn(&E) -> bool,
+    failed: &mut Vec<E>,
+) -> Option<T> {
+    let (mut attempts, mut running) = (attempts.into_iter(), JoinSet::new());
+    loop {
+        let has_begun = attempts.next().map(|next| running.spawn(next)).is_some();
+        let mut pause = pin!(async {
+            match has_begun {
+                true => patience.wait(STAGGER).await,
+                // The last attempt gets the turns for the rest of its handshake.
+                false => lapse(2 * STAGGER, TURNS).await,
+            }
+        });
+        loop {
+            tokio::select! {
+                biased;
+                joined = running.join_next(), if !running.is_empty() || attempts.len() == 0 => {
+                    // A task fails only while the runtime is being shut down.
+                    match joined?.ok()? {
+                        Ok(first) => return Some(first),
+                        Err(error) => failed.push(error),
+                    }
+                }
+                () = &mut pause => break,
+            }
+        }
+        if !has_begun && failed.iter().any(is_busy) {
+            return None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, UdpSocket};
+
+    use folkmoot_proto::handshake::{Protocol, Version};
+
+    use super::*;
+    use crate::ClientConfig;
+    use crate::transport::connector::Connector;
+    use crate::transport::connector::tests::credentials;
+
+    #[tokio::test]
+    async fn a_silent_server_does_not_hold_up_the_next_attempt_at_a_busy_one() {
+        let attempt = |is_silent| async move {
+            if is_silent {
+                std::future::pending::<()>().await;
+            }
+            Err::<(), _>(AttemptError::busy())
+        };
+        let (attempts, mut failed) = (vec![attempt(true), attempt(false)], Vec::new());
+        let patience = Patience::new(Duration::from_secs(10));
+        let first = first_of(attempts, &patience, AttemptError::is_busy, &mut failed);
+        assert_eq!(timeout(Duration::from_secs(60), first).await, Ok(None));
+        assert_eq!(failed, [AttemptError::busy()]);
+    }
+
+    /// Starts a server that only closes the connection after the handshake. It refuses the first
+    /// `refusals` handshakes, and all that are not marked as new.
+    fn listen(credentials: &ClientConfig, mut refusals: u32) -> quinn::Endpoint {
+        use rustls::pki_types::pem::PemObject;
+        use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+        let chain = vec![CertificateDer::from_pem_slice(&credentials.certificate).unwrap()];
+        let key = PrivateKeyDer::from_pem_slice(&credentials.key).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(chain, key)
+            .unwrap();
+        config.alpn_protocols = Protocol::Client.names(Version::NEWEST);
+        let crypto = quinn::crypto::rustls::QuicServerConfig::try_from(config).unwrap();
+        let config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
+        let server = quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let accepting = server.clone();
+        tokio::spawn(async move {
+            while let Some(incoming) = accepting.accept().await {
+                if refusals > 0 || Urgency::find([&incoming.orig_dst_cid()[..]]) != Urgency::New {
+                    refusals = refusals.saturating_sub(1);
+                    incoming.refuse();
+                    continue;
+                }
+                tokio::spawn(async move {
+                    let connection = incoming.await?;
+                    let _control = connection.accept_bi().await?;
+                    connection.close(0_u32.into(), b"reached");
+                    Ok::<_, quinn::ConnectionError>(())
+                });
+            }
+        });
+        server
+    }
+
+    #[tokio::test]
+    async fn a_new_client_tries_again_while_the_server_is_busy() {
+        let mut config = credentials();
+        let server = listen(&config, 3);
+        config.endpoints = vec![server.local_addr().unwrap().to_string()];
+        let error = crate::Client::connect(config).await.err().unwrap();
+        assert!(error.to_string().ends_with("reached"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn an_address_that_does_not_answer_does_not_delay_one_that_does() {
+        let credentials = credentials();
+        let server = listen(&credentials, 0);
+        let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let addresses = vec![silent.local_addr().unwrap(), server.local_addr().unwrap()];
+        let dialler = Connector::new(credentials).unwrap().dialler(Urgency::New);
+        let connecting = dialler.connect_any(addresses);
+        let connected = tokio::time::timeout(Duration::from_secs(1), connecting).await;
+        assert_eq!(
+            connected.map(Result::err),
+            Ok(Some(failed("reached".to_owned())))
+        );
+        assert_eq!(dialler.sockets.bound().count(), 1, "none for IPv6");
+    }
+
+    #[tokio::test]
+    async fn an_untrusted_server_is_reported_rather_than_an_address_without_answer() {
+        let server = listen(&credentials(), 0);
+        let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let addresses = vec![silent.local_addr().unwrap(), server.local_addr().unwrap()];
+        let dialler = Connector::new(credentials()).unwrap().dialler(Urgency::New);
+        let connected = dialler.connect_any(addresses).await.err();
+        assert!(
+            matches!(connected, Some(AttemptError::NotTrusted { .. })),
+            "{connected:?}"
+        );
+    }
+}

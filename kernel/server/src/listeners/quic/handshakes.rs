@@ -1,0 +1,307 @@
+//! The order and the pace of handshakes, over QUIC and over TCP.
+//!
+//! A handshake costs as much as a hundred requests, and all clients of a failed server arrive at once.
+//! So handshakes wait here for their turn, and those that wait too long are refused, which is cheap.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use folkmoot_io::urgency::Urgency;
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::lock::lock;
+use crate::problems::ProblemKind;
+use crate::services::Services;
+
+/// The time that each new connection takes from the budget, as a multiple of the processor time for the
+/// answer to its first packet. Its certificate and its hello cost one and a half times as much again,
+/// and handshakes get half of a thread.
+const PRICE_FACTOR: u32 = 5;
+/// One in this number of turns goes to the less urgent handshakes. A storm of old clients may never end,
+/// and somebody must be able to open a session meanwhile.
+const FAIR_TURN: u32 = 8;
+/// The range of that processor time. An answer that asks for another key exchange is quicker, but only
+/// postpones the work.
+const ANSWER: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(5));
+/// The threads whose time counts. QUIC receives no packets while it answers a first one.
+const THREADS_MAX: u32 = 4;
+/// The unused time that the budget keeps for a burst.
+const BURST: Duration = Duration::from_millis(50);
+/// The longest wait for a turn. A client is thus refused before it repeats its packet, or tries a
+/// second server as well.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+/// The same for clients that do not try again: operators, and earlier releases when they start. They
+/// give up after 1.8 s.
+const LONG_WAIT_MAX: Duration = Duration::from_millis(1500);
+/// The handshakes of one urgency that wait. Beyond it, the oldest is refused.
+const WAITING_MAX: usize = 4096;
+/// The connections beyond the server's limit that operators may have.
+const OPERATORS_MAX: usize = 64;
+/// The time without a refusal after which the problem ends.
+const PROBLEM_LASTS: Duration = Duration::from_secs(10);
+
+/// The waiting handshakes and their budget, without I/O. Dropping a `T` refuses its handshake.
+#[derive(Debug)]
+struct Queue<T> {
+    /// Each with the end of its wait, the oldest first.
+    waiting: BTreeMap<Urgency, VecDeque<(Instant, T)>>,
+    /// The time from which the budget permits the next handshake.
+    free_at: Instant,
+    /// The recent processor time for answering a first packet.
+    answer: Duration,
+    threads: u32,
+    turns: u32,
+}
+
+impl<T> Queue<T> {
+    fn new(threads: u32, now: Instant) -> Self {
+        Self {
+            waiting: BTreeMap::new(),
+            free_at: now,
+            answer: ANSWER.0,
+            threads: threads.clamp(1, THREADS_MAX),
+            turns: 0,
+        }
+    }
+
+    fn push(&mut self, urgency: Urgency, handshake: T, now: Instant) {
+        let wait = match urgency {
+            Urgency::Resuming | Urgency::New => WAIT_MAX,
+            Urgency::Operator | Urgency::Unknown => LONG_WAIT_MAX,
+        };
+        let waiting = self.waiting.entry(urgency).or_default();
+        waiting.push_back((now + wait, handshake));
+        if waiting.len() > WAITING_MAX {
+            waiting.pop_front();
+        }
+    }
+
+    /// Refuses those that have waited too long, and returns the one that may begin. Of equally urgent
+    /// ones, that is the newest: the clients of the others are more likely to have gone elsewhere.
+    fn pop(&mut self, now: Instant) -> Option<T> {
+        for waiting in self.waiting.values_mut() {
+            let expired = waiting.partition_point(|(until, _)| *until <= now);
+            waiting.drain(..expired);
+        }
+        if now < self.free_at {
+            return None;
+        }
+        let first = match (self.turns + 1) % (2 * FAIR_TURN) {
+            0 => Urgency::Unknown,
+            FAIR_TURN => Urgency::New,
+            _ => Urgency::Operator,
+        };
+        let mut take_from = |first| {
+            let mut queues = self.waiting.range_mut(first..);
+            queues.find_map(|(_, waiting)| waiting.pop_back())
+        };
+        let (_, next) = take_from(first).or_else(|| take_from(Urgency::Operator))?;
+        self.turns = (self.turns + 1) % (2 * FAIR_TURN);
+        let saved = now.saturating_duration_since(self.free_at).min(BURST);
+        self.free_at = now - saved + self.answer * PRICE_FACTOR / self.threads;
+        Some(next)
+    }
+
+    /// Returns when to call [`Queue::pop`] again, if a handshake waits.
+    fn due(&self) -> Option<Instant> {
+        let mut all = self.waiting.values();
+        all.any(|waiting| !waiting.is_empty())
+            .then_some(self.free_at)
+    }
+
+    fn answered(&mut self, time: Duration) {
+        self.answer = (7 * self.answer + time.clamp(ANSWER.0, ANSWER.1)) / 8;
+    }
+}
+
+/// Returns the number of connections from which one of this urgency is refused. New clients leave an
+/// eighth to those of a server that fails.
+fn limit(urgency: Urgency, connections_max: usize) -> usize {
+    match urgency {
+        Urgency::Operator => connections_max + OPERATORS_MAX,
+        Urgency::Resuming | Urgency::Unknown => connections_max,
+        Urgency::New => connections_max - connections_max / 8,
+    }
+}
+
+/// The handshakes of a server's clients.
+#[derive(Debug)]
+pub(super) struct Handshakes {
+    queue: Mutex<Queue<oneshot::Sender<()>>>,
+    pushed: Notify,
+    /// The time of the last refusal, while the server reports the problem.
+    refused_at: Mutex<Option<Instant>>,
+    services: Arc<Services>,
+}
+
+/// The permission to begin a handshake.
+pub(super) struct Turn<'a>(&'a Handshakes);
+
+impl Turn<'_> {
+    /// Calls the function that answers the client's first packet, and measures it.
+    pub(super) fn answer<T>(self, answer: impl FnOnce() -> T) -> T {
+        let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        let (before, answered) = (used(), answer());
+        let time = used().saturating_sub(before);
+        lock(&self.0.queue).answered(time);
+        answered
+    }
+}
+
+impl Handshakes {
+    pub(super) fn new(threads: u32, services: Arc<Services>) -> Self {
+        Self {
+            queue: Mutex::new(Queue::new(threads, Instant::now())),
+            pushed: Notify::new(),
+            refused_at: Mutex::default(),
+            services,
+        }
+    }
+
+    /// Waits for the turn of a handshake. Returns none if the caller must refuse it.
+    pub(super) async fn turn(&self, urgency: Urgency) -> Option<Turn<'_>> {
+        let (turn, given) = oneshot::channel();
+        lock(&self.queue).push(urgency, turn, Instant::now());
+        self.pushed.notify_one();
+        let has_time = given.await.is_ok();
+        let buffers = &self.services.buffers;
+        let has_room = buffers.connections() < limit(urgency, buffers.connections_max());
+        if let Some(metrics) = &self.services.metrics {
+            let mut figures = metrics.figures();
+            let counts = match has_time && has_room {
+                true => &mut figures.handshakes,
+                false => &mut figures.refused_handshakes,
+            };
+            if let Some(count) = counts.get_mut(urgency as usize) {
+                *count += 1;
+            }
+        }
+        match (has_room, has_time) {
+            (true, true) => return Some(Turn(self)),
+            (true, false) => self.refused(
+                "more clients connect than this server has time for, so some must try again: if this \
+                 lasts, let clients keep their connections, or add processors or observers",
+            ),
+            (false, _) => self.refused(
+                "this server refuses new connections, because it has as many as it can hold: add \
+                 memory or observers",
+            ),
+        }
+        None
+    }
+
+    /// Reports the first of a series of refusals.
+    pub(super) fn refused(&self, message: &str) {
+        if lock(&self.refused_at).replace(Instant::now()).is_none() {
+            tracing::warn!("{message}");
+            let problems = &self.services.problems;
+            problems.begin(ProblemKind::Connections, "", message);
+        }
+    }
+
+    /// Gives out the turns, until the task is aborted.
+    pub(super) async fn run(&self) {
+        loop {
+            let (now, next, due) = {
+                let (mut queue, now) = (lock(&self.queue), Instant::now());
+                (now, queue.pop(now), queue.due())
+            };
+            if let Some(turn) = next {
+                // This fails only if a client over TCP has run out of time.
+                let _ = turn.send(());
+                // Established connections go first: all their ready tasks run between two handshakes.
+                tokio::task::yield_now().await;
+            } else if let Some(due) = due {
+                tokio::time::sleep_until(due).await;
+            } else {
+                self.end_problem(now);
+                let _ = timeout_at(now + PROBLEM_LASTS / 10, self.pushed.notified()).await;
+            }
+        }
+    }
+
+    fn end_problem(&self, now: Instant) {
+        let mut refused_at = lock(&self.refused_at);
+        if refused_at
+            .take_if(|at| *at + PROBLEM_LASTS <= now)
+            .is_some()
+        {
+            tracing::info!("this server takes all new connections again");
+            self.services.problems.end(ProblemKind::Connections, "");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// Returns a queue in which each handshake takes 8 ms of one thread, and its first instant.
+    fn queue<T>(threads: u32) -> (Queue<T>, Instant) {
+        let now = Instant::now();
+        let mut queue = Queue::new(threads, now);
+        queue.answer = Duration::from_millis(8) / PRICE_FACTOR;
+        (queue, now)
+    }
+
+    #[test]
+    fn sessions_that_resume_go_before_new_ones_which_are_refused_in_time() {
+        let (mut queue, mut now) = queue(1);
+        for urgency in Urgency::ALL.into_iter().rev() {
+            (0..8).for_each(|number| queue.push(urgency, (urgency, number), now));
+        }
+        let mut begun = Vec::new();
+        while let Some(due) = queue.due() {
+            now = now.max(due);
+            begun.extend(queue.pop(now));
+        }
+        let newest = |urgency, count| (0..8).rev().take(count).map(move |at| (urgency, at));
+        let expected = newest(Urgency::Operator, 7)
+            .chain(newest(Urgency::New, 1))
+            .chain([(Urgency::Operator, 0)])
+            .chain(newest(Urgency::Resuming, 4))
+            .chain(newest(Urgency::Unknown, 8));
+        assert_eq!(begun, Vec::from_iter(expected));
+    }
+
+    #[tokio::test]
+    async fn a_full_server_refuses_new_clients_first_and_operators_last() {
+        let services = Arc::new(Services::idle().0);
+        services.buffers.set_connections_max(8);
+        let handshakes = Arc::new(Handshakes::new(1, services.clone()));
+        let mut accounts = Vec::new();
+        for (open, admitted) in [(6, 4), (7, 3), (8, 1), (8 + OPERATORS_MAX, 0)] {
+            accounts.resize_with(open, || services.buffers.account());
+            for (rank, urgency) in Urgency::ALL.into_iter().enumerate() {
+                let mut turn = std::pin::pin!(handshakes.turn(urgency));
+                assert!(turn.as_mut().now_or_never().is_none());
+                let waiting = lock(&handshakes.queue).waiting.remove(&urgency).unwrap();
+                waiting
+                    .into_iter()
+                    .for_each(|(_, turn)| turn.send(()).unwrap());
+                assert_eq!(turn.await.is_some(), rank < admitted, "{open} {urgency:?}");
+            }
+        }
+        assert!(services.problems.list()[0].message.contains("add memory"));
+    }
+
+    #[test]
+    fn a_flood_gets_half_of_each_thread_and_one_burst_after_any_pause() {
+        for (threads, per_second) in [(1, 125), (2, 250), (THREADS_MAX + 1, 500)] {
+            let (mut queue, began) = queue(threads);
+            let mut begun = 0;
+            for millis in 60_000..61_000 {
+                let now = began + Duration::from_millis(millis);
+                (0..100).for_each(|_| queue.push(Urgency::Unknown, (), now));
+                begun += std::iter::from_fn(|| queue.pop(now)).count();
+                assert!(queue.waiting[&Urgency::Unknown].len() <= WAITING_MAX);
+            }
+            assert_eq!(begun, (per_second * 1050_usize).div_ceil(1000));
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The threads of clients, and the loop that passes their frames to execution and back.
+//!
+//! Tasks read and write the streams, on any of these threads. Nothing here waits for consensus, and
+//! consensus waits for nothing here.
+
+use std::net::UdpSocket;
+use std::num::NonZeroUsize;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use folkmoot_proto::handshake::Protocol;
+use quinn::Runtime as _;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use super::output::TurnReceiver;
+use super::{
+    Clients, ClientsContext, ClientsEvent, Entrance, Greeting, OperatorEvent, OwnCertificate,
+};
+use crate::clock;
+use crate::config::ServerConfig;
+use crate::error::{EndpointError, StartError};
+use crate::listeners::Ids;
+use crate::parts::Parts;
+use crate::services::Services;
+use crate::transport::close::{STOPPING, close_endpoint};
+use crate::transport::{self, ResetKeys, tcp};
+
+/// Maximum number of events that wait for the loop, and that it handles in one turn. Beyond it,
+/// readers wait.
+const EVENTS_MAX: usize = 4096;
+/// Maximum number of operators' requests that wait for the network thread.
+const OPERATOR_EVENTS_MAX: usize = 16;
+/// The most threads that the default has.
+const THREADS_MAX: usize = 8;
+/// The least time between two wake-ups of execution for nothing but heartbeats. Each wake-up costs a
+/// packet to the leader, whose rounds are twice as far apart.
+const HEARTBEATS_EVERY: Duration = Duration::from_millis(25);
+/// The time after which execution learns that the writers have taken the events of a turn.
+const DRAINED_AFTER: Duration = Duration::from_millis(5);
+/// The maximum time between two turns of the loop.
+const IDLE: Duration = Duration::from_millis(100);
+
+/// Returns the number of threads for clients.
+pub(crate) fn threads(config: &ServerConfig) -> usize {
+    let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let default = processors.saturating_sub(2).clamp(1, THREADS_MAX);
+    (config.client.threads).map_or(default, |threads| threads.get().into())
+}
+
+/// The parts of the listener that the network thread uses.
+pub(crate) struct ClientsLink {
+    /// Closing it stops the listener.
+    pub(crate) events: mpsc::Receiver<OperatorEvent>,
+    pub(crate) greeting: Arc<Greeting>,
+    /// These get renewed certificates.
+    pub(crate) endpoint: quinn::Endpoint,
+    pub(crate) tcp: tcp::Settings,
+}
+
+pub(crate) struct ClientsThread {
+    endpoint: quinn::Endpoint,
+    arrivals: tcp::Arrivals,
+    context: ClientsContext,
+    events: mpsc::Receiver<ClientsEvent>,
+    turns: TurnReceiver,
+}
+
+impl ClientsThread {
+    /// Creates the listener, which must run on `runtime`.
+    pub(crate) fn new(
+        runtime: &Runtime,
+        parts: &Parts,
+        (socket, port, keys): (UdpSocket, tcp::Bound, &ResetKeys),
+        (turns, ids): (TurnReceiver, Ids),
+        services: &Services,
+    ) -> Result<(Self, ClientsLink, Entrance), StartError> {
+        let (config, identity) = (&parts.config, &parts.identity);
+        let _entered = runtime.enter();
+        let socket = quinn::TokioRuntime.wrap_udp_socket(socket);
+        let (socket, tls) = (
+            socket.map_err(EndpointError::from)?,
+            identity.client_server()?,
+        );
+        let tcp = Arc::new(Mutex::new(Arc::new(tls.clone())));
+        let endpoint = transport::endpoint(socket, keys, tls, Protocol::Client)?;
+        let certificate = OwnCertificate {
+            files: Mutex::new(config.tls.clone()),
+            server: config.id,
+            protocol: identity.protocol,
+        };
+        let (events, operators) = (
+            mpsc::channel(EVENTS_MAX),
+            mpsc::channel(OPERATOR_EVENTS_MAX),
+        );
+        let context = ClientsContext::new(
+            (events.0, operators.0),
+            Greeting::new(parts.data.bootstrap.cluster, config.id),
+            certificate,
+            (&config.client.advertise, threads(config)),
+            services,
+            ids,
+        );
+        let link = ClientsLink {
+            events: operators.1,
+            greeting: context.greeting.clone(),
+            endpoint: endpoint.clone(),
+            tcp: tcp.clone(),
+        };
+        let entrance = Entrance::new(context.clone(), runtime.handle().clone());
+        let thread = Self {
+            endpoint,
+            arrivals: tcp::Arrivals::new(port, tcp).map_err(EndpointError::from)?,
+            context,
+            events: events.1,
+            turns,
+        };
+        Ok((thread, link, entrance))
+    }
+
+    /// Serves until the network thread stops, then closes the connections.
+    pub(crate) async fn run(mut self) {
+        let (context, services) = (&self.context, &self.context.services);
+        let handshakes = context.handshakes.clone();
+        let accepting = [
+            (services.fatal).spawn(super::announce_servers(context.clone())),
+            (services.fatal).spawn(async move { handshakes.run().await }),
+            (services.fatal).spawn(super::accept(self.endpoint.clone(), context.clone())),
+            (services.fatal).spawn(super::tcp::accept(self.arrivals, context.clone())),
+        ];
+        let mut clients = Clients::new(services.buffers.bytes_max() / 2);
+        let (mut stopped, mut alarm) = (pin!(context.operators.closed()), pin!(sleep(IDLE)));
+        let (mut events, mut inputs) = (Vec::new(), Vec::new());
+        let (mut heartbeats_due, mut has_events, mut is_stopping) = (Instant::now(), false, false);
+        while !is_stopping {
+            tokio::select! {
+                _ = self.events.recv_many(&mut events, EVENTS_MAX) => {}
+                () = self.turns.arrived() => {}
+                () = &mut alarm => if let Some(metrics) = &services.metrics {
+                    metrics.figures().clients_turned = Some(clock::now().tick);
+                },
+                () = std::future::ready(()), if has_events => {}
+                () = &mut stopped => is_stopping = true,
+            }
+            // Heartbeats alone stay in `inputs` until they are due.
+            let mut is_urgent = false;
+            for event in events.drain(..) {
+                is_urgent |= clients.is_urgent(&event);
+                clients.handle(event, &mut inputs);
+            }
+            let (now, held) = (Instant::now(), inputs.len());
+            let mut due = now + IDLE;
+            for frames in self.turns.take() {
+                if clients.send(&frames, &mut inputs) {
+                    due = now + DRAINED_AFTER;
+                }
+            }
+            // While a change goes out to thousands of watchers, one report can cover many.
+            if !has_events || now >= heartbeats_due {
+                clients.drained(&context.drained, &mut inputs);
+            }
+            is_urgent |= inputs.len() > held;
+            if !inputs.is_empty() && now >= heartbeats_due {
+                (is_urgent, heartbeats_due) = (true, now + HEARTBEATS_EVERY);
+            }
+            if is_urgent {
+                services.queue.send(std::mem::take(&mut inputs));
+            } else if !inputs.is_empty() {
+                due = due.min(heartbeats_due);
+            }
+            if alarm.is_elapsed() || due < alarm.deadline() {
+                alarm.as_mut().reset(due);
+            }
+            has_events = clients.send_events();
+            if has_events {
+                tokio::task::yield_now().await;
+            }
+        }
+        clients.stop(STOPPING);
+        accepting.iter().for_each(tokio::task::JoinHandle::abort);
+        drop(self.turns);
+        close_endpoint(&self.endpoint).await;
+    }
+}
