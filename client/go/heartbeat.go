@@ -31,6 +31,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 	var pause backoff
 	// latency is the time that the slowest of the recent responses has taken. The opening is the first.
 	latency := sent.until(s.client.now())
+	confirmed := sent
 	for failures, named := 0, 0; ; {
 		if failures == 0 {
 			select {
@@ -52,7 +53,9 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		// If no server was quick enough, all may be slow. The latency keeps the longer patience after a
 		// success, because each heartbeat would otherwise connect to all servers again.
 		least := min(every, writePatience+every/2)
-		patience := min(max(least*time.Duration(1+failures/servers), 2*latency), 3*least)
+		// Half of the lease stays for the other servers.
+		slow := min(2*latency, s.client.now().until(confirmed.add(s.timeout))/2)
+		patience := min(max(least*time.Duration(1+failures/servers), slow), 3*least)
 		sent = s.client.now()
 		result := s.client.send(s.ctx, s.heartbeats, link.server, beat, patience)
 		var renewed renewal
@@ -62,6 +65,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		}
 		if err == nil {
 			latency = max(sent.until(s.client.now()), latency/2)
+			confirmed = sent
 			s.renew(sent, renewed, owners)
 			failures, pause, every = 0, backoff{}, millis(renewed.Next)
 		} else if s.ctx.Err() == nil {
