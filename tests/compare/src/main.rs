@@ -66,8 +66,14 @@ struct Arguments {
     /// Connect the clients of loads to the leader instead of all servers.
     #[arg(long, requires = "only")]
     leader: bool,
-    /// Number of measurements for each figure, which is their median.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Number of measurements for each figure, which is their median. [default: 3, and 5 for storms]
+    #[arg(
+        long,
+        default_value_t = 3,
+        hide_default_value = true,
+        default_value_if("only", STORM, "5")
+    )]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     repeats: u32,
     /// Duration of a measurement in seconds.
     #[arg(long, default_value_t = SECONDS_MIN)]

@@ -205,8 +205,16 @@ impl Servers for Own {
         (self.layout).on(server, || cluster.start_server(server as u64 + 1));
     }
 
+    /// Also waits until each has the writes that any had at first.
     fn wait_for_all(&mut self) {
-        self.cluster.leader_of(SERVERS);
+        let highest = |all: &[Status]| all.iter().map(|one| one.applied_zxid).max();
+        let zxid = self.cluster.wait_for("a status", highest);
+        self.cluster
+            .wait_for("servers that follow a leader", |all| {
+                let term = all.iter().find(|one| one.role == "leader")?.term;
+                let follows = |one: &&Status| one.term == term && one.applied_zxid >= zxid;
+                (all.iter().filter(follows).count() == SERVERS).then_some(())
+            });
     }
 
     fn term(&self) -> u64 {

@@ -3,14 +3,15 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicLongArray;
 import org.apache.zookeeper.WatchedEvent;
 import org.apache.zookeeper.Watcher;
 import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.client.HostProvider;
 
 /**
- * {@code IdleClients COUNT ENDPOINT...}: starts clients of the first server, and prints the lines of
- * {@code idle_clients.rs}.
+ * {@code IdleClients COUNT PLACE ENDPOINT...}: starts clients of the server at this place, and prints
+ * the lines of {@code idle_clients.rs}.
  */
 public final class IdleClients {
     private static final int TIMEOUT_MS = 10_000;
@@ -19,26 +20,29 @@ public final class IdleClients {
     private static final AtomicLong OPENED = new AtomicLong();
     private static final AtomicLong ACTIVE = new AtomicLong();
     private static final AtomicLong LOST = new AtomicLong();
-    private static final AtomicLong CONNECTIONS = new AtomicLong();
+    private static final AtomicLongArray LEFT = new AtomicLongArray(3);
     private static final AtomicLong CONNECTED_AT_MS = new AtomicLong();
 
     private IdleClients() {}
 
     public static void main(String[] arguments) throws Exception {
         List<InetSocketAddress> servers = new ArrayList<>();
-        for (String endpoint : List.of(arguments).subList(1, arguments.length)) {
+        for (String endpoint : List.of(arguments).subList(2, arguments.length)) {
             String[] parts = endpoint.split(":");
             servers.add(new InetSocketAddress(parts[0], Integer.parseInt(parts[1])));
         }
         for (int client = 0; client < Integer.parseInt(arguments[0]); client++) {
-            new ZooKeeper(arguments[1], TIMEOUT_MS, new States(), false, new Hosts(servers, client));
+            Hosts hosts = new Hosts(servers, Integer.parseInt(arguments[1]), client);
+            new ZooKeeper(arguments[2], TIMEOUT_MS, new States(), false, hosts);
         }
         while (true) {
             long due = System.currentTimeMillis() + REPORT_EVERY_MS;
             Thread.sleep(REPORT_EVERY_MS);
             long late = Math.max(0, System.currentTimeMillis() - due);
+            String left = LEFT.get(0) + " " + LEFT.get(1) + " " + LEFT.get(2);
+            String sessions = OPENED + " " + ACTIVE + " " + LOST;
             System.out.println(
-                OPENED + " " + ACTIVE + " " + LOST + " " + CONNECTIONS + " " + CONNECTED_AT_MS + " " + late);
+                System.currentTimeMillis() + " " + sessions + " " + CONNECTED_AT_MS + " " + late + " " + left);
         }
     }
 
@@ -56,24 +60,25 @@ public final class IdleClients {
                 OPENED.addAndGet(isOpen ? 0 : 1);
                 isOpen = true;
                 CONNECTED_AT_MS.set(System.currentTimeMillis());
-                CONNECTIONS.incrementAndGet();
             } else if (event.getState() == Event.KeeperState.Expired) {
                 LOST.incrementAndGet();
             }
         }
     }
 
-    /** The library's round over all servers, but from the first one instead of a random one. */
+    /** The library's round over all servers, but from a given one instead of a random one. */
     private static final class Hosts implements HostProvider {
         private final List<InetSocketAddress> servers;
         /** Half of the clients go round in each direction. */
         private final int step;
-        private int next;
+        private int present;
+        private boolean hasConnected;
         private int failures;
 
-        Hosts(List<InetSocketAddress> servers, int client) {
+        Hosts(List<InetSocketAddress> servers, int first, int client) {
             this.servers = servers;
             this.step = client % 2 == 0 ? 1 : servers.size() - 1;
+            this.present = (first + servers.size() - step) % servers.size();
         }
 
         @Override
@@ -83,6 +88,9 @@ public final class IdleClients {
 
         @Override
         public InetSocketAddress next(long pauseMs) {
+            if (hasConnected && failures == 0) {
+                LEFT.incrementAndGet(present);
+            }
             if (failures > 0 && failures % size() == 0) {
                 try {
                     Thread.sleep(pauseMs);
@@ -91,13 +99,13 @@ public final class IdleClients {
                 }
             }
             failures++;
-            InetSocketAddress server = servers.get(next);
-            next = (next + step) % size();
-            return server;
+            present = (present + step) % size();
+            return servers.get(present);
         }
 
         @Override
         public void onConnected() {
+            hasConnected = true;
             failures = 0;
         }
 

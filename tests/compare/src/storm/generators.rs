@@ -8,16 +8,20 @@ use folkmoot_e2e::{Process, program, release};
 
 use super::{Fleet, Library};
 use crate::other::Program;
+use crate::servers::SERVERS;
 
 /// The counts of one process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
+    /// The Unix time of the report.
+    pub(super) at_ms: u64,
     /// The sessions that were opened, those that are usable now, and those that have expired.
     pub(super) opened: u64,
     pub(super) active: u64,
     pub(super) lost: u64,
-    /// The connections so far, and the Unix time of the last one.
-    pub(super) connections: u64,
+    /// The sessions that have left each server.
+    pub(super) left: [u64; SERVERS],
+    /// The Unix time of the last connection.
     pub(super) connected_at_ms: u64,
     /// The longest delay of the process's timer since [`Generators::reset_lags`].
     pub(super) lag_ms: u64,
@@ -47,10 +51,9 @@ impl Generators {
                 Library::Current | Library::Released => {
                     command.arg(folder).arg(endpoint).arg(share.to_string())
                 }
-                Library::Gateway | Library::ZooKeeper => {
-                    let (before, from) = endpoints.split_at(server);
-                    command.arg(share.to_string()).args(from).args(before)
-                }
+                Library::Gateway | Library::ZooKeeper => command
+                    .args([share.to_string(), server.to_string()])
+                    .args(endpoints),
             };
             generators.push(Generator {
                 process: Process::start(&mut command),
@@ -83,16 +86,26 @@ impl Generator {
         self.read_bytes += lines.len();
         for line in lines.lines() {
             let numbers: Result<Vec<u64>, _> = line.split(' ').map(str::parse).collect();
-            let Ok(&[opened, active, lost, connections, connected_at_ms, lag_ms]) =
-                numbers.as_deref()
+            let Ok(
+                &[
+                    at_ms,
+                    opened,
+                    active,
+                    lost,
+                    connected_at_ms,
+                    lag_ms,
+                    ref left @ ..,
+                ],
+            ) = numbers.as_deref()
             else {
                 bail!("clients have printed {line:?}");
             };
             self.counts = Counts {
+                at_ms,
                 opened,
                 active,
                 lost,
-                connections,
+                left: left.try_into()?,
                 connected_at_ms,
                 lag_ms: lag_ms.max(self.counts.lag_ms),
             };

@@ -17,10 +17,14 @@ use tracing::field::Field;
 use tracing::{Event, Metadata, span};
 
 const REPORT_EVERY: Duration = Duration::from_millis(200);
+/// The clients that start before the others get a turn. Without one, this process would take seconds to
+/// read the first answer.
+const START_TOGETHER: u32 = 16;
 /// The pause before a client starts again that could not open its session.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 
-static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+/// The sessions that have left servers 1, 2 and 3.
+static LEFT: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 static CONNECTED_AT_MS: AtomicU64 = AtomicU64::new(0);
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -35,10 +39,21 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build()?;
     let (opened, sessions) = mpsc::channel();
-    for _ in 0..count.parse::<u32>()? {
-        runtime.spawn(start(config.clone(), opened.clone()));
-    }
+    let count: u32 = count.parse()?;
+    runtime.spawn(async move {
+        for number in 1..=count {
+            tokio::spawn(start(config.clone(), opened.clone()));
+            if number % START_TOGETHER == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+    });
     Ok(runtime.block_on(runtime.spawn(report(sessions)))?)
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_millis() as u64
 }
 
 async fn open(config: ClientConfig) -> Option<Session> {
@@ -70,29 +85,39 @@ async fn report(opened: mpsc::Receiver<Session>) {
             active += u64::from(state == SessionState::Active);
             lost += u64::from(matches!(state, SessionState::Ended { .. }));
         }
-        let (connections, at_ms) = (CONNECTIONS.load(Relaxed), CONNECTED_AT_MS.load(Relaxed));
+        let left = LEFT.each_ref().map(|count| count.load(Relaxed).to_string());
+        let (left, at_ms) = (left.join(" "), CONNECTED_AT_MS.load(Relaxed));
         let (opened, lag_ms) = (sessions.len(), due.elapsed().as_millis());
-        println!("{opened} {active} {lost} {connections} {at_ms} {lag_ms}");
+        println!(
+            "{} {opened} {active} {lost} {at_ms} {lag_ms} {left}",
+            now_ms()
+        );
     }
 }
 
-/// Counts the connections in the library's log, because no function of it reports them. The slow
-/// return to a client's first server has another message.
+/// Follows the connections in the library's log, because no function of it reports them. The slow
+/// return to a client's first server does not count as the last connection.
 struct Connections;
 
 impl tracing::Subscriber for Connections {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().ends_with("transport::connector")
+        metadata.target().starts_with("folkmoot_client")
     }
 
     fn event(&self, event: &Event<'_>) {
-        event.record(&mut |field: &Field, value: &dyn Debug| {
-            if field.name() == "message" && format!("{value:?}").starts_with("connected over") {
-                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                CONNECTED_AT_MS.store(now.as_millis() as u64, Relaxed);
-                CONNECTIONS.fetch_add(1, Relaxed);
-            }
+        let (mut message, mut server) = (String::new(), None);
+        event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
+            "message" => message = format!("{value:?}"),
+            "server" => server = format!("{value:?}").parse::<usize>().ok(),
+            _ => {}
         });
+        if message.starts_with("connected over") {
+            CONNECTED_AT_MS.store(now_ms(), Relaxed);
+        } else if message == "detached"
+            && let Some(left) = server.and_then(|id| LEFT.get(id.checked_sub(1)?))
+        {
+            left.fetch_add(1, Relaxed);
+        }
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -4,6 +4,7 @@ mod generators;
 mod writer;
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
@@ -73,8 +74,8 @@ impl FromStr for Fleet {
     }
 }
 
-/// The events, in their order. Those of a follower come first, while the clients of each process are
-/// still at one server.
+/// The events, in their order. Those of a follower come first, while all clients are at their first
+/// servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Event {
     /// All clients start at once. Each run begins with this.
@@ -108,6 +109,7 @@ const COSTS: [&str; 3] = [
 struct Outcome {
     figures: [f64; FIGURES.len()],
     holds: bool,
+    has_ended: bool,
 }
 
 fn now_ms() -> u64 {
@@ -164,12 +166,14 @@ struct Storm {
     cluster: Box<dyn Servers>,
     /// The server that the events of a follower concern.
     follower: usize,
+    /// The term and the lost sessions at the last verdict. The next one covers all that follows.
+    term: u64,
+    lost: u64,
 }
 
 /// The state before an event.
 struct Before {
     at_ms: u64,
-    term: u64,
     counts: Vec<Counts>,
     generators: Usage,
     rate: f64,
@@ -200,27 +204,32 @@ impl Storm {
             _ => Writer::start::<ZooKeeper>(endpoints.clone(), context.clone()),
         };
         let writer = start_writer();
-        let (rate, term) = (baseline(&writer).await, cluster.term());
-        let empty = Usage::of(&cluster.processes());
+        baseline(&writer).await?;
+        let (empty, term) = (Usage::of(&cluster.processes()), cluster.term());
         let folder = context.parent().unwrap_or(disk);
         let mut storm = Self {
             fleet,
-            follower: (cluster.leader() + 1) % SERVERS,
+            follower: 0,
+            term,
+            lost: 0,
             generators: Generators::start(fleet, &endpoints, folder, zookeeper)?,
             cluster,
         };
-        let before = Before {
-            at_ms: now_ms(),
-            term,
-            counts: vec![Counts::default(); SERVERS],
-            generators: Usage::default(),
-            rate,
-        };
-        let started = storm.settle(Event::Start, 0, &before, &writer).await?;
+        // The idle clients take a part of the processors for good, so there is no former rate.
+        let before = storm.before(0.0)?;
+        let started = storm
+            .settle(Event::Start, (0, None), &before, &writer)
+            .await?;
+        let has_ended = started.has_ended;
         record(Event::Start, started);
         drop(writer);
         let costs = storm.costs(empty).await;
+        if !has_ended {
+            eprintln!("the clients have not calmed down: skipping the other events");
+            return Ok(costs);
+        }
         let writer = start_writer();
+        let rate = baseline(&writer).await?;
         for &event in Event::value_variants() {
             let is_selected = arguments.events.is_empty() || arguments.events.contains(&event);
             match event {
@@ -228,7 +237,7 @@ impl Storm {
                 Event::Start => {}
                 Event::Spread if fleet.library != Library::Current => {}
                 Event::Spread => record(event, storm.spread().await?),
-                _ => record(event, storm.undergo(event, &writer).await?),
+                _ => record(event, storm.undergo(event, &writer, rate).await?),
             }
         }
         Ok(costs)
@@ -244,20 +253,20 @@ impl Storm {
         [percent(servers), percent(generators), bytes as f64 / 1024.0]
     }
 
-    async fn before(&mut self, rate: f64) -> Result<Before> {
-        let (term, counts) = (self.cluster.term(), self.generators.counts()?);
+    fn before(&mut self, rate: f64) -> Result<Before> {
+        let counts = self.generators.counts()?;
         self.generators.reset_lags();
         Ok(Before {
             at_ms: now_ms(),
-            term,
             counts,
             generators: Usage::of(&self.generators.processes()),
             rate,
         })
     }
 
-    async fn undergo(&mut self, event: Event, writer: &Writer) -> Result<Outcome> {
-        let before = self.before(baseline(writer).await).await?;
+    async fn undergo(&mut self, event: Event, writer: &Writer, rate: f64) -> Result<Outcome> {
+        self.follower = (self.cluster.leader() + 1) % SERVERS;
+        let before = self.before(rate)?;
         let (cluster, mut leaders_gone) = (&mut self.cluster, 0);
         let killed = match event {
             Event::KillFollower => Some(self.follower),
@@ -289,46 +298,52 @@ impl Storm {
             }
             Event::Start | Event::KillFollower | Event::Spread => {}
         }
-        let outcome = self.settle(event, leaders_gone, &before, writer).await?;
-        killed.inspect(|server| self.cluster.start(*server));
-        Ok(outcome)
+        self.settle(event, (leaders_gone, killed), &before, writer)
+            .await
     }
 
-    /// Waits until the clients are calm and the writes are back.
+    /// Returns the new terms and the lost sessions since the last call.
+    fn harm(&mut self) -> Result<(u64, u64)> {
+        let term = self.cluster.term();
+        let lost = sum(&self.generators.counts()?, |one| one.lost);
+        Ok((
+            term - replace(&mut self.term, term),
+            lost - replace(&mut self.lost, lost),
+        ))
+    }
+
+    /// Waits until the clients are calm and the writes are back. Then starts the `killed` server.
     async fn settle(
         &mut self,
         event: Event,
-        leaders_gone: u64,
+        (leaders_gone, killed): (u64, Option<usize>),
         before: &Before,
         writer: &Writer,
     ) -> Result<Outcome> {
         let caused_at = now_ms();
         let (counts, last, has_ended) = loop {
             sleep(LOOK_EVERY).await;
-            let (counts, now) = (self.generators.counts()?, now_ms());
+            let counts = self.generators.counts()?;
+            let now = counts.iter().map(|one| one.at_ms).min().unwrap_or(0);
             let last = counts.iter().map(|one| one.connected_at_ms);
             let last = last.fold(before.at_ms, u64::max);
             let has_ended = sum(&counts, |one| one.opened) == self.fleet.clients
                 && sum(&counts, |one| one.active + one.lost) == self.fleet.clients
                 && now >= (last + CALM_MS).max(caused_at + NOTICED_MS);
-            if has_ended || now >= caused_at + ENDLESS_MS {
+            if has_ended || now_ms() >= caused_at + ENDLESS_MS {
                 break (counts, last, has_ended);
             }
         };
         let generators = Usage::of(&self.generators.processes()).since(before.generators);
         let generators_percent = 100.0 * generators.cpu / seconds(before.at_ms, now_ms());
         let back = writes_are_back(writer, before.rate, last).await;
-        let growth = |count: fn(&Counts) -> u64, without: Option<usize>| {
-            let servers = (0..SERVERS).filter(|server| Some(*server) != without);
-            let grown = servers.map(|at| count(&counts[at]) - count(&before.counts[at]));
-            grown.sum::<u64>()
-        };
         let is_follower = matches!(event, Event::PauseFollower | Event::KillFollower);
-        let others = is_follower.then(|| growth(|one| one.connections, Some(self.follower)));
-        let (terms, lost) = (
-            self.cluster.term() - before.term,
-            growth(|one| one.lost, None),
-        );
+        // A client that returns to its first server leaves another one, and does not count.
+        let left = |at: usize| counts[at].left[at] - before.counts[at].left[at];
+        let others = (0..SERVERS).filter(|server| *server != self.follower);
+        let others = is_follower.then(|| others.map(left).sum::<u64>());
+        killed.inspect(|server| self.cluster.start(*server));
+        let (terms, lost) = self.harm()?;
         let lag_ms = counts.iter().map(|one| one.lag_ms).max();
         Ok(Outcome {
             figures: [
@@ -341,6 +356,7 @@ impl Storm {
                 lag_ms.unwrap_or(0) as f64,
                 generators_percent,
             ],
+            has_ended,
             holds: has_ended
                 && terms <= leaders_gone
                 && lost == 0
@@ -351,7 +367,7 @@ impl Storm {
 
     /// Waits until each server has nine tenths of its share of the clients.
     async fn spread(&mut self) -> Result<Outcome> {
-        let before = self.before(0.0).await?;
+        let before = self.before(0.0)?;
         let share = self.fleet.clients * 9 / 10 / SERVERS as u64;
         let is_spread = |cluster: &dyn Servers| {
             (0..SERVERS).all(|server| cluster.connections(server) >= Some(share))
@@ -359,14 +375,16 @@ impl Storm {
         while !is_spread(&*self.cluster) && now_ms() < before.at_ms + SPREAD_MS {
             sleep(5 * LOOK_EVERY).await;
         }
-        let lost = |counts: &[Counts]| sum(counts, |one| one.lost);
-        let lost = lost(&self.generators.counts()?) - lost(&before.counts);
-        let terms = self.cluster.term() - before.term;
+        let (terms, lost) = self.harm()?;
         let mut figures = [f64::NAN; FIGURES.len()];
         figures[..2].copy_from_slice(&[terms as f64, lost as f64]);
         figures[3] = seconds(before.at_ms, now_ms());
         let holds = is_spread(&*self.cluster) && terms == 0 && lost == 0;
-        Ok(Outcome { figures, holds })
+        Ok(Outcome {
+            figures,
+            holds,
+            has_ended: true,
+        })
     }
 }
 
@@ -375,18 +393,20 @@ fn sum(counts: &[Counts], count: impl Fn(&Counts) -> u64) -> u64 {
 }
 
 /// Measures the rate of writes.
-async fn baseline(writer: &Writer) -> f64 {
+async fn baseline(writer: &Writer) -> Result<f64> {
     let began = now_ms();
     sleep(BASELINE).await;
-    writer.rate(began, now_ms())
+    let rate = writer.rate(began, now_ms());
+    ensure!(rate > 0.0, "the cluster takes no writes");
+    Ok(rate)
 }
 
-/// Returns the beginning of the first second after `from_ms` in which the writes have their former
+/// Returns the beginning of the first two seconds after `from_ms` in which the writes have their former
 /// rate, or none if it comes too late.
 async fn writes_are_back(writer: &Writer, rate: f64, from_ms: u64) -> Option<u64> {
     for at in (from_ms..=from_ms + RECOVERY_MS).step_by(500) {
-        sleep(Duration::from_millis((at + 1000).saturating_sub(now_ms()))).await;
-        if writer.rate(at, at + 1000) > BACK * rate {
+        sleep(Duration::from_millis((at + 2000).saturating_sub(now_ms()))).await;
+        if writer.rate(at, at + 2000) > BACK * rate {
             return Some(at);
         }
     }
