@@ -78,7 +78,11 @@ fn longest_wait(servers: &mut Servers, clients: &[Host], failure: Failure) -> Re
             .map(|((number, host), replies)| {
                 let (mut config, stop) = (config.clone(), &stop);
                 config.endpoints = vec![servers.cluster.endpoint(number % 3 + 1)];
-                scope.spawn(move || write(*host, config, replies, stop))
+                scope.spawn(move || {
+                    // The wait for this client's replies would time out without a reason.
+                    let report = |error: &_| eprintln!("client {number} has failed: {error:#}");
+                    write(*host, config, replies, stop).inspect_err(report)
+                })
             });
         let threads: Vec<_> = threads.collect();
         wait_for_replies();
