@@ -22,7 +22,7 @@ pub fn provider() -> CryptoProvider {
     provider
 }
 
-/// Returns the provider for Folkmoot's own protocols. It lacks P-384, which takes ten times as long as
+/// Returns the provider for Folkmoot's own protocols. It lacks P-384, which is much slower than
 /// X25519, and which some versions of rustls prefer.
 #[must_use]
 pub fn native_provider() -> CryptoProvider {

@@ -1,6 +1,6 @@
 //! The order and the pace of handshakes, over QUIC and over TCP.
 //!
-//! A handshake costs as much as a hundred requests, and all clients of a failed server arrive at once.
+//! A handshake costs as much as many requests, and all clients of a failed server arrive at once.
 //! So handshakes wait here for their turn, and those that wait too long are refused, which is cheap.
 
 use std::collections::{BTreeMap, VecDeque};
