@@ -16,7 +16,7 @@ use crate::violation::Checked;
 /// Time after which a full disk is asked for space again, in microseconds.
 const SPACE_PAUSE: u64 = 1_000_000;
 
-/// Holds the largest transaction of a world.
+/// Holds a transaction of a size that all worlds permit.
 const LARGE_SEGMENT_BYTES: u64 = 2 * TXN_BYTES_MIN as u64;
 /// The reason why a process ends before it gets such segments.
 const SMALL_SEGMENTS: &str = "it needs larger segments";
@@ -51,7 +51,7 @@ impl Server {
 
     /// Ends the process if a legal entry exceeds its segments, and gives the next one larger ones. The
     /// segments of worlds are small, so that they fill often. Several transactions above the size of a
-    /// full batch still fail the log's assertion.
+    /// full batch still fail the log's assertion, and so does one that some world forbids.
     fn check_segment_size(&mut self, records: &[LogRecord]) -> Result<(), String> {
         let payloads = records.iter().filter_map(|record| match record {
             LogRecord::Entry(entry) => Some(&entry.payload),
@@ -62,7 +62,8 @@ impl Server {
         };
         let is_legal = || {
             largest.len() <= BATCH_BYTES_TARGET
-                || Batch::decode(largest).is_ok_and(|batch| batch.txns.len() == 1)
+                || (largest.len() <= TXN_BYTES_MIN as usize
+                    && Batch::decode(largest).is_ok_and(|batch| batch.txns.len() == 1))
         };
         let fits = largest.len() <= self.log_config().entry_bytes_max(self.bootstrap.len());
         let log = self.process.as_ref().map(|process| &process.log);
