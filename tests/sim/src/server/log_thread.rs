@@ -1,5 +1,6 @@
 //! The log thread: one sync covers everything that waits, and consensus learns what is durable.
 
+use bytes::Bytes;
 use folkmoot_core::consensus::LogRead;
 use folkmoot_core::driver::ConsensusInput;
 use folkmoot_core::log::{DiskError, DiskOpKind, LogRecord};
@@ -18,6 +19,8 @@ const SPACE_PAUSE: u64 = 1_000_000;
 
 /// Holds a transaction of a size that all worlds permit.
 const LARGE_SEGMENT_BYTES: u64 = 2 * TXN_BYTES_MIN as u64;
+/// What the encoding of a full batch adds to its transactions, at most.
+const BATCH_FRAMING_BYTES: usize = 4096;
 /// The reason why a process ends before it gets such segments.
 const SMALL_SEGMENTS: &str = "it needs larger segments";
 
@@ -50,24 +53,34 @@ impl Server {
     }
 
     /// Ends the process if a legal entry exceeds its segments, and gives the next one larger ones. The
-    /// segments of worlds are small, so that they fill often. Several transactions above the size of a
-    /// full batch still fail the log's assertion, and so does one that some world forbids.
+    /// segments of worlds are small, so that they fill often. Any other entry that exceeds them fails
+    /// the log's assertion.
     fn check_segment_size(&mut self, records: &[LogRecord]) -> Result<(), String> {
         let payloads = records.iter().filter_map(|record| match record {
             LogRecord::Entry(entry) => Some(&entry.payload),
             _ => None,
         });
+        let is_legal = |payload: &Bytes| {
+            payload.len() <= BATCH_BYTES_TARGET
+                || (payload.len() <= TXN_BYTES_MIN as usize
+                    && Batch::decode(payload).is_ok_and(|batch| batch.txns.len() == 1))
+        };
+        if self.personality.segment_bytes == LARGE_SEGMENT_BYTES {
+            // The larger segments must not hide an entry that is too large.
+            for payload in payloads.clone() {
+                let bytes = payload.len();
+                assert!(
+                    bytes <= BATCH_BYTES_TARGET + BATCH_FRAMING_BYTES || is_legal(payload),
+                    "an entry of {bytes} bytes exceeds the limits of a batch"
+                );
+            }
+        }
         let Some(largest) = payloads.max_by_key(|payload| payload.len()) else {
             return Ok(());
         };
-        let is_legal = || {
-            largest.len() <= BATCH_BYTES_TARGET
-                || (largest.len() <= TXN_BYTES_MIN as usize
-                    && Batch::decode(largest).is_ok_and(|batch| batch.txns.len() == 1))
-        };
         let fits = largest.len() <= self.log_config().entry_bytes_max(self.bootstrap.len());
         let log = self.process.as_ref().map(|process| &process.log);
-        if fits || !is_legal() || !matches!(log, Some(LogPort::Real(_))) {
+        if fits || !is_legal(largest) || !matches!(log, Some(LogPort::Real(_))) {
             return Ok(());
         }
         self.personality.segment_bytes = LARGE_SEGMENT_BYTES;
