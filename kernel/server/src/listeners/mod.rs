@@ -4,6 +4,7 @@
 //! The table [`Listeners`] passes it the actions for these ids, and for its subscription.
 
 pub(crate) mod admission;
+pub(crate) mod handshakes;
 pub(crate) mod quic;
 pub(crate) mod zookeeper;
 
