@@ -314,7 +314,7 @@ impl Delivery {
     /// # Errors
     ///
     /// A rejection `not-holder`: the delivery has ended, and another worker may have the item. After
-    /// any other error, the item may be delivered again.
+    /// any other error, or if the future is dropped, the item may be delivered again at once.
     pub async fn ack(mut self) -> Result<(), CallError> {
         let payload = json(&self.grant);
         self.end("ack", payload).await
@@ -412,15 +412,17 @@ impl Delivery {
 
     async fn end(&mut self, operation: &str, payload: Vec<u8>) -> Result<(), CallError> {
         let begun = Instant::now();
-        self.ended = true;
+        // After an error or a drop, the item is given back, as in `next`.
         loop {
             let queue = &self.queue;
             let called = queue.session.call(&queue.mount, operation, payload.clone());
             match called.await {
                 Err(error) => self.pause_after(error, begun).await?,
-                Ok(_) => return Ok(()),
+                Ok(_) => break,
             }
         }
+        self.ended = true;
+        Ok(())
     }
 
     /// Waits until a request can be repeated after a temporary error. Returns any other one.
@@ -518,6 +520,19 @@ mod tests {
         ack.answer(Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec()))));
         assert_eq!(working.await.unwrap(), Ok(()));
         assert!(inbox.try_recv().is_err(), "nothing follows");
+    }
+
+    #[tokio::test]
+    async fn an_item_is_given_back_if_its_acknowledgement_is_dropped() {
+        let (session, mut inbox) = unattended(None);
+        let queue = Queue::new(&session, "/queues", "mail");
+        let working = tokio::spawn(async move { queue.take().await?.ack().await });
+        request(&mut inbox).await.1.answer(delivered(&[7]));
+        let (_, ack) = request(&mut inbox).await;
+        ack.answer(Err(Refusal::DiskFull.into()));
+        working.abort();
+        let (asks, _) = request(&mut inbox).await;
+        assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
     }
 
     #[tokio::test]
