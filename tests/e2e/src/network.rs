@@ -51,7 +51,9 @@ impl Network {
     /// Creates the hosts. This process must have its own namespaces for networks and mounts.
     pub fn create(hosts: &[Host]) -> Result<Self> {
         ip("link set lo up")?;
-        ip("link add name bridge type bridge")?;
+        // Without an address of its own, a bridge has the lowest of its ports. Unplugging that port
+        // would change it, and cut all hosts off from the name server for half a minute.
+        ip("link add name bridge address 02:00:00:00:00:fe type bridge")?;
         ip("link set bridge up")?;
         ip(&format!("addr add {}/24 dev bridge", OPERATOR.address()))?;
         for host in hosts {
