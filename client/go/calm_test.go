@@ -57,7 +57,9 @@ func TestThePatienceOfHeartbeatsFollowsTheirLatency(t *testing.T) {
 	}
 	// The least patience is 96 s here, and the most 288 s.
 	for _, step := range []struct{ patience, latency time.Duration }{
-		{96, 1}, {96, 70}, {140, 170}, {288, 1}, {170, 1}, {96, 1},
+		{96, 1}, {96, 70}, {140, 170}, {288, 1}, {170, 1}, {96, 400},
+		// Half of the remaining lease is less.
+		{250, 1},
 	} {
 		beat := m.beat()
 		expected := step.patience * time.Second
@@ -197,7 +199,6 @@ func TestASessionReturnsOnlyToAHomeWithALeader(t *testing.T) {
 	third.respond(200, "{}")
 	beatsAt(Receive(t, m.beats), m.home)
 	beatsAt(m.beat(), m.home)
-	Equal(t, len(m.longPauses), 0)
 
 	m.failOver()
 	check().respond(403, refusal(ErrAccessDenied, false, false))

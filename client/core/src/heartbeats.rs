@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::{ConnEpoch, SessionId, Tick};
 
-/// The number of heartbeats in a session timeout. Two can be lost before the session moves to
-/// another server.
+/// The number of heartbeats in a session timeout. After one is lost, the session moves to another
+/// server.
 pub(crate) const HEARTBEATS_PER_TIMEOUT: u64 = 5;
 
 /// The maximum number of heartbeats that wait for an acknowledgement, in addition to the first one

@@ -89,8 +89,8 @@ impl Lease {
         self.renewed.plus_millis(self.timeout_ms * 2 / 3)
     }
 
-    /// Returns the time at which to try another server. By then, two heartbeats were not
-    /// acknowledged, and this server may be cut off from the majority.
+    /// Returns the time at which to try another server. By then, a heartbeat has had no acknowledgement
+    /// until the next is due, and this server may be cut off from the majority.
     pub(crate) fn move_at(&self) -> Tick {
         self.renewed
             .plus_millis(self.timeout_ms * 2 / HEARTBEATS_PER_TIMEOUT)
