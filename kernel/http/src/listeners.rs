@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::api::{self, Callers};
 use crate::monitor;
-use crate::serve::{Listener, Thread};
+use crate::serve::{Api, Listener, Thread};
 
 /// The number of connections of a listener, unless the limit of open files is low.
 const CONNECTIONS_MAX: u64 = 16 * 1024;
@@ -85,10 +85,16 @@ impl Listeners {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections_max = (files / 4).min(CONNECTIONS_MAX) as usize;
         let idle = callers.clone();
+        let handshakes = Arc::new(entrance.handshakes("http"));
+        let api = Api {
+            entrance,
+            handshakes: handshakes.clone(),
+        };
         let run = async move {
+            tokio::spawn(async move { handshakes.run().await });
             for mut listener in self.listeners {
                 listener.connections_max = connections_max;
-                listener.entrance = Some(entrance.clone());
+                listener.api = Some(api.clone());
                 tokio::spawn(listener.serve(router.clone()));
             }
             if let Some(renewal) = self.renewal {

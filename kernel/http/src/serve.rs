@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use folkmoot_io::accept::next_connection;
-use folkmoot_server::Entrance;
+use folkmoot_server::{Entrance, Handshakes};
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -20,7 +20,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 
 use crate::lock;
 
@@ -57,6 +56,14 @@ impl Peer {
     }
 }
 
+/// What a listener for clients has beyond that of the monitor.
+#[derive(Clone, Debug)]
+pub(crate) struct Api {
+    /// The listener may have the port to which the server's clients fall back from UDP.
+    pub(crate) entrance: Entrance,
+    pub(crate) handshakes: Arc<Handshakes>,
+}
+
 /// A bound socket.
 #[derive(Debug)]
 pub(crate) struct Listener {
@@ -65,8 +72,8 @@ pub(crate) struct Listener {
     pub(crate) connections_max: usize,
     /// The settings for new connections, if they use TLS.
     pub(crate) tls: Option<watch::Receiver<Arc<rustls::ServerConfig>>>,
-    /// The server, if the listener may have the port to which its clients fall back from UDP.
-    pub(crate) entrance: Option<Entrance>,
+    /// None for the monitor, which must answer while the server starts or is full.
+    pub(crate) api: Option<Api>,
 }
 
 impl Listener {
@@ -81,7 +88,7 @@ impl Listener {
             socket,
             connections_max: CONNECTIONS_MAX,
             tls: None,
-            entrance: None,
+            api: None,
         })
     }
 
@@ -106,16 +113,23 @@ impl Listener {
                 }
                 continue;
             };
+            let counted = self.api.as_ref().map(|api| api.handshakes.count_socket());
+            if matches!(counted, Some(None)) {
+                if self.tls.is_none() {
+                    refuse(stream);
+                }
+                continue;
+            }
             let (tls, router) = (
                 self.tls.as_ref().map(|tls| tls.borrow().clone()),
                 router.clone(),
             );
-            let entrance = self.entrance.clone();
+            let api = self.api.clone();
             tokio::spawn(async move {
-                if let Err(error) = connect(stream, from, tls, entrance, router).await {
+                if let Err(error) = connect(stream, from, tls, api, router).await {
                     tracing::debug!(%from, %error, "a connection at {what}.listen has failed");
                 }
-                drop(slot);
+                drop((slot, counted));
             });
         }
     }
@@ -168,13 +182,17 @@ async fn connect(
     mut stream: TcpStream,
     address: SocketAddr,
     tls: Option<Arc<rustls::ServerConfig>>,
-    entrance: Option<Entrance>,
+    api: Option<Api>,
     router: Router,
 ) -> io::Result<()> {
-    if let Some(entrance) = entrance {
-        match timeout(STRANGER_TIMEOUT, entrance.divert(stream)).await?? {
+    if let Some(api) = &api {
+        match timeout(STRANGER_TIMEOUT, api.entrance.divert(stream)).await?? {
             Some(kept) => stream = kept,
             None => return Ok(()),
+        }
+        if tls.is_none() && !api.handshakes.has_room() {
+            refuse(stream);
+            return Ok(());
         }
     }
     stream.set_nodelay(true)?;
@@ -186,10 +204,10 @@ async fn connect(
         certificate: None,
         admitted: Arc::default(),
     };
-    let Some(tls) = tls else {
+    let Some((tls, api)) = tls.zip(api) else {
         return answer(stream, peer, router).await;
     };
-    let handshake = timeout(STRANGER_TIMEOUT, TlsAcceptor::from(tls).accept(stream));
+    let handshake = timeout(STRANGER_TIMEOUT, api.handshakes.accept_tls(stream, tls));
     let stream = handshake.await?.inspect_err(|error| {
         // Probes of load balancers close their connections without a handshake.
         if error.kind() == io::ErrorKind::InvalidData {

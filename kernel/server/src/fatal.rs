@@ -115,7 +115,10 @@ impl Fatal {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        let guard = self.guard("network");
+        let current = std::thread::current();
+        let mut listeners = ["clients", "zookeeper"].into_iter();
+        let listener = listeners.find(|name| current.name() == Some(name));
+        let guard = self.guard(listener.unwrap_or("network"));
         // The block below would reserve memory for the task twice, for each client.
         let task = Box::pin(task);
         tokio::spawn(async move {

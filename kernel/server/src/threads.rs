@@ -219,6 +219,7 @@ fn create_execution(
         directories: Arc::new([directory.checkpoint(), directory.log()]),
         buffers,
         tcp,
+        sockets: tcp::Sockets::default(),
         last_backup: LastBackup::default(),
         problems,
         metrics: parts.options.metrics.clone(),

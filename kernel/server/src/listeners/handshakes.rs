@@ -1,30 +1,34 @@
-//! The order and the pace of handshakes, over QUIC and over TCP.
+//! The order and the pace of a listener's handshakes, and the limits on its new connections.
 //!
 //! A handshake costs as much as many requests, and all clients of a failed server arrive at once.
 //! So handshakes wait here for their turn, and those that wait too long are refused, which is cheap.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_io::urgency::Urgency;
 use rustix::time::{ClockId, clock_gettime};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use crate::lock::lock;
 use crate::problems::ProblemKind;
 use crate::services::Services;
+use crate::transport::tcp::{Counted, OTHER_FILES};
 
-/// The time that each new connection takes from the budget, as a multiple of the processor time for the
-/// answer to its first packet. Its certificate and its hello cost one and a half times as much again,
-/// and handshakes get half of a thread.
-const PRICE_FACTOR: u32 = 5;
+/// The most processor time that a new connection is assumed to take after the answer to its first packet.
+/// A large key of the server slows down only that answer.
+const REST_MAX: Duration = Duration::from_millis(1);
 /// One in this number of turns goes to the less urgent handshakes. A storm of old clients may never end,
 /// and somebody must be able to open a session meanwhile.
 const FAIR_TURN: u32 = 8;
-/// The range of that processor time. An answer that asks for another key exchange is quicker, but only
-/// postpones the work.
+/// The range of the processor time for an answer. One that asks for another key exchange is quicker, but
+/// only postpones the work.
 const ANSWER: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(5));
 /// The threads whose time counts. QUIC receives no packets while it answers a first one.
 const THREADS_MAX: u32 = 4;
@@ -101,8 +105,14 @@ impl<T> Queue<T> {
         let (_, next) = take_from(first).or_else(|| take_from(Urgency::Operator))?;
         self.turns = (self.turns + 1) % (2 * FAIR_TURN);
         let saved = now.saturating_duration_since(self.free_at).min(BURST);
-        self.free_at = now - saved + self.answer * PRICE_FACTOR / self.threads;
+        self.free_at = now - saved + self.price() / self.threads;
         Some(next)
+    }
+
+    /// Returns the time that a new connection takes from the budget. Its certificate and its hello cost
+    /// one and a half times as much as the answer, and handshakes get half of a thread.
+    fn price(&self) -> Duration {
+        2 * (self.answer + REST_MAX.min(self.answer * 3 / 2))
     }
 
     /// Returns when to call [`Queue::pop`] again, if a handshake waits.
@@ -127,9 +137,11 @@ fn limit(urgency: Urgency, connections_max: usize) -> usize {
     }
 }
 
-/// The handshakes of a server's clients.
+/// The handshakes of a listener's clients.
 #[derive(Debug)]
-pub(super) struct Handshakes {
+pub struct Handshakes {
+    /// The listener's name as the subject of a problem. That of native clients is empty.
+    listener: &'static str,
     queue: Mutex<Queue<oneshot::Sender<()>>>,
     pushed: Notify,
     /// The time of the last refusal, while the server reports the problem.
@@ -152,8 +164,9 @@ impl Turn<'_> {
 }
 
 impl Handshakes {
-    pub(super) fn new(threads: u32, services: Arc<Services>) -> Self {
+    pub(super) fn new(listener: &'static str, threads: u32, services: Arc<Services>) -> Self {
         Self {
+            listener,
             queue: Mutex::new(Queue::new(threads, Instant::now())),
             pushed: Notify::new(),
             refused_at: Mutex::default(),
@@ -167,8 +180,20 @@ impl Handshakes {
         lock(&self.queue).push(urgency, turn, Instant::now());
         self.pushed.notify_one();
         let has_time = given.await.is_ok();
-        let buffers = &self.services.buffers;
-        let has_room = buffers.connections() < limit(urgency, buffers.connections_max());
+        self.decide(urgency, has_time)
+    }
+
+    /// Does the same, but refuses the handshake at once if others wait already.
+    pub(super) async fn turn_if_idle(&self, urgency: Urgency) -> Option<Turn<'_>> {
+        if lock(&self.queue).due().is_some() {
+            return self.decide(urgency, false);
+        }
+        self.turn(urgency).await
+    }
+
+    /// Counts a handshake, and reports its refusal.
+    fn decide(&self, urgency: Urgency, has_time: bool) -> Option<Turn<'_>> {
+        let has_room = self.has_room_for(urgency);
         if let Some(metrics) = &self.services.metrics {
             let mut figures = metrics.figures();
             let counts = match has_time && has_room {
@@ -179,31 +204,75 @@ impl Handshakes {
                 *count += 1;
             }
         }
-        match (has_room, has_time) {
-            (true, true) => return Some(Turn(self)),
-            (true, false) => self.refused(
+        if has_room && !has_time {
+            self.refused(
                 "more clients connect than this server has time for, so some must try again: if this \
                  lasts, let clients keep their connections, or add processors or observers",
-            ),
-            (false, _) => self.refused(
+            );
+        }
+        (has_room && has_time).then_some(Turn(self))
+    }
+
+    /// Answers the first message of a client that has no mark of urgency, in its turn.
+    ///
+    /// # Errors
+    ///
+    /// The handshake fails, or the server has no time or no memory for it.
+    pub async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        socket: S,
+        tls: Arc<rustls::ServerConfig>,
+    ) -> io::Result<TlsStream<S>> {
+        let first = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
+        let turn = self.turn(Urgency::Unknown).await;
+        let turn = turn.ok_or(io::ErrorKind::ConnectionRefused)?;
+        turn.answer(|| first.into_stream(tls)).await
+    }
+
+    /// Returns whether the server has the memory for a connection without a handshake.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        self.has_room_for(Urgency::Unknown)
+    }
+
+    fn has_room_for(&self, urgency: Urgency) -> bool {
+        let buffers = &self.services.buffers;
+        let has_room = buffers.connections() < limit(urgency, buffers.connections_max());
+        if !has_room {
+            self.refused(
                 "this server refuses new connections, because it has as many as it can hold: add \
                  memory or observers",
-            ),
+            );
         }
-        None
+        has_room
+    }
+
+    /// Counts a new connection over TCP. Returns none if the clients of all listeners have their share
+    /// of the open files.
+    #[must_use]
+    pub fn count_socket(&self) -> Option<Counted> {
+        let share = |files: u64| files - OTHER_FILES.min(files / 4);
+        let counted = self.services.sockets.count(share);
+        if counted.is_none() {
+            self.refused(
+                "this server refuses connections over TCP, because it needs its other open files: \
+                 raise the limit, with LimitNOFILE or ulimit -n",
+            );
+        }
+        counted
     }
 
     /// Reports the first of a series of refusals.
     pub(super) fn refused(&self, message: &str) {
         if lock(&self.refused_at).replace(Instant::now()).is_none() {
-            tracing::warn!("{message}");
+            tracing::warn!(listener = self.name(), "{message}");
             let problems = &self.services.problems;
-            problems.begin(ProblemKind::Connections, "", message);
+            problems.begin(ProblemKind::Connections, self.listener, message);
         }
     }
 
-    /// Gives out the turns, until the task is aborted.
-    pub(super) async fn run(&self) {
+    /// Gives out the turns, until the task is aborted. It must run on the threads of the handshakes.
+    pub async fn run(&self) {
         loop {
             let (now, next, due) = {
                 let (mut queue, now) = (lock(&self.queue), Instant::now());
@@ -223,14 +292,21 @@ impl Handshakes {
         }
     }
 
+    fn name(&self) -> Option<&str> {
+        Some(self.listener).filter(|name| !name.is_empty())
+    }
+
     fn end_problem(&self, now: Instant) {
         let mut refused_at = lock(&self.refused_at);
         if refused_at
             .take_if(|at| *at + PROBLEM_LASTS <= now)
             .is_some()
         {
-            tracing::info!("this server takes all new connections again");
-            self.services.problems.end(ProblemKind::Connections, "");
+            let listener = self.name();
+            tracing::info!(listener, "this server takes all new connections again");
+            self.services
+                .problems
+                .end(ProblemKind::Connections, self.listener);
         }
     }
 }
@@ -245,7 +321,7 @@ mod tests {
     fn queue<T>(threads: u32) -> (Queue<T>, Instant) {
         let now = Instant::now();
         let mut queue = Queue::new(threads, now);
-        queue.answer = Duration::from_millis(8) / PRICE_FACTOR;
+        queue.answer = Duration::from_millis(4) - REST_MAX;
         (queue, now)
     }
 
@@ -273,7 +349,7 @@ mod tests {
     async fn a_full_server_refuses_new_clients_first_and_operators_last() {
         let services = Arc::new(Services::idle().0);
         services.buffers.set_connections_max(8);
-        let handshakes = Arc::new(Handshakes::new(1, services.clone()));
+        let handshakes = Arc::new(Handshakes::new("", 1, services.clone()));
         let mut accounts = Vec::new();
         for (open, admitted) in [(6, 4), (7, 3), (8, 1), (8 + OPERATORS_MAX, 0)] {
             accounts.resize_with(open, || services.buffers.account());
@@ -288,6 +364,15 @@ mod tests {
             }
         }
         assert!(services.problems.list()[0].message.contains("add memory"));
+    }
+
+    #[tokio::test]
+    async fn a_handshake_that_must_not_queue_is_refused_only_behind_another() {
+        let handshakes = Handshakes::new("", 1, Arc::new(Services::idle().0));
+        let mut first = std::pin::pin!(handshakes.turn_if_idle(Urgency::Unknown));
+        assert!(first.as_mut().now_or_never().is_none(), "it waits");
+        let second = handshakes.turn_if_idle(Urgency::Unknown).now_or_never();
+        assert!(matches!(second, Some(None)));
     }
 
     #[test]

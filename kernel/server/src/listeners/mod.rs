@@ -5,6 +5,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod handshakes;
+mod mailbox;
 pub(crate) mod quic;
 pub(crate) mod zookeeper;
 

@@ -33,6 +33,8 @@ pub(crate) struct Services {
     pub(crate) directories: Arc<[PathBuf; 2]>,
     pub(crate) buffers: Buffers,
     pub(crate) tcp: tcp::Port,
+    /// The connections over TCP of all listeners.
+    pub(crate) sockets: tcp::Sockets,
     pub(crate) last_backup: LastBackup,
     pub(crate) problems: Problems,
     pub(crate) metrics: Option<Metrics>,
@@ -102,6 +104,7 @@ pub(crate) mod tests {
                 directories: Arc::default(),
                 buffers: Buffers::new(usize::MAX, Problems::default()),
                 tcp: tcp::Port::default(),
+                sockets: tcp::Sockets::default(),
                 last_backup: LastBackup::default(),
                 problems: Problems::default(),
                 metrics: None,

@@ -27,6 +27,9 @@ const HELLO_PAUSE: Duration = Duration::from_millis(20);
 /// The first byte of a TLS handshake (RFC 8446 §5.1).
 const HANDSHAKE: u8 = 22;
 
+/// The open files that clients leave to the rest of the server, which could otherwise not write its log.
+pub(crate) const OTHER_FILES: u64 = 512;
+
 /// The TLS settings for new connections.
 pub(crate) type Settings = Arc<Mutex<Arc<rustls::ServerConfig>>>;
 
@@ -35,11 +38,26 @@ pub(crate) type Settings = Arc<Mutex<Arc<rustls::ServerConfig>>>;
 pub(crate) struct Port {
     /// The address, and the queue for the connections that HTTP has accepted.
     shared: Option<(SocketAddr, mpsc::Sender<std::net::TcpStream>)>,
-    open: Arc<AtomicUsize>,
+    pub(crate) open: Sockets,
+}
+
+/// The number of some open connections, each of which takes a file. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sockets(Arc<AtomicUsize>);
+
+impl Sockets {
+    /// Counts a new connection, unless that exceeds this `share` of the limit of open files.
+    pub(crate) fn count(&self, share: impl FnOnce(u64) -> u64) -> Option<Counted> {
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let open = self.0.fetch_add(1, Ordering::Relaxed);
+        let counted = Counted(self.0.clone());
+        ((open as u64) < share(files)).then_some(counted)
+    }
 }
 
 /// A connection, for as long as it is open.
-pub(crate) struct Counted(Arc<AtomicUsize>);
+#[derive(Debug)]
+pub struct Counted(Arc<AtomicUsize>);
 
 impl Drop for Counted {
     fn drop(&mut self) {
@@ -75,7 +93,7 @@ pub(crate) fn bind(config: &ServerConfig, address: SocketAddr) -> Bound {
     });
     let port = Port {
         shared: is_wanted.then_some((address, sender)),
-        open: Arc::default(),
+        open: Sockets::default(),
     };
     Bound {
         port,
@@ -106,16 +124,7 @@ pub(crate) fn listen(address: SocketAddr, only_v6: bool) -> io::Result<TcpListen
 
 impl Port {
     pub(crate) fn connections(&self) -> usize {
-        self.open.load(Ordering::Relaxed)
-    }
-
-    /// Counts a new connection. Returns none if it would take a file that the log or another
-    /// listener may need.
-    pub(crate) fn count(&self) -> Option<Counted> {
-        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let open = self.open.fetch_add(1, Ordering::Relaxed);
-        let counted = Counted(self.open.clone());
-        ((open as u64) < files / 4).then_some(counted)
+        self.open.0.load(Ordering::Relaxed)
     }
 
     /// Takes a connection that HTTP has accepted, if it comes from a client of frames. Otherwise,

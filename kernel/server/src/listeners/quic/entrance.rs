@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 
 use super::{ClientsContext, Handle, serve};
 use crate::listeners::admission::Authenticated;
+use crate::listeners::handshakes::Handshakes;
 use crate::transport::close::Close;
 
 /// The proof that a client has presented.
@@ -78,6 +79,12 @@ impl Entrance {
     #[must_use]
     pub fn server(&self) -> ServerId {
         self.context.greeting.server
+    }
+
+    /// Returns a budget for the handshakes of a listener that has one thread of its own.
+    #[must_use]
+    pub fn handshakes(&self, listener: &'static str) -> Handshakes {
+        Handshakes::new(listener, 1, self.context.services.clone())
     }
 
     /// Checks a proof against the access document (rule R54).

@@ -2,22 +2,17 @@
 //! write.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 
 use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
 use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::frame;
 use folkmoot_proto::handshake::Version;
-use tokio::sync::Notify;
 
 use crate::listeners::admission::denied_read;
-use crate::listeners::{Ids, Listener};
-use crate::lock::lock;
+use crate::listeners::{Ids, Listener, mailbox};
 use crate::views::ExecutionView;
 
-/// The bytes that wait for the loop of clients before execution waits too. A limit in turns would let a
-/// short delay of that loop stop the commits.
-const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Counted for each stream and control frame of a turn, in addition to the encoded bytes.
 const FIXED_BYTES: usize = 128;
 
@@ -59,44 +54,20 @@ pub(super) struct StreamOutput {
     pub(super) denials: Vec<String>,
 }
 
-/// The turns on their way from execution to the loop of clients.
-#[derive(Debug, Default)]
-struct Mailbox {
-    waiting: Mutex<Waiting>,
-    arrived: Notify,
-    emptied: Condvar,
-}
-
-#[derive(Debug, Default)]
-struct Waiting {
-    turns: Vec<Frames>,
-    bytes: usize,
-    is_closed: bool,
-}
-
 /// Execution's end of the mailbox.
 #[derive(Debug)]
 pub(crate) struct TurnSender {
     turn: Frames,
-    mailbox: Arc<Mailbox>,
-    view: Arc<ExecutionView>,
+    mailbox: mailbox::Sender<Frames>,
 }
 
 /// The loop's end of the mailbox.
 #[derive(Debug)]
-pub(crate) struct TurnReceiver(Arc<Mailbox>);
+pub(crate) struct TurnReceiver(pub(super) mailbox::Receiver<Frames>);
 
 pub(crate) fn mailbox(view: Arc<ExecutionView>) -> (TurnSender, TurnReceiver) {
-    let (turn, mailbox) = (Frames::default(), Arc::<Mailbox>::default());
-    let receiver = TurnReceiver(mailbox.clone());
-    (
-        TurnSender {
-            turn,
-            mailbox,
-            view,
-        },
-        receiver,
-    )
+    let (turn, (mailbox, receiver)) = (Frames::default(), mailbox::channel(view));
+    (TurnSender { turn, mailbox }, TurnReceiver(receiver))
 }
 
 impl Listener for TurnSender {
@@ -114,47 +85,10 @@ impl Listener for TurnSender {
     }
 
     fn end_turn(&mut self) {
-        let (turn, mailbox) = (std::mem::take(&mut self.turn), &self.mailbox);
-        let bytes = turn.bytes();
-        if bytes == 0 {
-            return;
+        let turn = std::mem::take(&mut self.turn);
+        if let bytes @ 1.. = turn.bytes() {
+            self.mailbox.send(turn, bytes);
         }
-        let is_full = |waiting: &mut Waiting| waiting.bytes > WAITING_BYTES_MAX;
-        let mut waiting = lock(&mailbox.waiting);
-        if is_full(&mut waiting) {
-            let emptied = self
-                .view
-                .while_busy(|| mailbox.emptied.wait_while(waiting, is_full));
-            waiting = emptied.unwrap_or_else(PoisonError::into_inner);
-        }
-        if !waiting.is_closed {
-            waiting.bytes += bytes;
-            waiting.turns.push(turn);
-            drop(waiting);
-            mailbox.arrived.notify_one();
-        }
-    }
-}
-
-impl TurnReceiver {
-    /// Waits until a turn may have arrived. Cancel safe.
-    pub(super) async fn arrived(&self) {
-        self.0.arrived.notified().await;
-    }
-
-    pub(super) fn take(&self) -> Vec<Frames> {
-        let mut waiting = lock(&self.0.waiting);
-        if std::mem::take(&mut waiting.bytes) > WAITING_BYTES_MAX {
-            self.0.emptied.notify_one();
-        }
-        std::mem::take(&mut waiting.turns)
-    }
-}
-
-impl Drop for TurnReceiver {
-    fn drop(&mut self) {
-        lock(&self.0.waiting).is_closed = true;
-        self.take();
     }
 }
 
@@ -232,33 +166,6 @@ mod tests {
         assert_eq!(output.streams[&StreamId(1)].frames, expected);
         assert!(output.streams[&StreamId(1)].close);
         assert!(!output.streams[&StreamId(2)].close);
-    }
-
-    #[test]
-    fn execution_waits_only_for_many_bytes_and_counts_as_busy_meanwhile() {
-        let view = crate::services::Services::idle().0.view;
-        let (mut sender, receiver) = mailbox(view.clone());
-        let mut send = move |reason: &str| {
-            let (stream, frame) = (StreamId(1), closing(reason));
-            sender.push(ExecutionAction::ToStream { stream, frame });
-            sender.end_turn();
-        };
-        (0..10_000).for_each(|_| send("small"));
-        assert_eq!(receiver.take().len(), 10_000);
-        let large = "x".repeat(WAITING_BYTES_MAX / 16);
-        let execution = std::thread::spawn(move || (0..64).for_each(|_| send(&large)));
-        let is_blocked = || {
-            let is_full = lock(&receiver.0.waiting).bytes > WAITING_BYTES_MAX;
-            view.busy_since().filter(|_| is_full)
-        };
-        for _ in 0..2 {
-            folkmoot_e2e::wait_until("a full mailbox", is_blocked, String::new);
-            assert_eq!(receiver.take().len(), 16);
-        }
-        drop(receiver);
-        let has_ended = || execution.is_finished().then_some(());
-        folkmoot_e2e::wait_until("the last turn", has_ended, String::new);
-        assert_eq!(view.busy_since(), None);
     }
 
     #[test]

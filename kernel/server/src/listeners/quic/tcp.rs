@@ -164,22 +164,26 @@ pub(super) async fn accept(mut arrivals: Arrivals, context: ClientsContext) {
     // Further clients wait in the socket's backlog.
     while let Ok(slot) = strangers.clone().acquire_owned().await {
         let (socket, from) = arrivals.next().await;
-        let Some(counted) = context.services.tcp.count() else {
+        let Some(counted) = context.services.tcp.open.count(|files| files / 4) else {
             context.handshakes.refused(
                 "this server refuses connections over TCP, because they have a quarter of its open \
                  files: raise the limit, with LimitNOFILE or ulimit -n",
             );
             continue;
         };
+        let Some(among_all) = context.handshakes.count_socket() else {
+            continue;
+        };
+        let is_crowded = strangers.available_permits() < HANDSHAKES_MAX / 4;
         let (tls, own) = (arrivals.tls(), context.clone());
         context.services.fatal.spawn(async move {
             let state = watch::Sender::default();
             let ended = tokio::select! {
-                ended = connect(socket, from, tls, &state, own) => ended,
+                ended = connect(socket, from, (tls, is_crowded), &state, own) => ended,
                 () = stays_a_stranger(slot, &state) => Err(io::ErrorKind::TimedOut.into()),
             };
             end(&state, End::Lost);
-            drop(counted);
+            drop((counted, among_all));
             if let Err(error) = ended {
                 tracing::debug!(%from, %error, "a client's connection over TCP has failed");
             }
@@ -208,12 +212,13 @@ async fn stays_a_stranger(slot: OwnedSemaphorePermit, state: &watch::Sender<Stat
 async fn connect(
     socket: TcpStream,
     from: SocketAddr,
-    tls: Arc<rustls::ServerConfig>,
+    (tls, is_crowded): (Arc<rustls::ServerConfig>, bool),
     state: &watch::Sender<State>,
     context: ClientsContext,
 ) -> io::Result<()> {
     let activity = Arc::<Activity>::default();
-    let handshake = handshake(Socket::new(socket, activity.clone())?, tls, &context).await;
+    let socket = Socket::new(socket, activity.clone())?;
+    let handshake = handshake(socket, tls, is_crowded, &context).await;
     let mut tls = handshake.inspect_err(|error| {
         // Probes of load balancers, and clients that have chosen another way, just leave.
         if error.kind() == io::ErrorKind::InvalidData {
@@ -230,15 +235,21 @@ async fn connect(
     ended.map_err(io::Error::other)
 }
 
-/// Reads the client's first message, and answers it in its turn.
+/// Reads the client's first message, and answers it in its turn. If the port `is_crowded`, only urgent
+/// clients may wait: the others would keep the slots, and a resuming session would stay in the backlog.
 async fn handshake(
     socket: Socket,
     tls: Arc<rustls::ServerConfig>,
+    is_crowded: bool,
     context: &ClientsContext,
 ) -> io::Result<TlsStream<Socket>> {
     let mut first = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
     let urgency = Urgency::find(first.client_hello().alpn().into_iter().flatten());
-    if let Some(turn) = context.handshakes.turn(urgency).await {
+    let turn = match is_crowded && urgency > Urgency::Resuming {
+        true => context.handshakes.turn_if_idle(urgency).await,
+        false => context.handshakes.turn(urgency).await,
+    };
+    if let Some(turn) = turn {
         return turn.answer(|| first.into_stream(tls)).await;
     }
     // Earlier releases would report that this port is not one for clients.

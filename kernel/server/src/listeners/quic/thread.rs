@@ -137,7 +137,7 @@ impl ClientsThread {
         while !is_stopping {
             tokio::select! {
                 _ = self.events.recv_many(&mut events, EVENTS_MAX) => {}
-                () = self.turns.arrived() => {}
+                () = self.turns.0.arrived() => {}
                 () = &mut alarm => if let Some(metrics) = &services.metrics {
                     metrics.figures().clients_turned = Some(clock::now().tick);
                 },
@@ -152,7 +152,7 @@ impl ClientsThread {
             }
             let (now, held) = (Instant::now(), inputs.len());
             let mut due = now + IDLE;
-            for frames in self.turns.take() {
+            for frames in self.turns.0.take() {
                 if clients.send(&frames, &mut inputs) {
                     due = now + DRAINED_AFTER;
                 }

@@ -4,6 +4,7 @@
 //! It has a thread of its own. Execution sends it everything that concerns its clients in one
 //! queue, because the gateway relies on the order of changes and replies.
 
+mod link;
 mod refusals;
 mod sockets;
 mod subject;
@@ -24,33 +25,31 @@ use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
 use folkmoot_io::accept::next_connection;
 use folkmoot_io::certificate::key_hash;
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{Digest, Tick};
 use folkmoot_zookeeper::words::Word;
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig, WATCH_BYTES_MAX};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::time::Instant;
-use tokio_rustls::Accept;
 
 use crate::buffers::Meter;
 use crate::clock;
 use crate::config::ZooKeeper;
 use crate::error::RunError;
 use crate::listeners::admission::{Rejection, denied_read, has_passed, until_denied};
-use crate::listeners::{Ids, Listener};
+use crate::listeners::handshakes::Handshakes;
+use crate::listeners::{Ids, mailbox};
 use crate::lock::lock;
 use crate::services::{Services, ToExecution};
 use crate::transport::stream::Outgoing;
 
+use self::link::GatewayLink;
 use self::refusals::{Refusals, warn_of_lower_limits};
 pub(crate) use self::sockets::{Bound, bind};
 use self::sockets::{Slots, Socket};
 
-/// The number of turns of execution whose results wait for the gateway.
-const TURNS_MAX: usize = 64;
 /// The default of [`ZooKeeper::request_bytes_max`], as in ZooKeeper.
 const REQUEST_BYTES_MAX: usize = 0xf_ffff;
 /// Minimum and maximum bytes of one read. An idle client keeps a buffer of the minimum.
@@ -64,6 +63,8 @@ const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time within which a client must send its hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// A ping with its length. It does not wait behind the requests of other clients.
+const PING: [u8; 12] = [0, 0, 0, 8, 255, 255, 255, 254, 0, 0, 0, 11];
 
 /// The actions of one turn of execution.
 type Turn = Vec<ExecutionAction>;
@@ -71,45 +72,7 @@ type Turn = Vec<ExecutionAction>;
 pub(crate) struct ZooKeeperThread {
     shared: Arc<Shared>,
     sockets: Vec<Socket>,
-    turns: mpsc::Receiver<Turn>,
-}
-
-/// The queue from execution to the gateway.
-pub(crate) struct GatewayLink {
-    shared: Arc<Shared>,
-    turns: mpsc::Sender<Turn>,
-    /// The actions of the present turn.
-    turn: Turn,
-    /// The number of turns that were queued.
-    sent: u64,
-}
-
-impl Listener for GatewayLink {
-    fn subtree(&self) -> Option<&str> {
-        Some(ROOT)
-    }
-
-    fn push(&mut self, action: ExecutionAction) {
-        self.turn.push(action);
-    }
-
-    /// Most writes come from the clients of other servers, and no client of this one watches them.
-    /// The caller handles these itself if the gateway is idle, which costs less than waking it.
-    fn end_turn(&mut self) {
-        if self.turn.is_empty() {
-            return;
-        }
-        let turn = std::mem::take(&mut self.turn);
-        if let Ok(mut state) = self.shared.state.try_lock()
-            && state.turns == self.sent
-            && turn.iter().all(|action| state.gateway.is_unwatched(action))
-        {
-            return state.handle(turn);
-        }
-        self.sent += 1;
-        // This fails only while the server stops.
-        let _ = self.turns.blocking_send(turn);
-    }
+    turns: mailbox::Receiver<Turn>,
 }
 
 /// Shared by the tasks of all connections, which run on one thread.
@@ -117,6 +80,7 @@ struct Shared {
     config: ZooKeeper,
     services: Services,
     state: Mutex<State>,
+    handshakes: Handshakes,
     ids: Ids,
     random: SystemRandom,
     words: words::Words,
@@ -257,18 +221,14 @@ impl ZooKeeperThread {
             }),
             config,
             services: services.clone(),
+            handshakes: Handshakes::new("zookeeper", 1, Arc::new(services.clone())),
             ids,
             random: SystemRandom::new(),
             words: words::Words::default(),
             has_work: Notify::new(),
         });
-        let (sender, turns) = mpsc::channel(TURNS_MAX);
-        let link = GatewayLink {
-            shared: shared.clone(),
-            turns: sender,
-            turn: Turn::new(),
-            sent: 0,
-        };
+        let (sender, turns) = mailbox::channel(services.view.clone());
+        let link = GatewayLink::new(shared.clone(), sender);
         let thread = Self {
             shared,
             sockets,
@@ -278,7 +238,7 @@ impl ZooKeeperThread {
     }
 
     /// Serves clients until execution ends.
-    pub(crate) async fn serve(mut self) {
+    pub(crate) async fn serve(self) {
         let shared = self.shared;
         let Services { queue, fatal, .. } = &shared.services;
         for (socket, tls) in self.sockets {
@@ -290,7 +250,9 @@ impl ZooKeeperThread {
             }
             fatal.spawn(shared.clone().accept(socket, tls));
         }
-        loop {
+        let own = shared.clone();
+        fatal.spawn(async move { own.handshakes.run().await });
+        while !self.turns.has_ended() {
             let access = shared.services.view.status().access;
             let (inputs, due) = {
                 let mut state = shared.state();
@@ -306,12 +268,12 @@ impl ZooKeeperThread {
                 Duration::from_micros(due.0.saturating_sub(clock::now().tick.0))
             });
             tokio::select! {
-                turn = self.turns.recv() => match turn {
-                    Some(turn) => shared.handle(turn),
-                    None => return,
-                },
+                () = self.turns.arrived() => {}
                 () = tokio::time::sleep_until(Instant::now() + wait) => {}
                 () = shared.has_work.notified() => {}
+            }
+            for turn in self.turns.take() {
+                shared.handle(turn);
             }
         }
     }
@@ -332,18 +294,24 @@ impl Shared {
                     .refused(address, "connections", &reason.to_string());
                 continue;
             }
+            let has_room = || tls.is_some() || self.handshakes.has_room();
+            let Some(counted) = self.handshakes.count_socket().filter(|_| has_room()) else {
+                self.state().slots.release(address.ip());
+                continue;
+            };
             // Replies are small, and each client waits for its own.
             let _ = stream.set_nodelay(true);
-            let (shared, tls) = (self.clone(), tls.as_ref().map(tls::Certificates::acceptor));
+            let (shared, tls) = (self.clone(), tls.as_ref().map(tls::Certificates::settings));
             self.services.fatal.spawn(async move {
                 match tls {
                     // Otherwise, connections without TLS would need the same memory.
                     Some(tls) => {
-                        Box::pin(shared.secure(tls.accept(stream), address)).await;
+                        Box::pin(shared.secure(stream, tls, address)).await;
                     }
                     None => shared.connected(stream, address, None, pending()).await,
                 }
                 shared.state().slots.release(address.ip());
+                drop(counted);
             });
         }
     }
@@ -353,6 +321,7 @@ impl Shared {
         let mut state = self.state();
         state.turns += 1;
         state.handle(turn);
+        state.carry_out();
     }
 
     /// Carries out the actions of the gateway for a connection, and wakes the loop for the rest.
@@ -366,7 +335,8 @@ impl Shared {
     }
 
     /// Serves a client with TLS.
-    async fn secure(&self, accepting: Accept<TcpStream>, address: SocketAddr) {
+    async fn secure(&self, stream: TcpStream, tls: Arc<rustls::ServerConfig>, address: SocketAddr) {
+        let accepting = self.handshakes.accept_tls(stream, tls);
         match tokio::time::timeout(HELLO_TIMEOUT, accepting).await {
             Ok(Ok(stream)) => {
                 let (_, session) = stream.get_ref();
@@ -383,6 +353,8 @@ impl Shared {
                 });
                 self.connected(stream, address, certificate, expired).await;
             }
+            // A storm must not fill the log, and the server reports the first refusal.
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {}
             Ok(Err(error)) => {
                 tracing::warn!(from = %address, %error, "a ZooKeeper client failed to connect");
             }
@@ -468,7 +440,10 @@ impl Shared {
             let unfinished = &connection.unfinished;
             unfinished.resize(unfinished.bytes(), buffer.len());
             // It is kept until the client's requests are few enough again.
-            let mut permit = self.services.queue.admit(1, buffer.len()).await;
+            let mut permit = match buffer.chunks(PING.len()).all(|frame| frame == PING) {
+                true => self.services.queue.admit_heartbeat(buffer.len()).await,
+                false => self.services.queue.admit(1, buffer.len()).await,
+            };
             loop {
                 let Some(is_done) = self.receive(id, &mut buffer, connection) else {
                     return;

@@ -10,11 +10,10 @@ use socket2::SockRef;
 use super::tls::Certificates;
 use crate::config::{ZooKeeper, ZooKeeperSasl};
 use crate::error::StartError;
+use crate::transport::tcp::OTHER_FILES;
 
 /// Maximum number of connections.
 const CONNECTIONS_MAX: u64 = 64 * 1024;
-/// The number of open files that are left to the rest of the server.
-const OTHER_FILES: u64 = 512;
 /// The number of connections that wait to be accepted. All clients of a failed server arrive at
 /// once, and those beyond it wait for a second.
 pub(super) const BACKLOG: i32 = 4096;

@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex};
 
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio_rustls::TlsAcceptor;
 
 use crate::config::ZooKeeperTls;
 use crate::lock::lock;
@@ -12,6 +11,7 @@ use crate::problems::{ProblemKind, Problems};
 use crate::tls::{
     CertificateError, LOOK_EVERY, Modified, provider, read_certificates, read_key, roots,
 };
+use crate::transport::tcp::Settings;
 
 /// The certificates for new connections.
 #[derive(Clone)]
@@ -19,7 +19,7 @@ pub(super) struct Certificates {
     files: ZooKeeperTls,
     /// The times of the files before they were first read.
     modified: Modified,
-    acceptor: Arc<Mutex<TlsAcceptor>>,
+    settings: Settings,
 }
 
 impl Certificates {
@@ -27,12 +27,12 @@ impl Certificates {
         Ok(Self {
             files: files.clone(),
             modified: modified(files),
-            acceptor: Arc::new(Mutex::new(Arc::new(server(files)?).into())),
+            settings: Arc::new(Mutex::new(Arc::new(server(files)?))),
         })
     }
 
-    pub(super) fn acceptor(&self) -> TlsAcceptor {
-        lock(&self.acceptor).clone()
+    pub(super) fn settings(&self) -> Arc<rustls::ServerConfig> {
+        lock(&self.settings).clone()
     }
 
     /// Reads the files again whenever they have changed.
@@ -52,7 +52,7 @@ impl Certificates {
             seen = modified;
             match read {
                 Ok(config) => {
-                    *lock(&self.acceptor) = Arc::new(config).into();
+                    *lock(&self.settings) = Arc::new(config);
                     tracing::info!(
                         "new connections of ZooKeeper's clients use the new certificates"
                     );
