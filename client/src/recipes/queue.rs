@@ -407,6 +407,8 @@ impl Delivery {
             "guard": self.grant.guard,
             "delay_ms": millis(delay),
         }));
+        // A drop would give the item back without the delay.
+        self.ended = !delay.is_zero();
         self.end("release", payload).await
     }
 
@@ -531,6 +533,8 @@ mod tests {
         let (_, ack) = request(&mut inbox).await;
         ack.answer(Err(Refusal::DiskFull.into()));
         working.abort();
+        assert!(working.await.is_err());
+        assert!(!inbox.is_empty(), "a request follows");
         let (asks, _) = request(&mut inbox).await;
         assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
     }

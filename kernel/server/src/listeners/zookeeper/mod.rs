@@ -13,7 +13,7 @@ mod tests;
 mod tls;
 mod words;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -252,7 +252,8 @@ impl ZooKeeperThread {
         }
         let own = shared.clone();
         fatal.spawn(async move { own.handshakes.run().await });
-        while !self.turns.has_ended() {
+        let mut turns = VecDeque::new();
+        while !(turns.is_empty() && self.turns.has_ended()) {
             let access = shared.services.view.status().access;
             let (inputs, due) = {
                 let mut state = shared.state();
@@ -267,14 +268,19 @@ impl ZooKeeperThread {
             let wait = due.map_or(Duration::from_secs(3600), |due| {
                 Duration::from_micros(due.0.saturating_sub(clock::now().tick.0))
             });
-            tokio::select! {
-                () = self.turns.arrived() => {}
-                () = tokio::time::sleep_until(Instant::now() + wait) => {}
-                () = shared.has_work.notified() => {}
+            if turns.is_empty() {
+                tokio::select! {
+                    () = self.turns.arrived() => {}
+                    () = tokio::time::sleep_until(Instant::now() + wait) => {}
+                    () = shared.has_work.notified() => {}
+                }
+                turns = self.turns.take().into();
             }
-            for turn in self.turns.take() {
+            if let Some(turn) = turns.pop_front() {
                 shared.handle(turn);
             }
+            // While execution keeps sending turns, no socket would otherwise be read or written.
+            tokio::task::consume_budget().await;
         }
     }
 }
@@ -294,8 +300,7 @@ impl Shared {
                     .refused(address, "connections", &reason.to_string());
                 continue;
             }
-            let has_room = || tls.is_some() || self.handshakes.has_room();
-            let Some(counted) = self.handshakes.count_socket().filter(|_| has_room()) else {
+            let Some(counted) = self.handshakes.count_socket() else {
                 self.state().slots.release(address.ip());
                 continue;
             };
@@ -321,7 +326,6 @@ impl Shared {
         let mut state = self.state();
         state.turns += 1;
         state.handle(turn);
-        state.carry_out();
     }
 
     /// Carries out the actions of the gateway for a connection, and wakes the loop for the rest.
@@ -381,6 +385,10 @@ impl Shared {
         if let Some(word) = buffer.first_chunk().and_then(Word::parse) {
             // Otherwise, all connections would need the memory for an answer.
             return Box::pin(words::serve(self, word, buffer, stream)).await;
+        }
+        // A full server still answers the words, which probes use.
+        if !self.handshakes.has_room() {
+            return;
         }
         let id = StreamId(self.ids.next());
         let account = self.services.buffers.account();

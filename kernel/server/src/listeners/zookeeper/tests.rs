@@ -90,7 +90,8 @@ async fn a_server_without_memory_for_a_connection_closes_it() {
     let (_link, thread) = gateway();
     thread.shared.services.buffers.set_connections_max(0);
     let mut client = connect(&thread.shared).await;
-    let read = tokio::time::timeout(HELLO_TIMEOUT / 2, client.read(&mut [0])).await;
+    client.write_all(&[0, 0, 0, 45]).await.unwrap();
+    let read = tokio::time::timeout(Duration::from_secs(60), client.read(&mut [0])).await;
     assert_eq!(read.unwrap().unwrap(), 0);
     let problems = thread.shared.services.problems.list();
     assert!(problems[0].message.contains("add memory"));
@@ -105,4 +106,19 @@ async fn a_ping_does_not_wait_for_room_among_the_requests() {
     // The gateway closes a connection that begins with a ping, once it gets to see that.
     let read = tokio::time::timeout(Duration::from_secs(60), client.read(&mut [0])).await;
     assert_eq!(read.unwrap().unwrap(), 0);
+}
+
+#[tokio::test]
+async fn many_waiting_turns_do_not_keep_the_sockets_from_running() {
+    let (mut link, thread) = gateway();
+    let shared = thread.shared.clone();
+    let stream = StreamId(shared.ids.next());
+    (0..10_000).for_each(|_| send(&mut link, ExecutionAction::CloseStream { stream }));
+    drop(link);
+    let serving = tokio::spawn(thread.serve());
+    let own = shared.clone();
+    let handled_before = tokio::spawn(async move { own.state().turns });
+    assert!(handled_before.await.unwrap() < 1_000);
+    serving.await.unwrap();
+    assert_eq!(shared.state().turns, 10_000);
 }
