@@ -3,6 +3,7 @@
 mod command;
 mod denials;
 mod grants;
+mod moves;
 mod reads;
 mod sink;
 
@@ -15,7 +16,6 @@ use folkmoot_client_core::{
     Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
     WatchEvent,
 };
-use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::client::{ClientFrame, Closure, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
@@ -35,7 +35,6 @@ use crate::session::clock::{self, Alarm};
 use crate::session::pending::{FollowUp, PendingRequest};
 use crate::transport::link::{Link, Notice};
 use crate::transport::links::Links;
-use crate::transport::patience::pause_after;
 use crate::transport::silence::Waiting;
 use crate::transport::stream::{FrameStream, StreamLost};
 
@@ -44,9 +43,6 @@ pub(crate) const BACKLOG_MAX: usize = 8192;
 
 /// The number of bytes in the write buffer at which no more frames are encoded.
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
-
-/// If an attachment lasted at least this long, the client reconnects without a pause.
-const STEADY: Duration = Duration::from_secs(1);
 
 /// The time that the task has to send the submitted requests after the last handle is dropped.
 const LINGER: Duration = Duration::from_secs(1);
@@ -232,71 +228,6 @@ impl Driver {
         nothing_left || self.attachment.is_none() || Instant::now() >= deadline
     }
 
-    fn connect(&mut self) -> Connecting {
-        let links = self.links.clone();
-        let avoid = self.avoid;
-        let pause = pause_after(self.failures);
-        let urgency = match self.opened {
-            Some(_) => Urgency::New,
-            None => Urgency::Resuming,
-        };
-        Box::pin(async move {
-            tokio::time::sleep(pause).await;
-            let link = links.link(avoid, urgency).await?;
-            let stream = link.open_stream().await.map_err(|error| {
-                let attempt = crate::error::Attempt {
-                    endpoint: link.endpoint.clone(),
-                    error,
-                };
-                ConnectError::NoServerReachable {
-                    attempts: vec![attempt],
-                }
-            })?;
-            Ok((link, stream))
-        })
-    }
-
-    fn handle_connected(&mut self, connected: Result<(Arc<Link>, FrameStream), ConnectError>) {
-        self.connecting = None;
-        match connected {
-            Ok((link, stream)) => {
-                let here = link.server;
-                let mut servers = vec![here];
-                if self.links.config().learn_servers {
-                    let all = link.servers().into_iter().map(|(server, _)| server);
-                    servers.extend(all.filter(|server| *server != here));
-                }
-                self.core.handle_connected(clock::now(), servers);
-                let since = Instant::now();
-                self.attachment = Some(Attachment {
-                    link,
-                    stream,
-                    registered: None,
-                    since,
-                    awaits_watch: false,
-                    waiting: None,
-                });
-            }
-            Err(error) => {
-                tracing::debug!(%error, "no server can be reached");
-                self.failures = self.failures.saturating_add(1);
-                // The former server may be stalled. But its connection needs no handshake, so it gets
-                // the second half of the lease.
-                let (is_busy, now) = (error.is_busy(), clock::now());
-                let left_ms = self.lease.borrow().expires_at.millis_since(now);
-                let is_early =
-                    2 * Duration::from_millis(left_ms) > self.links.config().session_timeout;
-                self.avoid.take_if(|_| !(is_busy && is_early));
-                // The caller's time limit would blame a missing leader.
-                let has_time = self.began.elapsed() < self.links.config().connect_timeout / 2;
-                match self.opened.take_if(|_| !(is_busy && has_time)) {
-                    Some(opened) => _ = opened.send(Err(error)),
-                    None => self.handle_unreachable(&error),
-                }
-            }
-        }
-    }
-
     fn handle_frames(&mut self) {
         let now = clock::now();
         loop {
@@ -348,26 +279,6 @@ impl Driver {
             attachment.waiting = Some(attachment.link.expect_reply());
         }
         Ok(())
-    }
-
-    /// Closes the stream. The next attempt goes to another server.
-    fn detach(&mut self, reason: &str) {
-        self.denials.is_attached = false;
-        let Some(attachment) = self.attachment.take() else {
-            return;
-        };
-        tracing::debug!(server = %attachment.link.server, reason, "detached");
-        let steady = attachment.since.elapsed() >= STEADY && attachment.registered.is_some();
-        self.failures = if steady {
-            0
-        } else {
-            self.failures.saturating_add(1)
-        };
-        self.avoid = Some(attachment.link.generation);
-        if let Some((session, epoch)) = attachment.registered {
-            attachment.link.unregister(session, epoch);
-        }
-        self.core.handle_disconnected();
     }
 
     fn leave(&mut self) {
