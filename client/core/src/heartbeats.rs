@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::{ConnEpoch, SessionId, Tick};
 
-/// The number of heartbeats in a session timeout. After one is lost, the session moves to another
+/// The number of heartbeats in a session timeout. After one is lost, the session looks for another
 /// server.
 pub(crate) const HEARTBEATS_PER_TIMEOUT: u64 = 5;
 

@@ -62,6 +62,16 @@ pub type Servers = Vec<ServerId>;
 /// this number, or within 1 s if that is longer.
 const ATTACH_TIMEOUT_DIVISOR: u64 = 4;
 
+/// The reason why a session looks for another server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leaving {
+    /// An answer is late. The stream stays in use during the search, because the answer can still
+    /// come, and the other servers can be busy.
+    Overdue,
+    /// The stream is of no further use.
+    Refused,
+}
+
 #[derive(Debug)]
 enum Phase {
     /// There is no stream.
@@ -100,7 +110,8 @@ pub struct SessionCore {
     outputs: VecDeque<Output>,
     /// The session is being closed.
     closing: bool,
-    move_requested: bool,
+    /// The reason for the last [`Output::Move`] on this stream, while it applies.
+    leaving: Option<Leaving>,
     /// The server waits for the notification that all watches were resumed.
     resuming: bool,
     checked: Checked,
@@ -126,7 +137,7 @@ impl SessionCore {
             greeting: None,
             outputs: VecDeque::new(),
             closing: false,
-            move_requested: false,
+            leaving: None,
             resuming: false,
             checked: Checked::default(),
         }
@@ -246,7 +257,7 @@ impl SessionCore {
             return;
         }
         self.servers = servers;
-        self.move_requested = false;
+        self.leaving = None;
         self.phase = Phase::Attaching { since: now };
         self.greeting = Some(match self.session {
             None => {
@@ -528,20 +539,28 @@ impl SessionCore {
         if self.maps.timeout().is_some_and(|at| at <= now) {
             self.settle_maps(now);
         }
-        if self.move_at().is_some_and(|at| at <= now) {
+        if self.overdue_at().is_none_or(|at| at > now) {
+            self.leaving.take_if(|why| *why == Leaving::Overdue);
+        } else if self.leaving.is_none() {
             let reason = match self.phase {
                 Phase::Attached { .. } => "heartbeats are not acknowledged",
                 _ => "the session was not attached in time",
             };
-            self.request_move(Closure::Other(reason.to_owned()));
+            let reason = Closure::Other(reason.to_owned());
+            self.leaving = Some(Leaving::Overdue);
+            self.outputs.push_back(Output::Move { reason });
         }
     }
 
-    /// Returns the time at which the client moves to another server.
-    fn move_at(&self) -> Option<Tick> {
+    /// Returns why the session needs another server, or none if the present one will do.
+    pub fn leaving(&self) -> Option<Leaving> {
+        self.leaving
+    }
+
+    /// Returns the time at which the client looks for another server.
+    fn overdue_at(&self) -> Option<Tick> {
         let part = u64::from(self.timeout_ms) / ATTACH_TIMEOUT_DIVISOR;
         match self.phase {
-            _ if self.move_requested => None,
             Phase::Attaching { since } => Some(since.plus_millis(part.max(1000))),
             Phase::Attached { since } => {
                 let lease = self.lease.as_ref()?;
@@ -573,7 +592,11 @@ impl SessionCore {
         };
         let next = sending
             .into_iter()
-            .chain([lease, self.move_at(), self.maps.timeout()])
+            .chain([
+                lease,
+                self.overdue_at().filter(|_| self.leaving.is_none()),
+                self.maps.timeout(),
+            ])
             .flatten()
             .min()?;
         Some(next.max(now))
@@ -629,7 +652,7 @@ impl SessionCore {
     }
 
     fn request_move(&mut self, reason: Closure) {
-        if !std::mem::replace(&mut self.move_requested, true) {
+        if self.leaving.replace(Leaving::Refused) != Some(Leaving::Refused) {
             self.outputs.push_back(Output::Move { reason });
         }
     }

@@ -73,7 +73,8 @@ pub enum Output {
     },
     /// The lease changed.
     Lease(LeaseView),
-    /// The server cannot serve the session: connect to another one.
+    /// The server does not serve the session: connect to another one. See
+    /// [`SessionCore::leaving`](crate::SessionCore::leaving).
     Move { reason: Closure },
     /// The cluster refused to open the session.
     OpenRefused(AttachRefused),

@@ -78,10 +78,13 @@ struct Attachment {
     link: Arc<Link>,
     stream: FrameStream,
     registered: Option<(SessionId, ConnEpoch)>,
+    /// The beginning, or the last time at which an overdue answer came.
     since: Instant,
     /// A watch was sent, and no frame has arrived since.
     awaits_watch: bool,
     waiting: Option<Waiting>,
+    /// The reason why the session looks for another server meanwhile.
+    overdue: Option<String>,
 }
 
 type Connecting =
@@ -167,9 +170,7 @@ impl Driver {
             if self.core.is_over() || self.is_done() {
                 break;
             }
-            if self.attachment.is_none() && self.connecting.is_none() {
-                self.connecting = Some(self.connect());
-            }
+            self.connect_if_needed();
             if let Err(lost) = self.fill_write_buffer() {
                 self.detach(&lost.to_string());
                 continue;
@@ -372,7 +373,7 @@ impl Driver {
                         reason.to_string(),
                     );
                     self.handle_refusal(is_denied.then_some(&reason));
-                    self.detach(&reason);
+                    self.handle_move(reason);
                 }
                 Output::OpenRefused(refused) => {
                     if let Some(opened) = self.opened.take() {

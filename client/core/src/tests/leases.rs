@@ -66,6 +66,36 @@ fn the_client_leaves_a_server_that_does_not_acknowledge_heartbeats() {
 }
 
 #[test]
+fn a_late_acknowledgement_ends_a_move_but_not_one_after_a_refusal() {
+    let mut script = Script::open();
+    let acknowledge = |script: &mut Script| {
+        (script.core).handle_heartbeat_ack(script.now, script.now, None);
+        script.pass(1);
+        script.core.leaving()
+    };
+    let moves = |script: &mut Script| {
+        let outputs = script.outputs().into_iter();
+        outputs
+            .filter(|output| matches!(output, Output::Move { .. }))
+            .count()
+    };
+    script.pass(4000);
+    script.pass(1000);
+    assert_eq!(script.core.leaving(), Some(crate::Leaving::Overdue));
+    assert_eq!((acknowledge(&mut script), moves(&mut script)), (None, 1));
+
+    script.pass(4000);
+    let reason = folkmoot_proto::client::Closure::Other("it stops".to_owned());
+    let (server, closing) = (folkmoot_proto::ServerId(1), ServerFrame::Closing { reason });
+    assert_eq!(
+        script.core.handle_frame(script.now, server, closing),
+        Ok(())
+    );
+    assert_eq!(acknowledge(&mut script), Some(crate::Leaving::Refused));
+    assert_eq!(moves(&mut script), 2);
+}
+
+#[test]
 fn the_client_leaves_a_server_that_does_not_attach_the_session() {
     let mut script = Script::open();
     script.core.handle_disconnected();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use folkmoot_client_core::Leaving;
 use folkmoot_io::urgency::Urgency;
 use tokio::time::Instant;
 
@@ -17,7 +18,39 @@ use crate::transport::stream::FrameStream;
 const STEADY: Duration = Duration::from_secs(1);
 
 impl Driver {
-    pub(super) fn connect(&mut self) -> Connecting {
+    /// Handles a server that does not serve the session. If it is only late, the heartbeats continue
+    /// there until another one has answered. Otherwise, a session that finds all servers busy would
+    /// expire beside a working connection.
+    pub(super) fn handle_move(&mut self, reason: String) {
+        match (&mut self.attachment, self.core.leaving()) {
+            (Some(attachment), Some(Leaving::Overdue)) => {
+                attachment.overdue = Some(reason);
+                self.avoid = Some(attachment.link.generation);
+                if attachment.since.elapsed() >= self.links.config().session_timeout / 2 {
+                    self.failures = 0;
+                }
+            }
+            _ => self.detach(&reason),
+        }
+    }
+
+    /// Begins an attempt to connect, or ends one that a late answer has made needless.
+    pub(super) fn connect_if_needed(&mut self) {
+        if let Some(attachment) = &mut self.attachment
+            && self.core.leaving().is_none()
+        {
+            if attachment.overdue.take().is_some() {
+                (self.connecting, self.avoid) = (None, None);
+                // If each answer is a little late, the pauses grow until no handshake begins.
+                self.failures = self.failures.saturating_add(1);
+                attachment.since = Instant::now();
+            }
+        } else if self.connecting.is_none() {
+            self.connecting = Some(self.connect());
+        }
+    }
+
+    fn connect(&mut self) -> Connecting {
         let links = self.links.clone();
         let avoid = self.avoid;
         let pause = pause_after(self.failures);
@@ -41,8 +74,16 @@ impl Driver {
         })
     }
 
-    pub(super) fn handle_connected(&mut self, connected: Result<(Arc<Link>, FrameStream), ConnectError>) {
+    pub(super) fn handle_connected(
+        &mut self,
+        connected: Result<(Arc<Link>, FrameStream), ConnectError>,
+    ) {
         self.connecting = None;
+        let is_only_busy = |error: &ConnectError| error.is_busy() && error.denial().is_none();
+        let overdue = self.attachment.as_ref().and_then(|own| own.overdue.clone());
+        if let Some(reason) = overdue.filter(|_| !connected.as_ref().is_err_and(is_only_busy)) {
+            self.detach(&reason);
+        }
         match connected {
             Ok((link, stream)) => {
                 let here = link.server;
@@ -60,6 +101,7 @@ impl Driver {
                     since,
                     awaits_watch: false,
                     waiting: None,
+                    overdue: None,
                 });
             }
             Err(error) => {
@@ -71,10 +113,15 @@ impl Driver {
                 let left_ms = self.lease.borrow().expires_at.millis_since(now);
                 let is_early =
                     2 * Duration::from_millis(left_ms) > self.links.config().session_timeout;
-                self.avoid.take_if(|_| !(is_busy && is_early));
+                let has_stream = self.attachment.is_some();
+                self.avoid
+                    .take_if(|_| !(has_stream || (is_busy && is_early)));
                 // The caller's time limit would blame a missing leader.
                 let has_time = self.began.elapsed() < self.links.config().connect_timeout / 2;
-                match self.opened.take_if(|_| !(is_busy && has_time)) {
+                match self
+                    .opened
+                    .take_if(|_| !(has_stream || (is_busy && has_time)))
+                {
                     Some(opened) => _ = opened.send(Err(error)),
                     None => self.handle_unreachable(&error),
                 }

@@ -260,3 +260,93 @@ fn a_read_times_out_while_the_runtime_of_its_session_stands_still() {
         Ok(Err(NoResponse::TimedOut { after }.into()))
     );
 }
+
+/// Returns a connection to a server that only answers the hello, and the server's end of it.
+async fn greeted_link() -> (Arc<Link>, impl Sized) {
+    use folkmoot_io::pipes;
+    use folkmoot_proto::client::ControlReply;
+    use tokio::io::AsyncWriteExt as _;
+
+    use crate::transport::link::Greeted;
+    use crate::transport::wire::Wire;
+
+    let (ours, theirs) = pipes::Connection::pair();
+    let welcome = ControlReply::Welcome {
+        cluster: folkmoot_proto::ClusterId([1; 16]),
+        server: folkmoot_proto::ServerId(1),
+        servers: Vec::new(),
+    };
+    let mut bytes = Vec::new();
+    folkmoot_proto::frame::encode(&welcome, Version::NEWEST, &mut bytes).unwrap();
+    let (greeted, control) = tokio::join!(Greeted::new(Wire::Pipes(ours), None, None), async {
+        let mut control = theirs.accept().await.unwrap();
+        control.0.write_all(&bytes).await.unwrap();
+        control
+    });
+    let link = Link::start(0, "first".to_owned(), greeted.unwrap());
+    (Arc::new(link), (theirs, control))
+}
+
+#[tokio::test]
+async fn an_overdue_session_keeps_its_stream_while_the_other_servers_are_busy() {
+    let (mut driver, (link, _server)) = (driver(), greeted_link().await);
+    let stream = link.open_stream().await.unwrap();
+    driver.handle_connected(Ok((link.clone(), stream)));
+    let attached = ServerFrame::Attached {
+        session: SessionId(7),
+        epoch: ConnEpoch(2),
+        timeout_ms: 10_000,
+        last_id: RequestId::ZERO,
+        zxid: Zxid(7),
+    };
+    // Returns whether the session has a stream, and whether it looks for another.
+    let at = |driver: &mut Driver, now| {
+        driver.core.handle_timeout(now);
+        driver.carry_out(now);
+        driver.connect_if_needed();
+        (driver.attachment.is_some(), driver.connecting.is_some())
+    };
+    let failure = |error| {
+        let endpoint = "second".to_owned();
+        let attempts = vec![crate::error::Attempt { endpoint, error }];
+        Err(ConnectError::NoServerReachable { attempts })
+    };
+    let after = |millis| clock::now().plus_millis(millis);
+    assert_eq!(at(&mut driver, after(3_000)), (true, true));
+    receive(&mut driver, attached);
+    assert_eq!(at(&mut driver, after(0)), (true, false));
+
+    let late = after(5_000);
+    assert_eq!(at(&mut driver, late), (true, true));
+    let ending = |lease: &mut LeaseView| lease.expires_at = clock::now();
+    driver.lease.send_modify(ending);
+    driver.handle_connected(failure(crate::AttemptError::busy()));
+    assert_eq!(at(&mut driver, late), (true, true));
+    assert_eq!(driver.avoid, Some(link.generation));
+    driver.core.handle_heartbeat_ack(late, late, None);
+    assert_eq!(at(&mut driver, late), (true, false));
+
+    assert_eq!(
+        driver.failures, 3,
+        "each needless search lengthens the pause"
+    );
+
+    // Without any other server, a new stream on the same connection is the only chance.
+    let later = late.plus_millis(5_000);
+    assert_eq!(at(&mut driver, later), (true, true));
+    let after = Duration::ZERO;
+    driver.handle_connected(failure(crate::AttemptError::NoAnswer { after }));
+    assert_eq!(
+        (at(&mut driver, later), driver.avoid),
+        ((false, true), None)
+    );
+
+    for _ in 0..2 {
+        let stream = link.open_stream().await.unwrap();
+        driver.handle_connected(Ok((link.clone(), stream)));
+        assert_eq!(at(&mut driver, clock::now()), (true, false));
+        let first = driver.core.poll_frame(clock::now());
+        assert!(matches!(first, Some(ClientFrame::Resume { .. })));
+        assert_eq!(at(&mut driver, later), (true, true));
+    }
+}

@@ -282,6 +282,7 @@ impl ZooKeeperThread {
             // While execution keeps sending turns, no socket would otherwise be read or written.
             tokio::task::consume_budget().await;
         }
+        shared.state().carry_out();
     }
 }
 
@@ -386,7 +387,7 @@ impl Shared {
             // Otherwise, all connections would need the memory for an answer.
             return Box::pin(words::serve(self, word, buffer, stream)).await;
         }
-        // A full server still answers the words, which probes use.
+        // Without TLS, a full server still answers the words, which probes use.
         if !self.handshakes.has_room() {
             return;
         }
