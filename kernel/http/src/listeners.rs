@@ -85,7 +85,7 @@ impl Listeners {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections_max = (files / 4).min(CONNECTIONS_MAX) as usize;
         let idle = callers.clone();
-        let handshakes = Arc::new(entrance.handshakes("http"));
+        let handshakes = Arc::new(entrance.handshakes("HTTP clients"));
         let api = Api {
             entrance,
             handshakes: handshakes.clone(),

@@ -108,6 +108,12 @@ impl Listener {
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
             let Some(slot) = Slot::take(&slots, from.ip(), self.connections_max) else {
                 tracing::warn!(%from, "refused a connection: {what}.listen has too many");
+                if let Some(api) = &self.api {
+                    api.handshakes.refused(
+                        "they or one address have too many connections: find it in the log, or raise \
+                         LimitNOFILE or ulimit -n, up to 65536",
+                    );
+                }
                 if self.tls.is_none() {
                     refuse(stream);
                 }

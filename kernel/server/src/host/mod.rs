@@ -118,7 +118,7 @@ impl HostThread {
         if is_full {
             let message = format!(
                 "the state has little or no room to grow, so writes can fail with memory-full: \
-                 delete nodes, or raise {remedy}"
+                 delete nodes, move clients to other servers, or raise {remedy}"
             );
             tracing::warn!(size, limit, "{message}");
             self.services

@@ -140,12 +140,12 @@ fn limit(urgency: Urgency, connections_max: usize) -> usize {
 /// The handshakes of a listener's clients.
 #[derive(Debug)]
 pub struct Handshakes {
-    /// The listener's name as the subject of a problem. That of native clients is empty.
-    listener: &'static str,
+    /// The listener's clients, as messages name them.
+    clients: &'static str,
     queue: Mutex<Queue<oneshot::Sender<()>>>,
     pushed: Notify,
-    /// The time of the last refusal, while the server reports the problem.
-    refused_at: Mutex<Option<Instant>>,
+    /// The last time of each reason for a refusal, while the server reports it.
+    refusals: Mutex<BTreeMap<&'static str, Instant>>,
     services: Arc<Services>,
 }
 
@@ -164,12 +164,12 @@ impl Turn<'_> {
 }
 
 impl Handshakes {
-    pub(super) fn new(listener: &'static str, threads: u32, services: Arc<Services>) -> Self {
+    pub(super) fn new(clients: &'static str, threads: u32, services: Arc<Services>) -> Self {
         Self {
-            listener,
+            clients,
             queue: Mutex::new(Queue::new(threads, Instant::now())),
             pushed: Notify::new(),
-            refused_at: Mutex::default(),
+            refusals: Mutex::default(),
             services,
         }
     }
@@ -206,8 +206,8 @@ impl Handshakes {
         }
         if has_room && !has_time {
             self.refused(
-                "more clients connect than this server has time for, so some must try again: if this \
-                 lasts, let clients keep their connections, or add processors or observers",
+                "more connect than it has time for: they try again, and if this lasts, \
+                 let clients keep their connections, or add processors or observers",
             );
         }
         (has_room && has_time).then_some(Turn(self))
@@ -240,8 +240,7 @@ impl Handshakes {
         let has_room = buffers.connections() < limit(urgency, buffers.connections_max());
         if !has_room {
             self.refused(
-                "this server refuses new connections, because it has as many as it can hold: add \
-                 memory or observers",
+                "it has as many connections as it can hold: add memory or observers",
             );
         }
         has_room
@@ -255,20 +254,25 @@ impl Handshakes {
         let counted = self.services.sockets.count(share);
         if counted.is_none() {
             self.refused(
-                "this server refuses connections over TCP, because it needs its other open files: \
+                "it needs its other open files: \
                  raise the limit, with LimitNOFILE or ulimit -n",
             );
         }
         counted
     }
 
-    /// Reports the first of a series of refusals.
-    pub(super) fn refused(&self, message: &str) {
-        if lock(&self.refused_at).replace(Instant::now()).is_none() {
-            tracing::warn!(listener = self.name(), "{message}");
+    /// Reports a refusal, if it is the first of a series with this reason and its remedy.
+    pub fn refused(&self, reason: &'static str) {
+        if lock(&self.refusals).insert(reason, Instant::now()).is_none() {
+            let message = self.message(reason);
+            tracing::warn!("{message}");
             let problems = &self.services.problems;
-            problems.begin(ProblemKind::Connections, self.listener, message);
+            problems.begin(ProblemKind::Connections, &message, &message);
         }
+    }
+
+    fn message(&self, reason: &str) -> String {
+        format!("this server refuses some {}, because {reason}", self.clients)
     }
 
     /// Gives out the turns, until the task is aborted. It must run on the threads of the handshakes.
@@ -286,27 +290,21 @@ impl Handshakes {
             } else if let Some(due) = due {
                 tokio::time::sleep_until(due).await;
             } else {
-                self.end_problem(now);
+                self.end_problems(now);
                 let _ = timeout_at(now + PROBLEM_LASTS / 10, self.pushed.notified()).await;
             }
         }
     }
 
-    fn name(&self) -> Option<&str> {
-        Some(self.listener).filter(|name| !name.is_empty())
-    }
-
-    fn end_problem(&self, now: Instant) {
-        let mut refused_at = lock(&self.refused_at);
-        if refused_at
-            .take_if(|at| *at + PROBLEM_LASTS <= now)
-            .is_some()
-        {
-            let listener = self.name();
-            tracing::info!(listener, "this server takes all new connections again");
-            self.services
-                .problems
-                .end(ProblemKind::Connections, self.listener);
+    fn end_problems(&self, now: Instant) {
+        let mut refusals = lock(&self.refusals);
+        let had_refused = !refusals.is_empty();
+        for (reason, _) in refusals.extract_if(.., |_, at| *at + PROBLEM_LASTS <= now) {
+            let problems = &self.services.problems;
+            problems.end(ProblemKind::Connections, &self.message(reason));
+        }
+        if had_refused && refusals.is_empty() {
+            tracing::info!("this server takes all {} again", self.clients);
         }
     }
 }
@@ -349,7 +347,7 @@ mod tests {
     async fn a_full_server_refuses_new_clients_first_and_operators_last() {
         let services = Arc::new(Services::idle().0);
         services.buffers.set_connections_max(8);
-        let handshakes = Arc::new(Handshakes::new("", 1, services.clone()));
+        let handshakes = Arc::new(Handshakes::new("clients", 1, services.clone()));
         let mut accounts = Vec::new();
         for (open, admitted) in [(6, 4), (7, 3), (8, 1), (8 + OPERATORS_MAX, 0)] {
             accounts.resize_with(open, || services.buffers.account());
@@ -366,9 +364,26 @@ mod tests {
         assert!(services.problems.list()[0].message.contains("add memory"));
     }
 
+    #[test]
+    fn each_reason_for_refusals_is_reported_for_as_long_as_it_lasts() {
+        let services = Arc::new(Services::idle().0);
+        let handshakes = Handshakes::new("HTTP clients", 1, services.clone());
+        let reported = || services.problems.list().remove(0);
+        handshakes.refused("of time");
+        handshakes.refused("of memory");
+        let later = Instant::now() + PROBLEM_LASTS;
+        lock(&handshakes.refusals).insert("of memory", later);
+        handshakes.end_problems(later);
+        let expected = "this server refuses some HTTP clients, because of memory";
+        assert_eq!(reported().message, expected);
+        assert!(services.problems.end(ProblemKind::Connections, expected));
+        let ended = handshakes.message("of time");
+        assert!(!services.problems.end(ProblemKind::Connections, &ended));
+    }
+
     #[tokio::test]
     async fn a_handshake_that_must_not_queue_is_refused_only_behind_another() {
-        let handshakes = Handshakes::new("", 1, Arc::new(Services::idle().0));
+        let handshakes = Handshakes::new("clients", 1, Arc::new(Services::idle().0));
         let mut first = std::pin::pin!(handshakes.turn_if_idle(Urgency::Unknown));
         assert!(first.as_mut().now_or_never().is_none(), "it waits");
         let second = handshakes.turn_if_idle(Urgency::Unknown).now_or_never();

@@ -81,10 +81,11 @@ impl Entrance {
         self.context.greeting.server
     }
 
-    /// Returns a budget for the handshakes of a listener that has one thread of its own.
+    /// Returns a budget for the handshakes of a listener that has one thread of its own. Messages name
+    /// its `clients` so.
     #[must_use]
-    pub fn handshakes(&self, listener: &'static str) -> Handshakes {
-        Handshakes::new(listener, 1, self.context.services.clone())
+    pub fn handshakes(&self, clients: &'static str) -> Handshakes {
+        Handshakes::new(clients, 1, self.context.services.clone())
     }
 
     /// Checks a proof against the access document (rule R54).

@@ -166,7 +166,7 @@ pub(super) async fn accept(mut arrivals: Arrivals, context: ClientsContext) {
         let (socket, from) = arrivals.next().await;
         let Some(counted) = context.services.tcp.open.count(|files| files / 4) else {
             context.handshakes.refused(
-                "this server refuses connections over TCP, because they have a quarter of its open \
+                "those over TCP have a quarter of its open \
                  files: raise the limit, with LimitNOFILE or ulimit -n",
             );
             continue;

@@ -221,7 +221,7 @@ impl ZooKeeperThread {
             }),
             config,
             services: services.clone(),
-            handshakes: Handshakes::new("zookeeper", 1, Arc::new(services.clone())),
+            handshakes: Handshakes::new("ZooKeeper clients", 1, Arc::new(services.clone())),
             ids,
             random: SystemRandom::new(),
             words: words::Words::default(),
@@ -297,6 +297,7 @@ impl Shared {
             let (stream, address) = next_connection(&socket, section).await;
             let slot = self.state().slots.take(address.ip());
             if let Err(reason) = slot {
+                self.handshakes.refused(reason.remedy());
                 self.state()
                     .refused(address, "connections", &reason.to_string());
                 continue;

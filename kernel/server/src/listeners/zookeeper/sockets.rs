@@ -71,8 +71,23 @@ fn connections_max() -> usize {
 pub(super) enum TooMany {
     #[error("the server has {0} connections: add servers, or raise the limit of open files")]
     InAll(usize),
-    #[error("its address has {0} connections: raise `connections_per_address_max`")]
+    #[error("its address has {0} connections: raise `connections_per_address_max`, whose default follows the limit of open files")]
     FromAddress(usize),
+}
+
+impl TooMany {
+    /// Returns the reason for the server's status.
+    pub(super) fn remedy(&self) -> &'static str {
+        match self {
+            Self::InAll(_) => {
+                "they have too many connections: add servers, or raise LimitNOFILE or ulimit -n"
+            }
+            Self::FromAddress(_) => {
+                "an address has too many connections: find it in the log, or raise \
+                 connections_per_address_max, whose default follows LimitNOFILE or ulimit -n"
+            }
+        }
+    }
 }
 
 /// Counts the open connections, so that one machine cannot keep all others from connecting.
