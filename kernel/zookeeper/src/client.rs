@@ -338,6 +338,11 @@ impl Client {
                 if self.lacks_sasl(cx) {
                     request = Request::Local(Local::LacksSasl);
                 }
+                // Without a leader, no confirmation comes, and the reply lets the client stay longer.
+                let is_confirmable = self.phase == Phase::Open && cx.leader.is_some();
+                if is_confirmable && matches!(request, Request::Local(Local::Ping)) {
+                    self.lease.pinged(now);
+                }
                 // Entries for `auth` can make a write far larger than its frame.
                 let size = bytes.len().max(request.written_bytes());
                 self.outstanding_bytes += size;

@@ -20,6 +20,8 @@ pub(crate) struct Lease {
     held: Vec<u8>,
     /// Whether the end of the first third was handled.
     is_over: bool,
+    /// Whether bytes wait for the next confirmation, although the first third may last.
+    is_paused: bool,
 }
 
 /// Something that is due.
@@ -39,6 +41,7 @@ impl Lease {
             sent: now,
             held: Vec::new(),
             is_over: true,
+            is_paused: false,
         }
     }
 
@@ -71,7 +74,7 @@ impl Lease {
     /// Records that the leader has extended the session after `sent`. Returns what can be sent now.
     pub(crate) fn confirm(&mut self, now: Tick, sent: Tick) -> Vec<u8> {
         self.confirmed = self.confirmed.max(Some(sent));
-        self.is_over = false;
+        (self.is_over, self.is_paused) = (false, false);
         match self.is_open(now) {
             true => {
                 self.sent = now;
@@ -81,9 +84,18 @@ impl Lease {
         }
     }
 
+    /// Records a ping, which a touch follows. Near the end of the first third, the reply
+    /// waits for that: bytes that have not left by the end cost the connection, and that is just when
+    /// an idle client pings.
+    pub(crate) fn pinged(&mut self, now: Tick) {
+        let is_ending = |at| now >= self.after(at, 3, 10);
+        self.is_paused |= self.confirmed.is_some_and(is_ending);
+    }
+
     /// Returns the bytes if they may be sent now. Otherwise, keeps them for the next confirmation.
     pub(crate) fn pass(&mut self, now: Tick, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
-        if self.is_open(now) {
+        let waits = self.is_paused && !mutation::is_on(Mutation::SendUnconfirmed);
+        if self.is_open(now) && !waits {
             self.sent = now;
             return Some(bytes);
         }
@@ -97,13 +109,10 @@ impl Lease {
     }
 
     pub(crate) fn timeout(&self) -> Option<Tick> {
-        match self.held.is_empty() {
-            false => Some(self.given_up_at()),
-            true => {
-                let confirmed = self.confirmed.filter(|_| !self.is_over);
-                confirmed.map(|at| self.after(at, 1, 3))
-            }
-        }
+        let confirmed = self.confirmed.filter(|_| !self.is_over);
+        let silence = confirmed.map(|at| self.after(at, 1, 3));
+        let given_up = (!self.held.is_empty()).then(|| self.given_up_at());
+        silence.into_iter().chain(given_up).min()
     }
 
     pub(crate) fn take_due(&mut self, now: Tick) -> Option<Due> {
@@ -151,5 +160,22 @@ mod tests {
         assert_eq!(lease.timeout(), Some(at(8999)));
         assert_eq!(lease.take_due(at(8998)), None);
         assert_eq!(lease.take_due(at(8999)), Some(Due::GivenUp));
+    }
+
+    #[test]
+    fn the_reply_to_a_ping_at_the_end_of_the_third_waits_for_the_next_confirmation() {
+        let at = |millis: u64| Tick(1_000_000).plus_millis(millis);
+        let mut lease = Lease::new(at(0));
+        lease.begin(Lease::kernel_timeout_ms(9000));
+        lease.confirm(at(0), at(0));
+        lease.pinged(at(2699));
+        assert_eq!(lease.pass(at(2699), vec![1]), Some(vec![1]));
+        lease.pinged(at(2990));
+        assert_eq!(lease.pass(at(2990), vec![2]), None);
+        // The earlier bytes must still not leave late.
+        assert_eq!(lease.timeout(), Some(at(3000)));
+        assert_eq!(lease.take_due(at(3000)), Some(Due::Silence));
+        assert_eq!(lease.confirm(at(3020), at(3010)), [2]);
+        assert_eq!(lease.pass(at(3021), vec![3]), Some(vec![3]));
     }
 }

@@ -239,9 +239,7 @@ impl Handshakes {
         let buffers = &self.services.buffers;
         let has_room = buffers.connections() < limit(urgency, buffers.connections_max());
         if !has_room {
-            self.refused(
-                "it has as many connections as it can hold: add memory or observers",
-            );
+            self.refused("it has as many connections as it can hold: add memory or observers");
         }
         has_room
     }
@@ -263,7 +261,10 @@ impl Handshakes {
 
     /// Reports a refusal, if it is the first of a series with this reason and its remedy.
     pub fn refused(&self, reason: &'static str) {
-        if lock(&self.refusals).insert(reason, Instant::now()).is_none() {
+        if lock(&self.refusals)
+            .insert(reason, Instant::now())
+            .is_none()
+        {
             let message = self.message(reason);
             tracing::warn!("{message}");
             let problems = &self.services.problems;
@@ -272,7 +273,10 @@ impl Handshakes {
     }
 
     fn message(&self, reason: &str) -> String {
-        format!("this server refuses some {}, because {reason}", self.clients)
+        format!(
+            "this server refuses some {}, because {reason}",
+            self.clients
+        )
     }
 
     /// Gives out the turns, until the task is aborted. It must run on the threads of the handshakes.
@@ -282,6 +286,7 @@ impl Handshakes {
                 let (mut queue, now) = (lock(&self.queue), Instant::now());
                 (now, queue.pop(now), queue.due())
             };
+            self.end_problems(now);
             if let Some(turn) = next {
                 // This fails only if a client over TCP has run out of time.
                 let _ = turn.send(());
@@ -290,7 +295,6 @@ impl Handshakes {
             } else if let Some(due) = due {
                 tokio::time::sleep_until(due).await;
             } else {
-                self.end_problems(now);
                 let _ = timeout_at(now + PROBLEM_LASTS / 10, self.pushed.notified()).await;
             }
         }

@@ -185,7 +185,11 @@ impl ClientsContext {
         ids: Ids,
     ) -> Self {
         let (services, threads) = (Arc::new(services.clone()), threads.try_into());
-        let handshakes = Handshakes::new("native clients", threads.unwrap_or(u32::MAX), services.clone());
+        let handshakes = Handshakes::new(
+            "native clients",
+            threads.unwrap_or(u32::MAX),
+            services.clone(),
+        );
         Self {
             events,
             operators,

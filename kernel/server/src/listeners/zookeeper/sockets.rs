@@ -71,7 +71,9 @@ fn connections_max() -> usize {
 pub(super) enum TooMany {
     #[error("the server has {0} connections: add servers, or raise the limit of open files")]
     InAll(usize),
-    #[error("its address has {0} connections: raise `connections_per_address_max`, whose default follows the limit of open files")]
+    #[error(
+        "its address has {0} connections: raise `connections_per_address_max`, whose default follows the limit of open files"
+    )]
     FromAddress(usize),
 }
 
