@@ -532,6 +532,8 @@ mod tests {
         request(&mut inbox).await.1.answer(delivered(&[7]));
         let (_, ack) = request(&mut inbox).await;
         ack.answer(Err(Refusal::DiskFull.into()));
+        // The worker begins its pause before the repeat.
+        tokio::task::yield_now().await;
         working.abort();
         assert!(working.await.is_err());
         assert!(!inbox.is_empty(), "a request follows");
