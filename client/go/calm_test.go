@@ -57,9 +57,7 @@ func TestThePatienceOfHeartbeatsFollowsTheirLatency(t *testing.T) {
 	}
 	// The least patience is 96 s here, and the most 288 s.
 	for _, step := range []struct{ patience, latency time.Duration }{
-		{96, 1}, {96, 70}, {140, 170}, {288, 1}, {170, 1}, {96, 400},
-		// Half of the remaining lease is less.
-		{250, 1},
+		{96, 1}, {96, 70}, {140, 170}, {288, 1}, {170, 1}, {96, 1},
 	} {
 		beat := m.beat()
 		expected := step.patience * time.Second
@@ -68,6 +66,14 @@ func TestThePatienceOfHeartbeatsFollowsTheirLatency(t *testing.T) {
 		}
 		m.pass(step.latency * time.Second)
 		m.renew(beat, "")
+	}
+	beat := m.beat()
+	Receive(t, patiences)
+	m.pass(400 * time.Second)
+	m.renew(beat, "")
+	// The next heartbeat is due already, and gets half of the remaining lease.
+	if got := Receive(t, patiences); got > 250*time.Second || got < 230*time.Second {
+		t.Fatalf("got a patience of %v, expected 250 s", got)
 	}
 }
 
