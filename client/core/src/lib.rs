@@ -16,6 +16,7 @@ mod heartbeats;
 mod holder;
 mod invariants;
 mod lease;
+mod leaving;
 mod maps;
 mod output;
 mod reads;
@@ -45,6 +46,7 @@ pub use holder::{Grant, HolderEnd, OwnerEvent, OwnershipTracker, SharedTable, Ta
 use invariants::Checked;
 use lease::Lease;
 pub use lease::{CLOCK_DRIFT_PERMILLE, LeaseView, SessionState};
+pub use leaving::Leaving;
 pub use maps::{HolderKey, MapEvent, MapKey};
 use maps::{MapFrame, MapOutput, Maps};
 pub use output::{Output, Violation};
@@ -57,20 +59,6 @@ use watches::{WatchFrame, WatchOutput, Watches};
 
 /// The servers that the client can connect to.
 pub type Servers = Vec<ServerId>;
-
-/// The client tries another server if the session is not attached within its timeout divided by
-/// this number, or within 1 s if that is longer.
-const ATTACH_TIMEOUT_DIVISOR: u64 = 4;
-
-/// The reason why a session looks for another server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leaving {
-    /// An answer is late. The stream stays in use during the search, because the answer can still
-    /// come, and the other servers can be busy.
-    Overdue,
-    /// The stream is of no further use.
-    Refused,
-}
 
 #[derive(Debug)]
 enum Phase {
@@ -539,35 +527,7 @@ impl SessionCore {
         if self.maps.timeout().is_some_and(|at| at <= now) {
             self.settle_maps(now);
         }
-        if self.overdue_at().is_none_or(|at| at > now) {
-            self.leaving.take_if(|why| *why == Leaving::Overdue);
-        } else if self.leaving.is_none() {
-            let reason = match self.phase {
-                Phase::Attached { .. } => "heartbeats are not acknowledged",
-                _ => "the session was not attached in time",
-            };
-            let reason = Closure::Other(reason.to_owned());
-            self.leaving = Some(Leaving::Overdue);
-            self.outputs.push_back(Output::Move { reason });
-        }
-    }
-
-    /// Returns why the session needs another server, or none if the present one will do.
-    pub fn leaving(&self) -> Option<Leaving> {
-        self.leaving
-    }
-
-    /// Returns the time at which the client looks for another server.
-    fn overdue_at(&self) -> Option<Tick> {
-        let part = u64::from(self.timeout_ms) / ATTACH_TIMEOUT_DIVISOR;
-        match self.phase {
-            Phase::Attaching { since } => Some(since.plus_millis(part.max(1000))),
-            Phase::Attached { since } => {
-                let lease = self.lease.as_ref()?;
-                Some(lease.move_at().max(since.plus_millis(part)))
-            }
-            Phase::Detached | Phase::Over => None,
-        }
+        self.review_server(now);
     }
 
     /// Returns the time at which to call [`SessionCore::handle_timeout`] and then
@@ -649,12 +609,6 @@ impl SessionCore {
     pub fn poll_output(&mut self) -> Option<Output> {
         self.check();
         self.outputs.pop_front()
-    }
-
-    fn request_move(&mut self, reason: Closure) {
-        if self.leaving.replace(Leaving::Refused) != Some(Leaving::Refused) {
-            self.outputs.push_back(Output::Move { reason });
-        }
     }
 
     /// Reports the lease as expired, because the session is about to end. Later acknowledgements do

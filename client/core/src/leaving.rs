@@ -1,0 +1,61 @@
+//! When a session looks for another server, and when it stops looking.
+
+use folkmoot_proto::Tick;
+use folkmoot_proto::client::Closure;
+
+use crate::{Output, Phase, SessionCore};
+
+/// The client tries another server if the session is not attached within its timeout divided by
+/// this number, or within 1 s if that is longer.
+const ATTACH_TIMEOUT_DIVISOR: u64 = 4;
+
+/// The reason why a session looks for another server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leaving {
+    /// An answer is late. The stream stays in use during the search, because the answer can still
+    /// come, and the other servers can be busy.
+    Overdue,
+    /// The stream is of no further use.
+    Refused,
+}
+
+impl SessionCore {
+    /// Begins a search if an answer is overdue, and ends one whose answer has come.
+    pub(crate) fn review_server(&mut self, now: Tick) {
+        if self.overdue_at().is_none_or(|at| at > now) {
+            self.leaving.take_if(|why| *why == Leaving::Overdue);
+        } else if self.leaving.is_none() {
+            let reason = match self.phase {
+                Phase::Attached { .. } => "heartbeats are not acknowledged",
+                _ => "the session was not attached in time",
+            };
+            let reason = Closure::Other(reason.to_owned());
+            self.leaving = Some(Leaving::Overdue);
+            self.outputs.push_back(Output::Move { reason });
+        }
+    }
+
+    /// Returns why the session needs another server, or none if the present one will do.
+    pub fn leaving(&self) -> Option<Leaving> {
+        self.leaving
+    }
+
+    /// Returns the time at which the client looks for another server.
+    pub(crate) fn overdue_at(&self) -> Option<Tick> {
+        let part = u64::from(self.timeout_ms) / ATTACH_TIMEOUT_DIVISOR;
+        match self.phase {
+            Phase::Attaching { since } => Some(since.plus_millis(part.max(1000))),
+            Phase::Attached { since } => {
+                let lease = self.lease.as_ref()?;
+                Some(lease.move_at().max(since.plus_millis(part)))
+            }
+            Phase::Detached | Phase::Over => None,
+        }
+    }
+
+    pub(crate) fn request_move(&mut self, reason: Closure) {
+        if self.leaving.replace(Leaving::Refused) != Some(Leaving::Refused) {
+            self.outputs.push_back(Output::Move { reason });
+        }
+    }
+}
