@@ -415,7 +415,7 @@ impl Client {
                 _ => self.send(now, records::reply(xid, zxid, error, &body), cx),
             }
             if is_last {
-                self.close(cx);
+                self.close_after_reply(now, cx);
             }
         }
     }

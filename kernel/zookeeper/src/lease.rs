@@ -74,7 +74,13 @@ impl Lease {
     /// Records that the leader has extended the session after `sent`. Returns what can be sent now.
     pub(crate) fn confirm(&mut self, now: Tick, sent: Tick) -> Vec<u8> {
         self.confirmed = self.confirmed.max(Some(sent));
-        (self.is_over, self.is_paused) = (false, false);
+        self.is_over = false;
+        self.resume(now)
+    }
+
+    /// Ends the pause after a ping. Returns what can be sent now.
+    pub(crate) fn resume(&mut self, now: Tick) -> Vec<u8> {
+        self.is_paused = false;
         match self.is_open(now) {
             true => {
                 self.sent = now;
@@ -94,8 +100,7 @@ impl Lease {
 
     /// Returns the bytes if they may be sent now. Otherwise, keeps them for the next confirmation.
     pub(crate) fn pass(&mut self, now: Tick, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
-        let waits = self.is_paused && !mutation::is_on(Mutation::SendUnconfirmed);
-        if self.is_open(now) && !waits {
+        if (self.is_open(now) && !self.is_paused) || mutation::is_on(Mutation::SendUnconfirmed) {
             self.sent = now;
             return Some(bytes);
         }
@@ -126,7 +131,6 @@ impl Lease {
 
     fn is_open(&self, now: Tick) -> bool {
         self.confirmed.is_some_and(|at| now < self.after(at, 1, 3))
-            || mutation::is_on(Mutation::SendUnconfirmed)
     }
 
     fn given_up_at(&self) -> Tick {
@@ -177,5 +181,18 @@ mod tests {
         assert_eq!(lease.take_due(at(3000)), Some(Due::Silence));
         assert_eq!(lease.confirm(at(3020), at(3010)), [2]);
         assert_eq!(lease.pass(at(3021), vec![3]), Some(vec![3]));
+    }
+
+    #[test]
+    fn the_last_replies_end_a_pause_only_within_the_third() {
+        let at = |millis: u64| Tick(1_000_000).plus_millis(millis);
+        for (closed_at, sent) in [(2999, &[1][..]), (3000, &[])] {
+            let mut lease = Lease::new(at(0));
+            lease.begin(Lease::kernel_timeout_ms(9000));
+            lease.confirm(at(0), at(0));
+            lease.pinged(at(2990));
+            assert_eq!(lease.pass(at(2990), vec![1]), None);
+            assert_eq!(lease.resume(at(closed_at)), sent);
+        }
     }
 }

@@ -55,7 +55,19 @@ impl Client {
 
     /// Handles the acknowledgement of a touch that was sent at `sent`.
     pub(crate) fn confirm(&mut self, now: Tick, sent: Tick, cx: &mut Shared) {
-        let (client, bytes) = (self.id, self.lease.confirm(now, sent));
+        let bytes = self.lease.confirm(now, sent);
+        self.send_released(bytes, cx);
+    }
+
+    /// Closes the connection after its last reply, for which no further confirmation comes.
+    pub(super) fn close_after_reply(&mut self, now: Tick, cx: &mut Shared) {
+        let bytes = self.lease.resume(now);
+        self.send_released(bytes, cx);
+        self.close(cx);
+    }
+
+    fn send_released(&self, bytes: Vec<u8>, cx: &mut Shared) {
+        let client = self.id;
         if self.phase != Phase::Ended && !bytes.is_empty() {
             cx.act(Action::Send { client, bytes });
         }
