@@ -196,3 +196,33 @@ fn a_flood_costs_only_its_own_credential() {
     assert_eq!(heartbeat.status, 400, "it names no session: {heartbeat:?}");
     assert_eq!(other.get(WHOAMI).ok()["identity"], "pay/api");
 }
+
+#[test]
+fn the_clients_of_all_listeners_together_leave_the_server_its_own_files() {
+    let mut cluster = Cluster::init(1);
+    cluster.serve_http("anonymous = 'client'");
+    let gateway = cluster.serve_zookeeper().remove(0);
+    let mut cluster = cluster.start_all();
+    let server = cluster.process(1).id().to_string();
+    let mut prlimit = Command::new("prlimit");
+    prlimit.args(["--pid", &server, "--nofile=400:"]);
+    let _ = Process::start(&mut prlimit).end().succeeded();
+
+    let crowd = Vec::from_iter((0..320).map(|_| TcpStream::connect(&gateway).unwrap()));
+    let problem = cluster.wait_for_problem(1, "connections", true);
+    assert!(problem.contains("its other open files"), "{problem}");
+    let mut answer = String::new();
+    let mut late = TcpStream::connect(cluster.endpoint(1)).unwrap();
+    late.set_read_timeout(Some(PATIENCE)).unwrap();
+    late.read_to_string(&mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
+    assert!(answer.contains("too-many-connections"), "{answer}");
+    cluster.cli().run_ok(&["create", "/written"]);
+
+    for mut socket in crowd {
+        let _ = socket.shutdown(std::net::Shutdown::Write);
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let _ = socket.read(&mut [0]);
+    }
+    assert_eq!(Http::of(&cluster, 1).get(WHOAMI).ok()["identity"], "client");
+}
