@@ -20,8 +20,9 @@ const REPORT_EVERY: Duration = Duration::from_millis(200);
 /// The clients that start before the others get a turn. Without one, this process would take seconds to
 /// read the first answer.
 const START_TOGETHER: u32 = 16;
-/// The pause before a client starts again that could not open its session.
-const RESTART_AFTER: Duration = Duration::from_secs(1);
+/// The mean pause before a client starts again that could not open its session. The pauses differ, for
+/// the same reason.
+const RESTART_AFTER_MS: u64 = 1000;
 
 /// The sessions that have left servers 1, 2 and 3.
 static LEFT: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
@@ -42,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let count: u32 = count.parse()?;
     runtime.spawn(async move {
         for number in 1..=count {
-            tokio::spawn(start(config.clone(), opened.clone()));
+            tokio::spawn(start(number, config.clone(), opened.clone()));
             if number % START_TOGETHER == 0 {
                 tokio::task::yield_now().await;
             }
@@ -65,11 +66,12 @@ async fn open(config: ClientConfig) -> Option<Session> {
         .ok()
 }
 
-async fn start(config: ClientConfig, opened: mpsc::Sender<Session>) {
+async fn start(number: u32, config: ClientConfig, opened: mpsc::Sender<Session>) {
+    let pause_ms = RESTART_AFTER_MS / 2 + u64::from(number) * 617 % RESTART_AFTER_MS;
     loop {
         match open(config.clone()).await {
             Some(session) => return drop(opened.send(session)),
-            None => sleep(RESTART_AFTER).await,
+            None => sleep(Duration::from_millis(pause_ms)).await,
         }
     }
 }
