@@ -40,6 +40,9 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 /// The same for clients that do not try again: operators, and earlier releases when they start. They
 /// give up after 1.8 s.
 const LONG_WAIT_MAX: Duration = Duration::from_millis(1500);
+/// The time after a refusal for which clients of earlier releases get only the short wait. One that waits
+/// also tries TCP and each other server, whereas one that is refused pauses for up to this time.
+const FLOOD_LASTS: Duration = Duration::from_secs(1);
 /// The handshakes of one urgency that wait. Beyond it, the oldest is refused.
 const WAITING_MAX: usize = 4096;
 /// The connections beyond the server's limit that operators may have.
@@ -50,7 +53,7 @@ const PROBLEM_LASTS: Duration = Duration::from_secs(10);
 /// The waiting handshakes and their budget, without I/O. Dropping a `T` refuses its handshake.
 #[derive(Debug)]
 struct Queue<T> {
-    /// Each with the end of its wait, the oldest first.
+    /// Each with the time of its arrival, the oldest first.
     waiting: BTreeMap<Urgency, VecDeque<(Instant, T)>>,
     /// The time from which the budget permits the next handshake.
     free_at: Instant,
@@ -58,6 +61,10 @@ struct Queue<T> {
     answer: Duration,
     threads: u32,
     turns: u32,
+    /// Whether handshakes without a mark come from native clients of earlier releases.
+    has_old_clients: bool,
+    /// Until this time, more of these arrive than get a turn.
+    flood_until: Instant,
 }
 
 impl<T> Queue<T> {
@@ -68,16 +75,14 @@ impl<T> Queue<T> {
             answer: ANSWER.0,
             threads: threads.clamp(1, THREADS_MAX),
             turns: 0,
+            has_old_clients: false,
+            flood_until: now,
         }
     }
 
     fn push(&mut self, urgency: Urgency, handshake: T, now: Instant) {
-        let wait = match urgency {
-            Urgency::Resuming | Urgency::New => WAIT_MAX,
-            Urgency::Operator | Urgency::Unknown => LONG_WAIT_MAX,
-        };
         let waiting = self.waiting.entry(urgency).or_default();
-        waiting.push_back((now + wait, handshake));
+        waiting.push_back((now, handshake));
         if waiting.len() > WAITING_MAX {
             waiting.pop_front();
         }
@@ -86,9 +91,18 @@ impl<T> Queue<T> {
     /// Refuses those that have waited too long, and returns the one that may begin. Of equally urgent
     /// ones, that is the newest: the clients of the others are more likely to have gone elsewhere.
     fn pop(&mut self, now: Instant) -> Option<T> {
-        for waiting in self.waiting.values_mut() {
-            let expired = waiting.partition_point(|(until, _)| *until <= now);
+        for (urgency, waiting) in &mut self.waiting {
+            let is_old = self.has_old_clients && *urgency == Urgency::Unknown;
+            let wait = match urgency {
+                _ if is_old && now < self.flood_until => WAIT_MAX,
+                Urgency::Resuming | Urgency::New => WAIT_MAX,
+                Urgency::Operator | Urgency::Unknown => LONG_WAIT_MAX,
+            };
+            let expired = waiting.partition_point(|(since, _)| *since + wait <= now);
             waiting.drain(..expired);
+            if is_old && expired > 0 {
+                self.flood_until = now + FLOOD_LASTS;
+            }
         }
         if now < self.free_at {
             return None;
@@ -100,19 +114,24 @@ impl<T> Queue<T> {
         };
         let mut take_from = |first| {
             let mut queues = self.waiting.range_mut(first..);
-            queues.find_map(|(_, waiting)| waiting.pop_back())
+            queues.find_map(|(urgency, waiting)| Some((*urgency, waiting.pop_back()?.1)))
         };
-        let (_, next) = take_from(first).or_else(|| take_from(Urgency::Operator))?;
+        let (urgency, next) = take_from(first).or_else(|| take_from(Urgency::Operator))?;
         self.turns = (self.turns + 1) % (2 * FAIR_TURN);
         let saved = now.saturating_duration_since(self.free_at).min(BURST);
-        self.free_at = now - saved + self.price() / self.threads;
+        self.free_at = now - saved + self.price(urgency) / self.threads;
         Some(next)
     }
 
     /// Returns the time that a new connection takes from the budget. Its certificate and its hello cost
     /// one and a half times as much as the answer, and handshakes get half of a thread.
-    fn price(&self) -> Duration {
-        2 * (self.answer + REST_MAX.min(self.answer * 3 / 2))
+    ///
+    /// Clients of earlier releases get a quarter. They probe twice a second, and each probe that waits
+    /// for 90 ms causes further handshakes.
+    fn price(&self, urgency: Urgency) -> Duration {
+        let is_old = self.has_old_clients && urgency == Urgency::Unknown;
+        let parts = if is_old { 4 } else { 2 };
+        parts * (self.answer + REST_MAX.min(self.answer * 3 / 2))
     }
 
     /// Returns when to call [`Queue::pop`] again, if a handshake waits.
@@ -172,6 +191,12 @@ impl Handshakes {
             refusals: Mutex::default(),
             services,
         }
+    }
+
+    /// Treats handshakes without a mark as those of native clients of earlier releases.
+    pub(super) fn with_old_clients(self) -> Self {
+        lock(&self.queue).has_old_clients = true;
+        self
     }
 
     /// Waits for the turn of a handshake. Returns none if the caller must refuse it.
@@ -392,6 +417,28 @@ mod tests {
         assert!(first.as_mut().now_or_never().is_none(), "it waits");
         let second = handshakes.turn_if_idle(Urgency::Unknown).now_or_never();
         assert!(matches!(second, Some(None)));
+    }
+
+    #[test]
+    fn a_burst_of_old_clients_waits_and_a_flood_is_refused_early_until_it_ends() {
+        let (mut queue, began) = queue(1);
+        queue.has_old_clients = true;
+        // Returns the number that begin, and the time for which the last one waits.
+        let mut burst = |at_ms, clients| {
+            let arrived = began + Duration::from_millis(at_ms);
+            (0..clients).for_each(|_| queue.push(Urgency::Unknown, (), arrived));
+            let (mut now, mut begun) = (arrived, 0);
+            while let Some(due) = queue.due() {
+                now = now.max(due);
+                begun += usize::from(queue.pop(now).is_some());
+            }
+            (begun, (now - arrived).as_millis())
+        };
+        assert_eq!(burst(0, 90), (90, 89 * 16));
+        assert_eq!(burst(2_000, 200), (97, 1_502));
+        assert_eq!(burst(4_000, 90), (10, 110));
+        assert_eq!(burst(4_900, 90), (10, 110));
+        assert_eq!(burst(6_200, 90), (90, 89 * 16 - 50));
     }
 
     #[test]

@@ -193,7 +193,7 @@ impl ClientsContext {
         Self {
             events,
             operators,
-            handshakes: Arc::new(handshakes),
+            handshakes: Arc::new(handshakes.with_old_clients()),
             greeting: Arc::new(greeting),
             drained: Drained::default(),
             backups: Arc::new(Semaphore::new(1)),
