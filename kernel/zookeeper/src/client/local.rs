@@ -95,7 +95,7 @@ impl Client {
         }
         if error != 0 {
             cx.totals.failed_authentications += 1;
-            self.close(cx);
+            self.close_after_reply(now, cx);
         }
     }
 

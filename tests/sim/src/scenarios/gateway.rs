@@ -207,6 +207,26 @@ pub(super) fn a_client_that_may_have_missed_an_event_is_disconnected() -> Result
     Ok(())
 }
 
+#[test]
+fn the_last_reply_is_not_lost_behind_a_ping_at_the_end_of_a_lease() {
+    const PING: i32 = 11;
+    const AUTH: i32 = 100;
+    let scheme = bytes(&[&[0; 4], &4_i32.to_be_bytes(), b"none", &[0; 4]]);
+    for (last, body) in [(9999, Vec::new()), (AUTH, scheme)] {
+        let mut client = Connected::new();
+        let leader = Some(folkmoot_proto::ServerId(1));
+        let reply = ControlReply::Leader { leader };
+        let announced = ExecutionAction::ToAllControls { reply };
+        client.gateway.handle_execution(at(0), announced);
+        client.sent.clear();
+        client.request(at(2990), PING, &[]);
+        assert_eq!(client.sent, [0_u8; 0]);
+        client.request(at(2995), last, &body);
+        // Each reply has a length, a number, a zxid and an error.
+        assert_eq!((client.sent.len(), client.is_closed), (2 * 20, true));
+    }
+}
+
 /// The client has got a lock, and only watches the node of its result (rule R63).
 #[test]
 fn a_client_whose_result_meets_a_bug_is_disconnected() {
