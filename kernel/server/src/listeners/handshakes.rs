@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,8 +41,8 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 /// The same for clients that do not try again: operators, and earlier releases when they start. They
 /// give up after 1.8 s.
 const LONG_WAIT_MAX: Duration = Duration::from_millis(1500);
-/// The time after a refusal for which clients of earlier releases get only the short wait. One that waits
-/// also tries TCP and each other server, whereas one that is refused pauses for up to this time.
+/// The longest time for which a flood of old clients outlasts its last arrival. They pause for up to
+/// this time after all servers have refused them.
 const FLOOD_LASTS: Duration = Duration::from_secs(1);
 /// The handshakes of one urgency that wait. Beyond it, the oldest is refused.
 const WAITING_MAX: usize = 4096;
@@ -63,8 +64,10 @@ struct Queue<T> {
     turns: u32,
     /// Whether handshakes without a mark come from native clients of earlier releases.
     has_old_clients: bool,
-    /// Until this time, more of these arrive than get a turn.
-    flood_until: Instant,
+    /// The time for which these would keep the budget busy, if none were refused.
+    old_demand: Range<Instant>,
+    /// The urgency that got the last turn.
+    last: Urgency,
 }
 
 impl<T> Queue<T> {
@@ -76,11 +79,19 @@ impl<T> Queue<T> {
             threads: threads.clamp(1, THREADS_MAX),
             turns: 0,
             has_old_clients: false,
-            flood_until: now,
+            old_demand: now..now,
+            last: Urgency::New,
         }
     }
 
     fn push(&mut self, urgency: Urgency, handshake: T, now: Instant) {
+        if self.is_old(urgency) {
+            if self.old_demand.end <= now {
+                self.old_demand = now..now;
+            }
+            let end = self.old_demand.end + self.price(urgency) / self.threads;
+            self.old_demand.end = end.min(now + FLOOD_LASTS);
+        }
         let waiting = self.waiting.entry(urgency).or_default();
         waiting.push_back((now, handshake));
         if waiting.len() > WAITING_MAX {
@@ -91,25 +102,23 @@ impl<T> Queue<T> {
     /// Refuses those that have waited too long, and returns the one that may begin. Of equally urgent
     /// ones, that is the newest: the clients of the others are more likely to have gone elsewhere.
     fn pop(&mut self, now: Instant) -> Option<T> {
+        // An old client that waits also tries TCP, and waiting helps only if the burst ends.
+        let is_flood = (self.old_demand.start + LONG_WAIT_MAX..self.old_demand.end).contains(&now);
         for (urgency, waiting) in &mut self.waiting {
-            let is_old = self.has_old_clients && *urgency == Urgency::Unknown;
             let wait = match urgency {
-                _ if is_old && now < self.flood_until => WAIT_MAX,
+                Urgency::Unknown if is_flood => WAIT_MAX,
                 Urgency::Resuming | Urgency::New => WAIT_MAX,
                 Urgency::Operator | Urgency::Unknown => LONG_WAIT_MAX,
             };
             let expired = waiting.partition_point(|(since, _)| *since + wait <= now);
             waiting.drain(..expired);
-            if is_old && expired > 0 {
-                self.flood_until = now + FLOOD_LASTS;
-            }
         }
         if now < self.free_at {
             return None;
         }
         let first = match (self.turns + 1) % (2 * FAIR_TURN) {
-            0 => Urgency::Unknown,
-            FAIR_TURN => Urgency::New,
+            0 if self.last != Urgency::Unknown => Urgency::Unknown,
+            0 | FAIR_TURN => Urgency::New,
             _ => Urgency::Operator,
         };
         let mut take_from = |first| {
@@ -117,7 +126,7 @@ impl<T> Queue<T> {
             queues.find_map(|(urgency, waiting)| Some((*urgency, waiting.pop_back()?.1)))
         };
         let (urgency, next) = take_from(first).or_else(|| take_from(Urgency::Operator))?;
-        self.turns = (self.turns + 1) % (2 * FAIR_TURN);
+        (self.turns, self.last) = ((self.turns + 1) % (2 * FAIR_TURN), urgency);
         let saved = now.saturating_duration_since(self.free_at).min(BURST);
         self.free_at = now - saved + self.price(urgency) / self.threads;
         Some(next)
@@ -129,9 +138,12 @@ impl<T> Queue<T> {
     /// Clients of earlier releases get a quarter. They probe twice a second, and each probe that waits
     /// for 90 ms causes further handshakes.
     fn price(&self, urgency: Urgency) -> Duration {
-        let is_old = self.has_old_clients && urgency == Urgency::Unknown;
-        let parts = if is_old { 4 } else { 2 };
+        let parts = if self.is_old(urgency) { 4 } else { 2 };
         parts * (self.answer + REST_MAX.min(self.answer * 3 / 2))
+    }
+
+    fn is_old(&self, urgency: Urgency) -> bool {
+        self.has_old_clients && urgency == Urgency::Unknown
     }
 
     /// Returns when to call [`Queue::pop`] again, if a handshake waits.
@@ -193,10 +205,11 @@ impl Handshakes {
         }
     }
 
-    /// Treats handshakes without a mark as those of native clients of earlier releases.
-    pub(super) fn with_old_clients(self) -> Self {
-        lock(&self.queue).has_old_clients = true;
-        self
+    /// Returns those of native clients, among which only earlier releases send no mark.
+    pub(super) fn native(threads: u32, services: Arc<Services>) -> Self {
+        let this = Self::new("native clients", threads, services);
+        lock(&this.queue).has_old_clients = true;
+        this
     }
 
     /// Waits for the turn of a handshake. Returns none if the caller must refuse it.
@@ -419,26 +432,43 @@ mod tests {
         assert!(matches!(second, Some(None)));
     }
 
+    /// Lets clients arrive in each millisecond. Returns, for each that begins, when it has arrived.
+    /// An old client takes 16 ms.
+    fn begun_among_old(millis: u64, arrivals: impl Fn(u64) -> Vec<Urgency>) -> Vec<(Urgency, u64)> {
+        let native = Handshakes::native(1, Arc::new(Services::idle().0));
+        let ((mut queue, began), mut begun) = (queue(1), Vec::new());
+        queue.has_old_clients = lock(&native.queue).has_old_clients;
+        for at in 0..millis {
+            let now = began + Duration::from_millis(at);
+            for urgency in arrivals(at) {
+                queue.push(urgency, (urgency, at), now);
+            }
+            begun.extend(queue.pop(now));
+        }
+        begun
+    }
+
     #[test]
     fn a_burst_of_old_clients_waits_and_a_flood_is_refused_early_until_it_ends() {
-        let (mut queue, began) = queue(1);
-        queue.has_old_clients = true;
-        // Returns the number that begin, and the time for which the last one waits.
-        let mut burst = |at_ms, clients| {
-            let arrived = began + Duration::from_millis(at_ms);
-            (0..clients).for_each(|_| queue.push(Urgency::Unknown, (), arrived));
-            let (mut now, mut begun) = (arrived, 0);
-            while let Some(due) = queue.due() {
-                now = now.max(due);
-                begun += usize::from(queue.pop(now).is_some());
-            }
-            (begun, (now - arrived).as_millis())
-        };
-        assert_eq!(burst(0, 90), (90, 89 * 16));
-        assert_eq!(burst(2_000, 200), (97, 1_502));
-        assert_eq!(burst(4_000, 90), (10, 110));
-        assert_eq!(burst(4_900, 90), (10, 110));
-        assert_eq!(burst(6_200, 90), (90, 89 * 16 - 50));
+        let begun = begun_among_old(12_000, |at| match at {
+            0 => vec![Urgency::Unknown; 200],
+            2_000..=4_000 if at % 500 == 0 => vec![Urgency::Unknown; 100],
+            // These are half of what the server can take.
+            4_001.. if at % 900 == 0 => vec![Urgency::Unknown; 30],
+            _ => Vec::new(),
+        });
+        let count = |at| begun.iter().filter(|(_, since)| *since == at).count();
+        assert_eq!(count(0), 1500_usize.div_ceil(16));
+        assert!(count(3_000) > 30 && count(4_000) <= 10, "{begun:?}");
+        assert_eq!([8_100, 9_000, 9_900, 10_800].map(count), [30; 4]);
+    }
+
+    #[test]
+    fn new_clients_get_each_eighth_turn_in_a_flood_of_old_ones() {
+        let begun = begun_among_old(3_000, |_| vec![Urgency::Unknown, Urgency::New]);
+        let is_new = |(urgency, _): &&(Urgency, u64)| *urgency == Urgency::New;
+        assert_eq!(begun.iter().filter(is_new).count(), begun.len() / 8);
+        assert!(begun.len() > 100);
     }
 
     #[test]

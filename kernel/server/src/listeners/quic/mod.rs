@@ -185,15 +185,11 @@ impl ClientsContext {
         ids: Ids,
     ) -> Self {
         let (services, threads) = (Arc::new(services.clone()), threads.try_into());
-        let handshakes = Handshakes::new(
-            "native clients",
-            threads.unwrap_or(u32::MAX),
-            services.clone(),
-        );
+        let handshakes = Handshakes::native(threads.unwrap_or(u32::MAX), services.clone());
         Self {
             events,
             operators,
-            handshakes: Arc::new(handshakes.with_old_clients()),
+            handshakes: Arc::new(handshakes),
             greeting: Arc::new(greeting),
             drained: Drained::default(),
             backups: Arc::new(Semaphore::new(1)),
