@@ -64,6 +64,8 @@ pub(crate) struct Client {
     pub(crate) heard: Tick,
     /// Replies to requests that came before the client had a session.
     early: Vec<u8>,
+    /// Whether one of these is a refusal, after which the connection ends.
+    is_refused: bool,
     /// Requests that wait for earlier ones, with their sizes.
     waiting: VecDeque<(i32, usize, Request)>,
     /// Requests whose replies are next, in order.
@@ -180,6 +182,7 @@ impl Client {
             lease: Lease::new(now),
             heard: now,
             early: Vec::new(),
+            is_refused: false,
             waiting: VecDeque::new(),
             under_way: VecDeque::new(),
             results: BTreeMap::new(),

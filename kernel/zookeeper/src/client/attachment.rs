@@ -151,6 +151,9 @@ impl Client {
         let mut answer = hello.answer(timeout_ms, session, &hello.password, self.is_read_only);
         answer.append(&mut self.early);
         self.send(now, answer, cx);
+        if self.is_refused {
+            return self.close_after_reply(now, cx);
+        }
         for result in core::mem::take(&mut self.postponed) {
             self.keep(result, cx);
         }

@@ -95,7 +95,11 @@ impl Client {
         }
         if error != 0 {
             cx.totals.failed_authentications += 1;
-            self.close_after_reply(now, cx);
+            self.is_refused = true;
+            // Without the refusal, a client would connect again and again with the same credentials.
+            if self.phase == Phase::Open {
+                self.close_after_reply(now, cx);
+            }
         }
     }
 

@@ -47,6 +47,11 @@ struct Connected {
 
 impl Connected {
     fn new() -> Self {
+        Self::after(|_| ())
+    }
+
+    /// Calls `early` between the client's hello and its session.
+    fn after(early: impl FnOnce(&mut Self)) -> Self {
         let mut gateway = Gateway::new(GatewayConfig::new(CONNECTION), at(0));
         gateway.connected(at(0), CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
         gateway.received(at(0), CLIENT, &hello(), || [1; 16]);
@@ -57,6 +62,7 @@ impl Connected {
             is_closed: false,
         };
         this.run(at(0));
+        early(&mut this);
         this.frame(
             at(0),
             ServerFrame::Attached {
@@ -208,10 +214,13 @@ pub(super) fn a_client_that_may_have_missed_an_event_is_disconnected() -> Result
 }
 
 #[test]
-fn the_last_reply_is_not_lost_behind_a_ping_at_the_end_of_a_lease() {
+fn the_last_reply_is_not_lost_before_a_session_or_behind_a_late_ping() {
     const PING: i32 = 11;
     const AUTH: i32 = 100;
     let scheme = bytes(&[&[0; 4], &4_i32.to_be_bytes(), b"none", &[0; 4]]);
+    let early = Connected::after(|client| client.request(at(0), AUTH, &scheme));
+    let refusal = (-115_i32).to_be_bytes();
+    assert!(early.sent.ends_with(&refusal) && early.is_closed);
     for (last, body) in [(9999, Vec::new()), (AUTH, scheme)] {
         let mut client = Connected::new();
         let leader = Some(folkmoot_proto::ServerId(1));
