@@ -86,11 +86,7 @@ impl<T> Queue<T> {
 
     fn push(&mut self, urgency: Urgency, handshake: T, now: Instant) {
         if self.is_old(urgency) {
-            if self.old_demand.end <= now {
-                self.old_demand = now..now;
-            }
-            let end = self.old_demand.end + self.price(urgency) / self.threads;
-            self.old_demand.end = end.min(now + FLOOD_LASTS);
+            self.add_old_demand(urgency, now);
         }
         let waiting = self.waiting.entry(urgency).or_default();
         waiting.push_back((now, handshake));
@@ -102,8 +98,7 @@ impl<T> Queue<T> {
     /// Refuses those that have waited too long, and returns the one that may begin. Of equally urgent
     /// ones, that is the newest: the clients of the others are more likely to have gone elsewhere.
     fn pop(&mut self, now: Instant) -> Option<T> {
-        // An old client that waits also tries TCP, and waiting helps only if the burst ends.
-        let is_flood = (self.old_demand.start + LONG_WAIT_MAX..self.old_demand.end).contains(&now);
+        let is_flood = self.is_flood(now);
         for (urgency, waiting) in &mut self.waiting {
             let wait = match urgency {
                 Urgency::Unknown if is_flood => WAIT_MAX,
@@ -127,6 +122,9 @@ impl<T> Queue<T> {
         };
         let (urgency, next) = take_from(first).or_else(|| take_from(Urgency::Operator))?;
         (self.turns, self.last) = ((self.turns + 1) % (2 * FAIR_TURN), urgency);
+        if !self.is_old(urgency) && self.old_clients_wait() {
+            self.add_old_demand(urgency, now);
+        }
         let saved = now.saturating_duration_since(self.free_at).min(BURST);
         self.free_at = now - saved + self.price(urgency) / self.threads;
         Some(next)
@@ -140,6 +138,26 @@ impl<T> Queue<T> {
     fn price(&self, urgency: Urgency) -> Duration {
         let parts = if self.is_old(urgency) { 4 } else { 2 };
         parts * (self.answer + REST_MAX.min(self.answer * 3 / 2))
+    }
+
+    /// Returns whether old clients get only the short wait. One that waits also tries TCP, and waiting
+    /// helps only if the burst ends.
+    fn is_flood(&self, now: Instant) -> bool {
+        (self.old_demand.start + LONG_WAIT_MAX..self.old_demand.end).contains(&now)
+    }
+
+    /// Counts a handshake of an old client, or one that goes before these.
+    fn add_old_demand(&mut self, urgency: Urgency, now: Instant) {
+        if self.old_demand.end <= now && !self.old_clients_wait() {
+            self.old_demand.start = now;
+        }
+        let end = self.old_demand.end.max(now) + self.price(urgency) / self.threads;
+        self.old_demand.end = end.min(now + FLOOD_LASTS);
+    }
+
+    fn old_clients_wait(&self) -> bool {
+        let unmarked = self.waiting.get(&Urgency::Unknown);
+        self.has_old_clients && unmarked.is_some_and(|waiting| !waiting.is_empty())
     }
 
     fn is_old(&self, urgency: Urgency) -> bool {
@@ -461,6 +479,32 @@ mod tests {
         assert_eq!(count(0), 1500_usize.div_ceil(16));
         assert!(count(3_000) > 30 && count(4_000) <= 10, "{begun:?}");
         assert_eq!([8_100, 9_000, 9_900, 10_800].map(count), [30; 4]);
+    }
+
+    #[test]
+    fn old_clients_are_a_flood_only_if_the_threads_have_no_time_for_them() {
+        // The threads, the pause between resuming clients, and the pause and size of the old ones' bursts.
+        for (threads, resuming_ms, old_ms, burst, is_flood) in [
+            (1, 5_000, 25, 1, false),
+            (1, 4, 25, 1, true),
+            (1, 5_000, 1_100, 200, true),
+            (4, 5_000, 1_100, 200, false),
+        ] {
+            let ((mut queue, began), mut is_cut_short) = (queue(threads), false);
+            queue.has_old_clients = true;
+            for at in 0..4_000 {
+                let now = began + Duration::from_millis(at);
+                if at % resuming_ms == 0 {
+                    queue.push(Urgency::Resuming, (), now);
+                }
+                if at % old_ms == 0 {
+                    (0..burst).for_each(|_| queue.push(Urgency::Unknown, (), now));
+                }
+                queue.pop(now);
+                is_cut_short |= queue.is_flood(now);
+            }
+            assert_eq!(is_cut_short, is_flood, "{threads} {resuming_ms} {old_ms}");
+        }
     }
 
     #[test]
