@@ -228,6 +228,8 @@ mutations! {
     ExpireSlowly = "R53",
     /// An outage holds sessions beyond the ceiling.
     OutagePastCeiling = "R53",
+    /// A silent client counts as heard until it is overdue by its own timeout.
+    LongTimeoutHidesOutage = "R53",
     /// A server without heartbeats of clients sends nothing to the leader.
     NoReports = "R53",
     /// A session whose client has closed the connection is held like a silent one.

@@ -112,6 +112,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R53" => outages::sessions_survive_a_paused_server,
     "R53" => outages::sessions_survive_the_silence_of_a_servers_clients,
     "R53" => outages::sessions_survive_the_silence_of_all_clients,
+    "R53" => outages::a_long_timeout_does_not_hide_an_outage,
     "R53" => outages::sessions_survive_a_paused_leader,
     "R53" => outages::sessions_survive_a_slow_return,
     "R53" => outages::an_outage_holds_sessions_up_to_the_ceiling,

@@ -87,7 +87,11 @@ impl Outages {
         (before, at): (Option<Tick>, Tick),
         timeout_ms: u32,
     ) {
-        let next_ms = overdue_ms(timeout_ms);
+        // A client that is not overdue yet has not been heard either, so its timeout plays no part.
+        let next_ms = match mutation::is_on(Mutation::LongTimeoutHidesOutage) {
+            true => overdue_ms(timeout_ms),
+            false => 0,
+        };
         let clients = self.by_server.entry(server).or_default();
         clients.contacts.record(at, next_ms);
         self.all.contacts.record(at, next_ms);
@@ -177,10 +181,13 @@ impl Outages {
 }
 
 impl Clients {
-    /// Returns the end of the last time in which all of them were overdue for long enough to
-    /// endanger a session.
+    /// Returns the end of the last time in which none of them was heard, for long enough to
+    /// endanger this session.
     fn last_silence(&self, subject: &Subject, now: Tick) -> Option<Tick> {
-        let least_ms = u64::from(subject.timeout_ms) / 8;
+        let mut least_ms = u64::from(subject.timeout_ms) / 8;
+        if !mutation::is_on(Mutation::LongTimeoutHidesOutage) {
+            least_ms += overdue_ms(subject.timeout_ms);
+        }
         self.contacts.last_gap(least_ms, now)
     }
 }

@@ -23,6 +23,8 @@ struct Cluster {
     /// The sessions whose heartbeats arrive.
     live: Vec<Remote>,
     opened: u32,
+    /// The timeout of further sessions.
+    timeout_ms: u32,
 }
 
 impl Cluster {
@@ -33,6 +35,7 @@ impl Cluster {
             servers: vec![2, 3],
             live: Vec::new(),
             opened: 0,
+            timeout_ms: TIMEOUT_MS,
         };
         // An idle cluster has no contact with clients either.
         cluster.pass(TIMEOUT)?;
@@ -50,7 +53,7 @@ impl Cluster {
         for name in names.clone() {
             let open = LeaderMessage::OpenSession {
                 secret: secret_of(name).hash(),
-                timeout_ms: TIMEOUT_MS,
+                timeout_ms: self.timeout_ms,
                 attempt: AttachAttempt {
                     run: 1,
                     stream: name.into(),
@@ -201,6 +204,26 @@ pub(super) fn sessions_survive_the_silence_of_all_clients() -> Result<(), String
     cluster.disconnect(&waiting, false);
     cluster.pass(2 * TIMEOUT)?;
     cluster.survive_return(&waiting, TIMEOUT / 4)
+}
+
+/// A client with a long timeout is as silent as the others: on their server, or in the whole cluster.
+/// Once it is heard, it shows that they are dead.
+pub(super) fn a_long_timeout_does_not_hide_an_outage() -> Result<(), String> {
+    for (servers, is_heard) in [(&[][..], false), (&[3], false), (&[], true)] {
+        let mut cluster = Cluster::with_clients_on(servers)?;
+        cluster.timeout_ms = 8 * TIMEOUT_MS;
+        let patient = cluster.open(2, 1)?;
+        cluster.timeout_ms = TIMEOUT_MS;
+        let waiting = cluster.open(2, 40)?;
+        if is_heard {
+            cluster.live.extend(patient);
+            cluster.expire_on_time(&waiting)?;
+        } else {
+            cluster.pass(2 * TIMEOUT)?;
+            cluster.survive_return(&waiting, TIMEOUT / 4)?;
+        }
+    }
+    Ok(())
 }
 
 /// The leader's pause does not count, however long it is and however few sessions there are.

@@ -6,12 +6,21 @@ use super::cluster::{Cluster, server};
 use crate::execution::{ClientEvent, ConnectionId};
 use crate::state::View;
 
+/// Lets time pass, in which a client sends a heartbeat in each second.
+fn pass_beside(cluster: &mut Cluster, live: &Client, mut millis: u64) {
+    while millis > 0 {
+        cluster.heartbeat(live, millis);
+        cluster.pass_ms(millis.min(1000));
+        millis = millis.saturating_sub(1000);
+    }
+}
+
 /// Returns a cluster with a watcher at the leader, and 40 clients that have just lost their
 /// connections to server 2.
-fn disconnected() -> (Cluster, Vec<Client>) {
+fn disconnected() -> (Cluster, Client, Vec<Client>) {
     let mut cluster = Cluster::new(3);
     cluster.raise_feature_level();
-    cluster.open_for(server(1), 300_000);
+    let live = cluster.open_for(server(1), 300_000);
     cluster.pass_ms(100);
     let clients: Vec<_> = (0..40).map(|_| cluster.open(server(2))).collect();
     for client in &clients {
@@ -20,7 +29,7 @@ fn disconnected() -> (Cluster, Vec<Client>) {
         execution.handle_client(now, ClientEvent::ConnectionClosed { connection });
     }
     cluster.run();
-    (cluster, clients)
+    (cluster, live, clients)
 }
 
 fn left(cluster: &Cluster) -> usize {
@@ -29,8 +38,8 @@ fn left(cluster: &Cluster) -> usize {
 
 #[test]
 pub(super) fn r53_sessions_expire_on_time_if_their_server_reports() {
-    let (mut cluster, _) = disconnected();
-    cluster.pass_ms(9_980);
+    let (mut cluster, live, _) = disconnected();
+    pass_beside(&mut cluster, &live, 9_980);
     assert_eq!(left(&cluster), 40);
     cluster.pass_ms(120);
     assert_eq!(left(&cluster), 0);
@@ -38,14 +47,14 @@ pub(super) fn r53_sessions_expire_on_time_if_their_server_reports() {
 
 #[test]
 pub(super) fn r53_sessions_wait_for_a_server_that_is_cut_off() {
-    let (mut cluster, clients) = disconnected();
+    let (mut cluster, live, clients) = disconnected();
     cluster.server(server(2)).cut_off = true;
-    cluster.pass_ms(15_000);
+    pass_beside(&mut cluster, &live, 15_000);
     cluster.server(server(2)).cut_off = false;
-    cluster.pass_ms(4_000);
+    pass_beside(&mut cluster, &live, 4_000);
     assert_eq!(left(&cluster), 40);
     cluster.resume(&clients[0], server(2));
-    cluster.pass_ms(3_000);
+    pass_beside(&mut cluster, &live, 3_000);
     assert_eq!(left(&cluster), 1);
     let reader = cluster.open(server(1));
     let explanation = cluster.cause(&reader, clients[1].session).explain();
@@ -57,12 +66,12 @@ pub(super) fn r53_sessions_wait_for_a_server_that_is_cut_off() {
 fn r53_sixteen_sessions_do_not_wait_for_their_server() {
     for (sessions, held) in [(16, 0), (17, 17)] {
         let mut cluster = Cluster::new(3);
-        cluster.open_for(server(1), 300_000);
+        let live = cluster.open_for(server(1), 300_000);
         for _ in 0..sessions {
             cluster.open(server(2));
         }
         cluster.server(server(2)).cut_off = true;
-        cluster.pass_ms(10_100);
+        pass_beside(&mut cluster, &live, 10_100);
         assert_eq!(left(&cluster), held);
     }
 }

@@ -172,7 +172,10 @@ fn r43_held_sessions_do_not_delay_others() {
     let silent = watched.cluster.open_for(server(1), 1_100);
     let hold_old =
         |call: &PolicyCall| verdicts(call, |row| (row.key <= last_held).then_some((true, 500)));
-    watched.pass(1_300, hold_old);
+    for millis in [500, 500, 300] {
+        watched.cluster.heartbeat(&watched.admin, millis);
+        watched.pass(millis, hold_old);
+    }
     assert!(!watched.lives(&silent));
     assert_eq!(watched.sessions(), 1 + held.len());
 }
