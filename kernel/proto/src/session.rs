@@ -44,6 +44,19 @@ pub struct ClientProcess {
 }
 
 impl ClientProcess {
+    /// The programs of the sessions that a server opens itself, for requests and for a watch over HTTP.
+    pub const HTTP_API: &str = "HTTP API";
+    pub const HTTP_WATCH: &str = "HTTP watch";
+
+    /// Returns whether the process is a server. It says so itself, so only statistics may rely on this.
+    #[must_use]
+    pub fn is_server(&self) -> bool {
+        matches!(
+            self.program.as_deref(),
+            Some(Self::HTTP_API | Self::HTTP_WATCH)
+        )
+    }
+
     /// Creates the description that a client sends.
     #[must_use]
     pub fn new(host: Option<String>, pid: u32, program: Option<String>) -> Self {

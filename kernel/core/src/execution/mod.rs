@@ -187,6 +187,20 @@ impl Execution {
         self.cx.room.set_limit(bytes, size);
     }
 
+    /// Returns whether this server executes the requests of the cluster.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    /// Returns the mounts whose handler has failed for their next event, each with the event and the
+    /// fault. Only the leader knows them.
+    #[must_use]
+    pub fn failing_events(&self) -> Vec<(folkmoot_proto::MountId, String)> {
+        let leader = self.leader.as_ref();
+        leader.map_or_else(Vec::new, |leader| leader.failing_events(&self.cx))
+    }
+
     /// Returns a mount, partition map or failure detector that needs a component, as text.
     #[must_use]
     pub fn user_of(&self, digest: Digest) -> Option<String> {
@@ -255,7 +269,7 @@ impl Execution {
     /// Passes in the result of an `AskPolicy`. Ignored if it is no longer needed.
     pub fn handle_policy(&mut self, now: Now, id: PolicyCallId, answer: PolicyAnswer) {
         if self.begin(now)
-            && let Some(question) = self.cx.questions.answered(id)
+            && let Some(question) = self.cx.questions.answered(id, &answer, now.tick)
             && let Some(leader) = &mut self.leader
         {
             leader.policy_answered(&mut self.cx, question, answer);
@@ -448,10 +462,8 @@ impl Execution {
         if let Some(leader) = &mut self.leader {
             leader.applied(cx, entry, &txns);
             if entry.term == leader.term() {
-                let notices = txns.iter().flat_map(|txn| &txn.notices);
-                let expired =
-                    |of: &&Notice| matches!(of, Notice::SessionClosed { expired: true, .. });
-                self.expiries += notices.filter(expired).count() as u64;
+                let expired = txns.iter().map(|txn| expired_clients(&txn.notices));
+                self.expiries += expired.sum::<u64>();
             }
         }
         self.frontend.applied(cx, txns);
@@ -501,5 +513,17 @@ impl Execution {
         if !leader.is_some_and(|leader| leader.barrier_lost(context)) {
             self.frontend.barrier_lost(&mut self.cx, context);
         }
+    }
+}
+
+/// Counts the sessions that expire in a transaction. Those of a server end with it, and show no fault
+/// of a client.
+fn expired_clients(notices: &[Notice]) -> u64 {
+    let is_server =
+        |of: &Notice| matches!(of, Notice::SessionDescribed(ended) if ended.process.is_server());
+    let expired = |of: &&Notice| matches!(of, Notice::SessionClosed { expired: true, .. });
+    match notices.iter().any(is_server) {
+        true => 0,
+        false => notices.iter().filter(expired).count() as u64,
     }
 }

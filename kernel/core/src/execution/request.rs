@@ -62,11 +62,16 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
     }
 }
 
-/// Returns whether an operation adds or drops partitions.
-pub(in crate::execution) fn changes_layout(operation: &Operation) -> bool {
-    use KernelOperation::{AddPartitions, DropPartitions};
-    matches!(operation, Operation::Kernel(operation)
-        if matches!(**operation, AddPartitions(_) | DropPartitions(_)))
+/// Returns the group to whose map an operation adds partitions, or from whose map it drops some.
+pub(in crate::execution) fn changed_layout(operation: &Operation) -> Option<&str> {
+    let Operation::Kernel(operation) = operation else {
+        return None;
+    };
+    match &**operation {
+        KernelOperation::AddPartitions(call) => Some(&call.group),
+        KernelOperation::DropPartitions(call) => Some(&call.group),
+        _ => None,
+    }
 }
 
 /// Returns the growth of the state that is known beforehand, for an operation whose mere execution

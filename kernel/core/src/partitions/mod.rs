@@ -164,10 +164,10 @@ impl<T: Ord> PopFirstIf<T> for BTreeSet<T> {
 }
 
 impl Maps {
-    /// Requests a new plan for every map, because a client has changed one. The moves of that plan
-    /// do not count as moves after a completed plan.
-    pub(crate) fn replan(&mut self) {
-        for controller in self.controllers.values_mut() {
+    /// Requests a new plan for a map that a client has changed. The moves of that plan do not count as
+    /// moves after a completed plan.
+    pub(crate) fn replan(&mut self, map: MapId) {
+        if let Some(controller) = self.controllers.get_mut(&map) {
             controller.planner.changed("request");
         }
     }

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::{Digest, MapId, Term, Tick, Ticket, Zxid};
 
-use super::{PolicyCallId, PolicyFailure};
+use super::{PolicyAnswer, PolicyCallId, PolicyFailure};
 
-/// Time limit for an answer, in milliseconds. A policy can take 2 s, and may have to wait for its
-/// turn.
+/// Time limit for an answer, in milliseconds, from the answer to the question before it. A policy can
+/// take 2 s of a processor that it shares.
 const ANSWER_MS: u64 = 10_000;
+/// The late questions of a thread that are remembered. Its queue is shorter.
+const OVERDUE_MAX: usize = 64;
 /// Delay before a policy that is not compiled yet is asked again, in milliseconds.
 const NOT_READY_MS: u64 = 500;
 /// Delay before a policy is asked again after a fault, in milliseconds. It doubles with each
@@ -31,6 +33,15 @@ pub(crate) enum Asker {
 }
 
 impl Asker {
+    /// Returns the number of the server's thread that answers this asker, one question after the other.
+    fn lane(self) -> u8 {
+        match self {
+            Self::Detector(_) => 0,
+            Self::Map(_) => 1,
+            Self::Request(_) | Self::Shadow(_) => 2,
+        }
+    }
+
     /// Returns the transaction that created the asker.
     fn created(self) -> Zxid {
         match self {
@@ -54,6 +65,8 @@ pub(crate) struct Question {
     pub(crate) at: Tick,
     /// The same on the leader's active clock.
     pub(crate) active: Tick,
+    /// When the questions before it had their answers, on the monotonic clock.
+    pub(crate) began: Tick,
 }
 
 /// The calls that have not returned. They outlive a change of leader, so that no policy gets more
@@ -62,6 +75,15 @@ pub(crate) struct Question {
 pub(crate) struct Questions {
     last: u64,
     open: BTreeMap<PolicyCallId, Question>,
+    lanes: BTreeMap<u8, Lane>,
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    /// When it has last answered in order.
+    free_at: Tick,
+    /// The late questions that still occupy it, in their order.
+    overdue: Vec<(PolicyCallId, Asker)>,
 }
 
 impl Questions {
@@ -82,28 +104,79 @@ impl Questions {
             term,
             at,
             active,
+            began: at,
         };
         self.open.insert(id, question);
         id
     }
 
     /// Removes the question that an answer belongs to. Returns none if it was asked too long ago.
-    pub(crate) fn answered(&mut self, id: PolicyCallId) -> Option<Question> {
-        self.open.remove(&id)
+    pub(crate) fn answered(
+        &mut self,
+        id: PolicyCallId,
+        answer: &PolicyAnswer,
+        now: Tick,
+    ) -> Option<Question> {
+        let question = self.remove(id);
+        // A full queue refuses a question at once, which frees nothing.
+        let has_run = *answer != Err(PolicyFailure::NotReady);
+        let is_overdue = |lane: &Lane| lane.overdue.iter().any(|(late, _)| *late == id);
+        let lane = match question {
+            Some(question) if has_run => Some(self.lanes.entry(question.asker.lane()).or_default()),
+            _ => self.lanes.values_mut().find(|lane| is_overdue(lane)),
+        };
+        if let Some(lane) = lane {
+            lane.free_at = now;
+            lane.overdue.retain(|(late, _)| *late > id);
+        }
+        question
     }
 
-    /// Removes and returns a question that was not answered in time, if there is one.
-    pub(crate) fn take_late(&mut self, now: Tick) -> Option<Question> {
-        // Ids and times have the same order.
-        let late = self.next_late().is_some_and(|late| late <= now);
-        late.then(|| self.open.pop_first())?
-            .map(|(_, question)| question)
+    fn remove(&mut self, id: PolicyCallId) -> Option<Question> {
+        let question = self.open.remove(&id)?;
+        let began = self.began(&question);
+        Some(Question { began, ..question })
+    }
+
+    fn began(&self, question: &Question) -> Tick {
+        let lane = self.lanes.get(&question.asker.lane());
+        lane.map_or(question.at, |lane| lane.free_at.max(question.at))
+    }
+
+    fn first_of(&self, lane: u8) -> Option<&Question> {
+        self.open.values().find(|open| open.asker.lane() == lane)
+    }
+
+    /// Returns the question that is late first, and when.
+    fn first_late(&self) -> Option<(Tick, PolicyCallId)> {
+        let late = |lane| {
+            let first = self.first_of(lane)?;
+            Some((self.began(first).plus_millis(ANSWER_MS), first.id))
+        };
+        (0..3).filter_map(late).min()
+    }
+
+    /// Removes and returns a question that was not answered in time, if there is one, with the failure
+    /// that stands for its answer. Waiting behind another policy is no fault.
+    pub(crate) fn take_late(&mut self, now: Tick) -> Option<(Question, PolicyFailure)> {
+        let (_, id) = self.first_late().filter(|(late, _)| *late <= now)?;
+        let question = self.remove(id)?;
+        let overdue = &mut self.lanes.entry(question.asker.lane()).or_default().overdue;
+        let is_own = overdue
+            .first()
+            .is_none_or(|(_, running)| *running == question.asker);
+        overdue.truncate(OVERDUE_MAX - 1);
+        overdue.push((id, question.asker));
+        let failure = match is_own {
+            true => timeout("the policy did not answer in time"),
+            false => PolicyFailure::NotReady,
+        };
+        Some((question, failure))
     }
 
     /// Returns when the next question is late.
     pub(crate) fn next_late(&self) -> Option<Tick> {
-        let (_, first) = self.open.first_key_value()?;
-        Some(first.at.plus_millis(ANSWER_MS))
+        self.first_late().map(|(late, _)| late)
     }
 
     /// Returns the askers that wait for an answer.
@@ -178,6 +251,8 @@ impl BackOff {
 mod tests {
     use super::*;
 
+    const DONE: PolicyAnswer = Ok(Vec::new());
+
     #[test]
     fn questions_are_late_in_their_order() {
         let mut questions = Questions::default();
@@ -186,10 +261,42 @@ mod tests {
         let second = ask(Asker::Detector(Zxid(9)), Tick(5));
         assert!(questions.take_late(Tick(ANSWER_MS * 1000 - 1)).is_none());
         let late = questions.take_late(Tick(ANSWER_MS * 1000));
-        assert_eq!(late.map(|question| question.id), Some(first));
-        assert!(questions.answered(first).is_none());
+        assert_eq!(late.map(|(question, _)| question.id), Some(first));
+        assert!(questions.answered(first, &DONE, Tick(0)).is_none());
         questions.overlay_dropped(Zxid(8));
-        assert!(questions.answered(second).is_none());
+        assert!(questions.answered(second, &DONE, Tick(0)).is_none());
+    }
+
+    #[test]
+    fn a_policy_is_charged_only_for_its_own_time() {
+        let (mut questions, second) = (Questions::default(), |at: u64| Tick(at * 1_000_000));
+        let ask = |questions: &mut Questions, map, at| {
+            let asker = (Asker::Map(MapId(map)), Digest([1; 32]));
+            questions.ask(asker, Term(1), (second(at), second(at)))
+        };
+        let faults = |questions: &mut Questions, at| {
+            let late = std::iter::from_fn(|| questions.take_late(second(at)));
+            Vec::from_iter(late.map(|(_, failure)| failure != PolicyFailure::NotReady))
+        };
+        let [slow, endless, innocent, refused] =
+            [1, 2, 3, 4].map(|map| ask(&mut questions, map, 0));
+        assert!(questions.answered(slow, &DONE, second(9)).is_some());
+        questions.answered(refused, &Err(PolicyFailure::NotReady), second(12));
+        assert_eq!(questions.next_late(), Some(second(19)));
+        assert_eq!(faults(&mut questions, 19), [true, false]);
+        let again = [2, 4].map(|map| ask(&mut questions, map, 20));
+        assert_eq!(faults(&mut questions, 30), [true, false]);
+
+        let last = ask(&mut questions, 5, 31);
+        for (id, at) in [endless, innocent, again[0], again[1]]
+            .into_iter()
+            .zip([35, 40, 45, 50])
+        {
+            assert!(questions.answered(id, &DONE, second(at)).is_none());
+            assert_eq!(questions.next_late(), Some(second(at + 10)));
+        }
+        let last = questions.answered(last, &DONE, second(51)).unwrap();
+        assert_eq!(last.began, second(50));
     }
 
     #[test]

@@ -15,7 +15,28 @@ use crate::turn::Work;
 /// Maximum number of mounts that are searched for a deliverable event.
 const MOUNTS_PER_STEP: usize = 64;
 
+/// The length of a fault's text in the status.
+const CAUSE_BYTES_MAX: usize = 300;
+
+fn name_of(event: &MountEvent) -> String {
+    match event {
+        MountEvent::SessionClosed { session, .. } => format!("the end of session {session}"),
+        MountEvent::WaitEnded { session, .. } => format!("the end of a wait of session {session}"),
+        MountEvent::Timer { name, .. } => format!("the timer {name:?}"),
+        MountEvent::Resync => "the event Resync".to_owned(),
+        MountEvent::ConfigurationChanged => "its new configuration".to_owned(),
+        MountEvent::NodesChanged { .. } => "a client's write".to_owned(),
+    }
+}
+
 impl Leader {
+    /// See [`Execution::failing_events`](crate::execution::Execution::failing_events).
+    pub(in crate::execution) fn failing_events(&self, cx: &Context) -> Vec<(MountId, String)> {
+        let mut failing = self.failing_events.clone();
+        failing.retain(|mount, _| cx.overlay().first_event(*mount).is_some());
+        failing.into_iter().collect()
+    }
+
     /// Delivers the next event, if one can be delivered now. The mounts take turns. Returns whether
     /// a handler was called.
     pub(super) fn deliver_event(
@@ -77,7 +98,7 @@ impl Leader {
         plugins: &mut dyn PluginRuntime,
     ) {
         let mut draft = self.turn(cx).begin();
-        let mark = draft.mark();
+        let (mark, named) = (draft.mark(), name_of(&event));
         let call = Call {
             term: self.term(),
             mount,
@@ -100,8 +121,20 @@ impl Leader {
         let ended = if faulted { Ended::Faulted } else { Ended::Well };
         self.usage.event_delivered(mount.id, cost, ended);
         if !faulted {
+            self.failing_events.remove(&mount.id);
             return self.turn(cx).commit(draft, None);
         }
+        let mut cause = match result {
+            Err(fault) => fault.to_string(),
+            Ok(Err(rejection)) => format!("{}: {}", rejection.code, rejection.message),
+            Ok(Ok(_)) => "its result exceeds a quota or the memory".to_owned(),
+        };
+        cause.truncate(cause.floor_char_boundary(CAUSE_BYTES_MAX));
+        let failure = format!("its handler fails for {named} ({})", cause.escape_debug());
+        let view = draft.view();
+        self.failing_events
+            .retain(|other, _| view.mount(*other).is_some());
+        self.failing_events.insert(mount.id, failure);
         plugins.discard(Discard::Mount(mount.id));
         draft.roll_back(mark);
         if mutation::is_on(Mutation::FaultLosesEvent) {

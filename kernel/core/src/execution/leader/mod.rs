@@ -94,6 +94,8 @@ pub(in crate::execution) struct Leader {
     shadow: Shadow,
     /// The mount that got the last event.
     last_event: MountId,
+    /// For the operator: why the last delivery of a mount's first event has failed.
+    failing_events: std::collections::BTreeMap<MountId, String>,
     /// Whether the next guest call is for an event: events and requests take turns.
     events_turn: bool,
     maps: Maps,
@@ -143,6 +145,7 @@ impl Leader {
             usage: Usage::default(),
             shadow: Shadow::default(),
             last_event: MountId::ZERO,
+            failing_events: std::collections::BTreeMap::new(),
             events_turn: true,
             maps: Maps::default(),
             retention: Retention::default(),
@@ -337,7 +340,7 @@ impl Leader {
         if question.term != self.term() && !mutation::is_on(Mutation::VerdictOfOldTerm) {
             return;
         }
-        let nanos = cx.tick().0.saturating_sub(question.at.0) * 1000;
+        let nanos = cx.tick().0.saturating_sub(question.began.0) * 1000;
         let ended = match &answer {
             // A comparison has its own report.
             _ if matches!(question.asker, Asker::Shadow(_)) => None,

@@ -2,7 +2,7 @@
 
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::Origin;
-use folkmoot_proto::client::{AttachRefused, NotAdmitted, Request};
+use folkmoot_proto::client::{AttachRefused, NotAdmitted, Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::FrontendMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
@@ -16,7 +16,7 @@ use super::{Attempt, Leader, examinations, operations};
 use crate::access;
 use crate::audit::intent;
 use crate::execution::context::Context;
-use crate::execution::request::{changes_layout, least_growth, takes_room};
+use crate::execution::request::{changed_layout, least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::{LEVEL_OF_ACCESS, Session, View, usage};
@@ -414,9 +414,13 @@ impl Leader {
         let calls_guest = admitted
             .as_ref()
             .is_ok_and(|request| calls_guest(&request.operation));
-        let changes_layout = admitted
-            .as_ref()
-            .is_ok_and(|request| changes_layout(&request.operation));
+        let operation = admitted.as_ref().ok().map(|request| &request.operation);
+        let changes_layout = operation.and_then(changed_layout).is_some();
+        let group = operation.and_then(|operation| match operation {
+            Operation::Map { group, .. } => Some(group.as_str()),
+            other => changed_layout(other),
+        });
+        let map = group.and_then(|group| Some(draft.view().map_of(group)?.0));
         let mut reply = match admitted {
             Err(refusal) => Err(refusal),
             Ok(request) if calls_guest => {
@@ -441,8 +445,9 @@ impl Leader {
         match &reply {
             Err(_) => draft.roll_back(mark),
             Ok(Outcome::Waiting(ticket)) => self.policy_requests.began(*ticket),
-            Ok(Outcome::MapChanged) => self.maps.replan(),
-            Ok(_) if changes_layout => self.maps.replan(),
+            Ok(outcome) if changes_layout || *outcome == Outcome::MapChanged => {
+                map.into_iter().for_each(|map| self.maps.replan(map));
+            }
             Ok(_) => {}
         }
         let (before, after) = draft.state_bytes();

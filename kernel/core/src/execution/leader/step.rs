@@ -10,7 +10,6 @@ use crate::execution::clock::PULSE_MS;
 use crate::execution::context::Context;
 use crate::inspection::Recorder;
 use crate::plugin::PluginRuntime;
-use crate::policy::client::timeout;
 use crate::state::View;
 use crate::transaction::servers;
 use crate::turn::{Turn, Work};
@@ -23,8 +22,7 @@ impl Leader {
         cx: &mut Context,
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
-        while let Some(question) = cx.questions.take_late(cx.tick()) {
-            let failure = timeout("the policy did not answer in time");
+        while let Some((question, failure)) = cx.questions.take_late(cx.tick()) {
             self.policy_answered(cx, question, Err(failure));
         }
         self.begin_touch_round(cx);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::partition::{MapConfig, PartitionId};
+use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::Outcome;
 
 use super::plans::{assign, everything_to_the_first, following, keeps_all, u32s, with_policy};
@@ -273,4 +273,17 @@ fn a_policy_that_keeps_moving_partitions_is_caught_before_its_plan_completes() {
     }
     shards.assert_breaker("partition 0");
     assert_eq!(tokens.len(), 3, "two moves are allowed");
+}
+
+#[test]
+fn a_change_of_another_map_causes_no_question() {
+    let mut shards = following(keeps_all, one_replica(), 2, 2);
+    let create = MapOperation::Create {
+        layout: Layout::Ranges(1),
+        config: MapConfig::default(),
+    };
+    let created = shards.call(crate::execution::tests::clients::map_write("other", create));
+    assert_eq!(created, Ok(Outcome::MapChanged));
+    shards.pass(1_000);
+    assert_eq!(shards.answer_all(keeps_all), 0);
 }
