@@ -26,7 +26,7 @@ const CHILD_ADDRESS_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// The niceness of a child process, relative to its parent.
 const CHILD_NICE: i32 = 10;
 /// The pause between two checks of a child process.
-const POLL: Duration = Duration::from_millis(5);
+const POLL: Duration = Duration::from_millis(10);
 /// The maximum length of the error output that is read from a child process.
 const COMPLAINT_BYTES_MAX: u64 = 4096;
 

@@ -7,6 +7,7 @@
 //! version, the processor, and the configuration of the engine. If the files do not match, the
 //! component is compiled again. Other users have no access to the directory.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -36,6 +37,8 @@ pub struct Components {
     compiled: Mutex<BTreeMap<Digest, Compiled>>,
     /// The installed components whose compilation has failed at least once.
     failed: Mutex<BTreeSet<Digest>>,
+    /// See [`Components::within_memory`].
+    exhausted: fn() -> Option<&'static str>,
 }
 
 /// Code for the engine of the component's world.
@@ -84,7 +87,15 @@ impl Components {
             directory: None,
             compiled: Mutex::default(),
             failed: Mutex::default(),
+            exhausted: || None,
         }
+    }
+
+    /// Ends a child process as soon as `exhausted` names a limit of memory that is nearly reached. The
+    /// system may otherwise kill the whole container.
+    #[must_use]
+    pub fn within_memory(self, exhausted: fn() -> Option<&'static str>) -> Self {
+        Self { exhausted, ..self }
     }
 
     #[must_use]
@@ -96,6 +107,18 @@ impl Components {
     #[must_use]
     pub fn has(&self, digest: Digest) -> bool {
         self.lock().contains_key(&digest)
+    }
+
+    /// Makes a component ready if that needs no compiler. Returns whether it is.
+    pub(crate) fn load(&self, digest: Digest, bytes: &[u8]) -> bool {
+        if !self.has(digest)
+            && let (Some(directory), Ok(world)) = (&self.directory, world_of(bytes))
+            && let Some(Ok(component)) =
+                (directory.files(world, digest)).load(self.sandbox.engine(world))
+        {
+            self.lock().insert(digest, Compiled { world, component });
+        }
+        self.has(digest)
     }
 
     /// Returns whether the first attempt to compile a component has not ended.
@@ -202,7 +225,16 @@ impl Components {
         if let Some(Ok(component)) = loaded {
             return Ok(component);
         }
-        files.compile(&self.compiler, bytes, stop)?;
+        let reached = Cell::new(None);
+        let stop = || {
+            reached.set((self.exhausted)());
+            reached.get().is_some() || stop()
+        };
+        let compiled = files.compile(&self.compiler, bytes, &stop);
+        compiled.map_err(|error| match reached.get() {
+            Some(limit) => child_failed(format!("it does not fit within {limit}")),
+            None => error,
+        })?;
         match files.load(self.sandbox.engine(world)) {
             Some(Ok(component)) => Ok(component),
             // An engine without a pool accepts the code: the component needs more than the pool

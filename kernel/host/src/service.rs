@@ -1,25 +1,31 @@
-//! Examines and compiles components one after the other, on a thread of its own.
+//! Examines and compiles components, on threads of its own. Code from the disk waits for no compilation,
+//! and a small component for no large one.
 //!
 //! If this machine is at fault, for example because its disk is full or the child process was
 //! killed, the job is retried after increasing pauses. A result about the component itself is
 //! final.
 
+mod queue;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use folkmoot_proto::{Digest, Ticket};
 
+use self::queue::{Job, Lane, Queue, Work};
 use crate::STACK_BYTES_MIN;
 use crate::compile::CompileError;
 use crate::components::Components;
 use crate::examine::{ExamineError, Manifest};
 
-/// The stack of the thread, which calls `describe`: twice what a guest needs.
+/// The size from which a component is large. Those with an interpreter are, and those in Rust are not.
+const LARGE_BYTES: usize = 2 * 1024 * 1024;
+
+/// The stack of each thread, which calls `describe`: twice what a guest needs.
 const STACK_BYTES: usize = 2 * STACK_BYTES_MIN;
 
 /// The time for which an examination is retried. An installation waits for it as long.
@@ -63,237 +69,230 @@ pub enum Completion {
     },
 }
 
-/// Examines and compiles components. Dropping it stops the current job and waits for the thread.
+/// Examines and compiles components. Dropping it stops the current jobs and waits for the threads.
 #[derive(Debug)]
 pub struct PluginService {
-    jobs: Option<Sender<Job>>,
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-    failures: Arc<Mutex<Failures>>,
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 /// The components that this machine cannot run, each with the number of attempts and the last error.
 pub type Failures = BTreeMap<Digest, (u64, String)>;
 
-#[derive(Debug)]
-struct Job {
-    digest: Digest,
-    work: Work,
+#[derive(Debug, Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    changed: Condvar,
+    is_stopped: AtomicBool,
+    failures: Mutex<Failures>,
 }
 
-#[derive(Debug)]
-enum Work {
-    Examine {
-        ticket: Ticket,
-        bytes: Bytes,
-        until: Instant,
-    },
-    Compile {
-        bytes: Bytes,
-    },
-    Forget,
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    fn change(&self, change: impl FnOnce(&mut Queue)) {
+        change(&mut lock(&self.queue));
+        self.changed.notify_all();
+    }
+
+    fn stop(&self) {
+        self.change(|_| self.is_stopped.store(true, Ordering::Relaxed));
+    }
+
+    /// Returns the next job of a lane, or `None` once the service stops.
+    fn next(&self, lane: Lane) -> Option<Job> {
+        let mut queue = lock(&self.queue);
+        while !self.is_stopped.load(Ordering::Relaxed) {
+            let now = Instant::now();
+            if let Some(job) = queue.take(lane, now) {
+                return Some(job);
+            }
+            let wait = (queue.due(lane)).map_or(Duration::MAX, |due| due.duration_since(now));
+            let woken = self.changed.wait_timeout(queue, wait);
+            queue = woken.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        None
+    }
 }
 
 impl PluginService {
-    /// Starts the thread, which calls `on_done` with each completion. Completions are in the order
-    /// of the submissions, except for jobs that are retried. `component_bytes_max` is the cluster's
-    /// limit.
+    /// Starts the threads, which call `on_done` with each completion. It must not wait, or use the service.
+    /// The completions of one component are in the order of the submissions. `component_bytes_max` is the cluster's limit.
     pub fn start(
         components: Arc<Components>,
         component_bytes_max: usize,
         retries: Retries,
         on_done: impl Fn(Completion) + Send + 'static,
     ) -> std::io::Result<Self> {
-        let (jobs, queue) = crossbeam_channel::unbounded();
-        let stop = Arc::new(AtomicBool::new(false));
-        let failures = Arc::default();
-        let worker = Worker {
-            failures: Arc::clone(&failures),
-            components,
-            component_bytes_max,
-            retries,
-            waiting: Vec::new(),
-            stop: Arc::clone(&stop),
+        let mut service = Self {
+            shared: Arc::default(),
+            threads: Vec::new(),
         };
-        let thread = thread::Builder::new()
-            .name("plugin-compiler".to_owned())
-            .stack_size(STACK_BYTES)
-            .spawn(move || worker.run(&queue, &on_done))?;
-        Ok(Self {
-            jobs: Some(jobs),
-            stop,
-            thread: Some(thread),
-            failures,
-        })
+        let on_done = Arc::new(Mutex::new(on_done));
+        for lane in [Lane::Quick, Lane::Small, Lane::Large] {
+            let worker = Worker {
+                lane,
+                shared: Arc::clone(&service.shared),
+                components: Arc::clone(&components),
+                component_bytes_max,
+                retries,
+            };
+            let on_done = Arc::clone(&on_done);
+            let thread = thread::Builder::new()
+                .name("plugin-compiler".to_owned())
+                .stack_size(STACK_BYTES)
+                .spawn(move || worker.run(&|completion| lock(&on_done)(completion)))?;
+            service.threads.push(thread);
+        }
+        Ok(service)
     }
 
     /// Returns the components whose last compilation has failed.
     #[must_use]
     pub fn failures(&self) -> Failures {
-        let failures = self.failures.lock();
-        failures.unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.shared.failures).clone()
+    }
+
+    /// Returns the components that were submitted for compilation, until their first attempt has ended.
+    #[must_use]
+    pub fn loading(&self) -> Vec<Digest> {
+        lock(&self.shared.queue).loading()
     }
 
     /// Submits a component for examination. If it can be a plugin, it is also compiled. The
     /// completion has the same ticket.
     pub fn submit_examine(&self, digest: Digest, ticket: Ticket, bytes: Bytes) {
         let until = Instant::now() + EXAMINATION;
-        self.submit(
-            digest,
-            Work::Examine {
-                ticket,
-                bytes,
-                until,
-            },
-        );
+        let work = Work::Examine {
+            ticket,
+            bytes,
+            until,
+        };
+        self.submit(digest, work, true);
     }
 
     /// Submits a component for compilation.
     pub fn submit_compile(&self, digest: Digest, bytes: Bytes) {
-        self.submit(digest, Work::Compile { bytes });
+        self.submit(digest, Work::Compile { bytes }, true);
+    }
+
+    /// Does the same for one that nothing uses. It goes after the others.
+    pub fn submit_unused(&self, digest: Digest, bytes: Bytes) {
+        self.submit(digest, Work::Compile { bytes }, false);
     }
 
     /// Submits a component for removal from memory and disk. This has no completion.
     pub fn submit_forget(&self, digest: Digest) {
-        self.submit(digest, Work::Forget);
+        self.submit(digest, Work::Forget, true);
     }
 
-    fn submit(&self, digest: Digest, work: Work) {
-        let job = Job { digest, work };
-        let sent = self.jobs.as_ref().map(|jobs| jobs.send(job));
-        assert!(
-            matches!(sent, Some(Ok(()))),
-            "the thread accepts jobs until the service is dropped, unless it has panicked"
-        );
+    fn submit(&self, digest: Digest, work: Work, is_needed: bool) {
+        (self.shared).change(|queue| queue.push(digest, work, is_needed));
     }
 }
 
 impl Drop for PluginService {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        self.jobs = None;
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
-            tracing::error!("the thread that compiles components has panicked");
+        self.shared.stop();
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                tracing::error!("a thread that compiles components has panicked");
+            }
         }
     }
 }
 
 struct Worker {
+    lane: Lane,
+    shared: Arc<Shared>,
     components: Arc<Components>,
     component_bytes_max: usize,
     retries: Retries,
-    /// The jobs that will be retried, at most one for each component.
-    waiting: Vec<Waiting>,
-    failures: Arc<Mutex<Failures>>,
-    stop: Arc<AtomicBool>,
 }
 
-/// A job that failed because of this machine.
-struct Waiting {
-    job: Job,
-    due: Instant,
-    pause: Duration,
+/// A panic ends all threads, so that the owner of `on_done` notices it.
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.shared.stop();
+    }
 }
 
 impl Worker {
-    fn run(mut self, queue: &Receiver<Job>, on_done: &dyn Fn(Completion)) {
-        while let Some((job, pause)) = self.next(queue) {
+    fn run(self, on_done: &dyn Fn(Completion)) {
+        while let Some(job) = self.shared.next(self.lane) {
             let digest = job.digest;
-            let completion = self.attempt(job, pause);
-            match &completion {
-                Some(Completion::Compiled {
+            if let Work::Examine { bytes, .. } | Work::Compile { bytes } = &job.work
+                && self.lane == Lane::Quick
+                && !self.components.load(digest, bytes)
+            {
+                let is_large = bytes.len() >= LARGE_BYTES;
+                let lane = if is_large { Lane::Large } else { Lane::Small };
+                self.shared.change(|queue| queue.pass(digest, lane));
+                continue;
+            }
+            let attempt = self.attempt(&job);
+            let mut retry = None;
+            match &attempt {
+                Err(error) => {
+                    self.failed(digest, error);
+                    let doubled = |(_, pause): (_, Duration)| self.retries.pause_max.min(2 * pause);
+                    let pause = job.retry.map_or(self.retries.pause, doubled);
+                    tracing::warn!(%digest, %error, ?pause, "a component is not compiled yet: retrying after a pause");
+                    retry = Some((Instant::now() + pause, pause));
+                }
+                Ok(Some(Completion::Compiled {
                     result: Err(error), ..
-                }) => self.failed(digest, error),
-                _ if self.waiting.iter().any(|other| other.job.digest == digest) => {}
-                _ => _ = self.lock_failures().remove(&digest),
+                })) => self.failed(digest, error),
+                Ok(_) => _ = lock(&self.shared.failures).remove(&digest),
             }
-            if let Some(completion) = completion {
-                on_done(completion);
-            }
+            // Under the lock, so that the completion neither finds the job loading nor follows a later one.
+            self.shared.change(|queue| {
+                queue.end(digest, retry);
+                if let Ok(Some(completion)) = attempt {
+                    on_done(completion);
+                }
+            });
         }
     }
 
-    /// Returns the next job and the pause after it if it fails, or `None` once the service stops.
-    fn next(&mut self, queue: &Receiver<Job>) -> Option<(Job, Duration)> {
-        let due = self.waiting.iter().map(|waiting| waiting.due).min();
-        let job = match due {
-            Some(due) => queue.recv_deadline(due),
-            None => queue.recv().map_err(|_| RecvTimeoutError::Disconnected),
-        };
-        let next = match job {
-            Ok(job) => {
-                // A new job replaces a waiting one for the same component. A removal thus ends all
-                // attempts.
-                self.waiting
-                    .retain(|waiting| waiting.job.digest != job.digest);
-                Some((job, self.retries.pause))
-            }
-            Err(RecvTimeoutError::Timeout) => {
-                let at = self.waiting.iter().position(|job| Some(job.due) == due)?;
-                let waiting = self.waiting.swap_remove(at);
-                let pause = (waiting.pause * 2).min(self.retries.pause_max);
-                Some((waiting.job, pause))
-            }
-            Err(RecvTimeoutError::Disconnected) => None,
-        };
-        next.filter(|_| !self.stop.load(Ordering::Relaxed))
-    }
-
-    /// Returns `None` if there is nothing to report: for removals, and for jobs that will be
-    /// retried.
-    fn attempt(&mut self, job: Job, pause: Duration) -> Option<Completion> {
-        let stop = || self.stop.load(Ordering::Relaxed);
+    /// Returns `None` for a removal, and an error for a job that must be retried.
+    fn attempt(&self, job: &Job) -> Result<Option<Completion>, String> {
+        let stop = || self.shared.is_stopped.load(Ordering::Relaxed);
         let (digest, limit) = (job.digest, self.component_bytes_max);
         match &job.work {
-            Work::Examine {
+            &Work::Examine {
                 ticket,
-                bytes,
+                ref bytes,
                 until,
             } => match self.components.examine(digest, bytes, limit, &stop) {
-                Err(error) if error.is_transient() && Instant::now() < *until => {
-                    self.try_again(job, pause, &error)
+                Err(error) if error.is_transient() && Instant::now() < until => {
+                    Err(error.to_string())
                 }
-                result => {
-                    let ticket = *ticket;
-                    return Some(Completion::Examined {
-                        digest,
-                        ticket,
-                        result,
-                    });
-                }
+                result => Ok(Some(Completion::Examined {
+                    digest,
+                    ticket,
+                    result,
+                })),
             },
             Work::Compile { bytes } => {
                 let prepared = self.components.prepare(digest, bytes, &stop);
                 match prepared.inspect_err(|_| self.components.record_failure(digest)) {
-                    Err(error) if error.is_transient() => self.try_again(job, pause, &error),
-                    result => return Some(Completion::Compiled { digest, result }),
+                    Err(error) if error.is_transient() => Err(error.to_string()),
+                    result => Ok(Some(Completion::Compiled { digest, result })),
                 }
             }
-            Work::Forget => self.components.forget(digest),
+            Work::Forget => {
+                self.components.forget(digest);
+                Ok(None)
+            }
         }
-        None
     }
 
     fn failed(&self, digest: Digest, error: &dyn core::fmt::Display) {
-        let mut failures = self.lock_failures();
+        let mut failures = lock(&self.shared.failures);
         let (attempts, last) = failures.entry(digest).or_default();
         (*attempts, *last) = (*attempts + 1, error.to_string());
-    }
-
-    fn lock_failures(&self) -> MutexGuard<'_, Failures> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn try_again(&mut self, job: Job, pause: Duration, error: &dyn core::fmt::Display) {
-        let digest = job.digest;
-        self.failed(digest, error);
-        tracing::warn!(%digest, %error, ?pause, "a component is not compiled yet: retrying after a pause");
-        self.waiting.push(Waiting {
-            job,
-            due: Instant::now() + pause,
-            pause,
-        });
     }
 }

@@ -306,3 +306,41 @@ fn an_invalid_component_is_not_retried() {
     assert_eq!(starts(&count), 2);
     drop(service);
 }
+
+#[test]
+fn a_compilation_ends_before_the_memory_does() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let compiler = compiler("/bin/sh", &["-c", "exec sleep 60"]);
+    let components = in_directory(compiler, directory.path()).within_memory(|| Some("the limit"));
+    let error = prepare(&components, &component("counter")).expect_err("ended");
+    assert!(error.is_transient());
+    assert!(error.to_string().ends_with("within the limit"), "{error}");
+}
+
+#[test]
+fn stored_code_waits_for_no_compilation_and_a_small_component_for_no_large_one() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [stored, small, endless] = ["counter", "lock", "latch"].map(component);
+    prepare(&in_directory(Compiler::Here, directory.path()), &stored).expect("it compiles");
+    // A custom section of 2 MiB, with an empty name.
+    let large = [&small[..], &[0, 0x80, 0x80, 0x80, 1], &vec![0; 2 << 20]].concat();
+    let (real, only) = (
+        env!("CARGO_BIN_EXE_folkmoot-compile-component"),
+        Digest::sha256(&small),
+    );
+    let script = format!("case $1 in *{only}*) exec {real} \"$@\";; esac; exec sleep 600");
+    let compiler = compiler("/bin/sh", &["-c", &script, "compiler"]);
+    let (service, done) = serve(Arc::new(in_directory(compiler, directory.path())));
+    for (hanging, other) in [(large, small), (endless, stored)] {
+        let digests = [hanging, other].map(|bytes| {
+            let digest = Digest::sha256(&bytes);
+            service.submit_compile(digest, bytes.into());
+            digest
+        });
+        let Completion::Compiled { digest, result } = next(&done) else {
+            panic!("no compilation");
+        };
+        assert_eq!((digest, result.is_ok()), (digests[1], true));
+        assert_eq!(service.loading().last(), Some(&digests[0]));
+    }
+}

@@ -1,0 +1,136 @@
+//! The order of the service's jobs, without I/O.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use folkmoot_proto::{Digest, Ticket};
+
+/// Each lane has a thread, so a job waits only for those of its own lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// All jobs begin here, and those that need no compiler end here.
+    Quick,
+    Small,
+    Large,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Work {
+    Examine {
+        ticket: Ticket,
+        bytes: Bytes,
+        until: Instant,
+    },
+    Compile {
+        bytes: Bytes,
+    },
+    Forget,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Job {
+    pub(super) digest: Digest,
+    pub(super) work: Work,
+    /// Whether something uses the component, or waits for the job.
+    is_needed: bool,
+    lane: Lane,
+    is_running: bool,
+    /// After a fault of this machine: the time of the next attempt, and the pause before it.
+    pub(super) retry: Option<(Instant, Duration)>,
+}
+
+/// The jobs in the order of their submission. Those of one component run in that order.
+#[derive(Debug, Default)]
+pub(super) struct Queue(Vec<Job>);
+
+impl Queue {
+    /// Adds a job. It replaces one of the same component that waits for another attempt, so a removal
+    /// ends all attempts.
+    pub(super) fn push(&mut self, digest: Digest, work: Work, is_needed: bool) {
+        self.0
+            .retain(|job| job.digest != digest || job.is_running || job.retry.is_none());
+        self.0.push(Job {
+            digest,
+            work,
+            is_needed,
+            lane: Lane::Quick,
+            is_running: false,
+            retry: None,
+        });
+    }
+
+    /// Returns the position of the job of a component that runs, or is the next to run.
+    fn first(&self, digest: Digest) -> Option<usize> {
+        self.0.iter().position(|job| job.digest == digest)
+    }
+
+    /// Begins the next job of a lane.
+    pub(super) fn take(&mut self, lane: Lane, now: Instant) -> Option<Job> {
+        let may_run = |(at, job): &(usize, &Job)| {
+            let is_due = job.retry.is_none_or(|(due, _)| due <= now);
+            job.lane == lane && is_due && self.first(job.digest) == Some(*at)
+        };
+        let jobs = self.0.iter().enumerate().filter(may_run);
+        let (at, _) = jobs.min_by_key(|(_, job)| (job.retry.is_some(), !job.is_needed))?;
+        let job = self.0.get_mut(at)?;
+        job.is_running = true;
+        Some(job.clone())
+    }
+
+    /// Returns the time of the next attempt that a lane has to repeat.
+    pub(super) fn due(&self, lane: Lane) -> Option<Instant> {
+        let jobs = self.0.iter().filter(|job| job.lane == lane);
+        jobs.filter_map(|job| Some(job.retry?.0)).min()
+    }
+
+    /// Passes a running job on to another lane.
+    pub(super) fn pass(&mut self, digest: Digest, lane: Lane) {
+        if let Some(job) = self.0.iter_mut().find(|job| job.digest == digest) {
+            (job.lane, job.is_running) = (lane, false);
+        }
+    }
+
+    /// Ends a running job. With a `retry`, it stays, unless its component has a later job.
+    pub(super) fn end(&mut self, digest: Digest, retry: Option<(Instant, Duration)>) {
+        let is_last = self.0.iter().filter(|job| job.digest == digest).count() == 1;
+        let Some(at) = self.first(digest) else {
+            return;
+        };
+        match self.0.get_mut(at) {
+            Some(job) if retry.is_some() && is_last => (job.retry, job.is_running) = (retry, false),
+            _ => _ = self.0.remove(at),
+        }
+    }
+
+    /// Returns the installed components whose first attempt has not ended.
+    pub(super) fn loading(&self) -> Vec<Digest> {
+        let is_first = |job: &&Job| matches!(job.work, Work::Compile { .. }) && job.retry.is_none();
+        Vec::from_iter(self.0.iter().filter(is_first).map(|job| job.digest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn needed_components_go_first_and_the_jobs_of_one_keep_their_order() {
+        let [unused, used] = [b"a", b"b"].map(|name| Digest::sha256(name));
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        let bytes = Bytes::new();
+        let work = Work::Compile { bytes };
+        queue.push(unused, work.clone(), false);
+        queue.push(used, work, true);
+        queue.push(used, Work::Forget, true);
+        for expected in [used, unused] {
+            assert_eq!(queue.take(Lane::Quick, now).unwrap().digest, expected);
+            queue.pass(expected, Lane::Small);
+        }
+        assert!(queue.take(Lane::Quick, now).is_none(), "the removal waits");
+        assert_eq!(queue.take(Lane::Small, now).unwrap().digest, used);
+        queue.end(used, Some((now, Duration::ZERO)));
+        assert_eq!(queue.loading(), [unused]);
+        let next = queue.take(Lane::Quick, now).unwrap();
+        assert!(matches!(next.work, Work::Forget));
+    }
+}
