@@ -11,6 +11,7 @@ use folkmoot_client::{
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::AttachRefused;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, timeout_at};
 
 use crate::args::Global;
 use crate::failure::{Code, Failure, INTERRUPTED};
@@ -130,8 +131,15 @@ pub(crate) async fn open(
     config: ClientConfig,
 ) -> Result<(Client, Session), Failure> {
     let hint = |error| add_endpoint_hint(global, Failure::from(error));
-    let client = Client::connect(config.clone()).await.map_err(hint)?;
-    match client.open_session().await {
+    let (began, after) = (Instant::now(), config.connect_timeout);
+    let client = connect(&config).await.map_err(hint)?;
+    // The library counts its own limit from now, and has the better errors, so it gets a little more.
+    let opened = timeout_at(
+        began + after + Duration::from_secs(1),
+        client.open_session(),
+    )
+    .await;
+    match opened.unwrap_or(Err(ConnectError::NoLeader { after })) {
         Ok(session) => Ok((client, session)),
         Err(error @ ConnectError::Refused(AttachRefused::TooManySessions)) => {
             let explained = limit_of_sessions(config).await;
@@ -139,6 +147,23 @@ pub(crate) async fn open(
         }
         Err(error) => Err(hint(error)),
     }
+}
+
+/// Connects, and tries again within `--timeout`: the servers may be starting.
+async fn connect(config: &ClientConfig) -> Result<Client, ConnectError> {
+    let until = Instant::now() + config.connect_timeout;
+    let mut connected = Client::connect(config.clone()).await;
+    while connected.as_ref().is_err_and(ConnectError::is_retryable) {
+        let again = async {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            Client::connect(config.clone()).await
+        };
+        match timeout_at(until, again).await {
+            Ok(result) => connected = result,
+            Err(_) => break,
+        }
+    }
+    connected
 }
 
 /// Returns which limit has refused a session, because the refusal itself has no room for that.
