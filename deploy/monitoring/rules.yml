@@ -1,4 +1,6 @@
 # Alerts for Folkmoot. A `critical` one should wake somebody, and a `warning` can wait for the day.
+# Each keeps the label `namespace`, by which an AlertmanagerConfig routes them. Only `absent`
+# has no labels, because it fires without any target.
 # No rule counts refusals: they are ordinary answers, as for a lock that is held.
 groups:
   - name: folkmoot
@@ -7,12 +9,12 @@ groups:
       # so this rule keeps them from its previous result, for as long as the target is configured.
       - record: folkmoot:up
         expr: |
-          group by (job, instance, cluster_id, server_id) (folkmoot_live)
+          group by (namespace, job, instance, cluster_id, server_id) (folkmoot_live)
           or on (job, instance) (0 * folkmoot:up and on (job, instance) up)
 
       - alert: FolkmootUnavailable
         expr: |
-          group by (cluster_id) (folkmoot:up) unless on (cluster_id) folkmoot_staleness_seconds < 5
+          group by (namespace, cluster_id) (folkmoot:up) unless on (cluster_id) folkmoot_staleness_seconds < 5
           or absent(folkmoot:up)
         for: 1m
         labels: {severity: critical}
@@ -22,7 +24,7 @@ groups:
 
       - alert: FolkmootNoRedundancy
         expr: |
-          max by (cluster_id) (folkmoot_failures_survived) == 0
+          max by (namespace, cluster_id) (folkmoot_failures_survived) == 0
           and on (cluster_id) folkmoot_servers{role="voter"} > 1
         for: 5m
         labels: {severity: critical}
@@ -31,7 +33,7 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootnoredundancy
 
       - alert: FolkmootStateDiffers
-        expr: sum by (cluster_id) (increase(folkmoot_state_mismatches_total[1h])) > 0
+        expr: sum by (namespace, cluster_id) (increase(folkmoot_state_mismatches_total[1h])) > 0
         labels: {severity: critical}
         annotations:
           summary: The servers of cluster {{ $labels.cluster_id }} had different states.
@@ -40,8 +42,8 @@ groups:
       # A server that catches up has a low zxid too, so only current ones count.
       - alert: FolkmootZxidWentBack
         expr: |
-          max by (cluster_id) (folkmoot_applied_zxid and folkmoot_staleness_seconds < 5)
-          < max by (cluster_id) (max_over_time(folkmoot_applied_zxid[1d] offset 2m))
+          max by (namespace, cluster_id) (folkmoot_applied_zxid and folkmoot_staleness_seconds < 5)
+          < max by (namespace, cluster_id) (max_over_time(folkmoot_applied_zxid[1d] offset 2m))
         labels: {severity: critical}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} has lost writes, and repeats fencing tokens.
@@ -50,7 +52,7 @@ groups:
       # Within the last hour, a cluster has left the targets of a job, and a new one has appeared.
       - alert: FolkmootClusterReplaced
         expr: |
-          (group by (job, cluster_id) (max_over_time(folkmoot_live[1h])) unless on (job, cluster_id) folkmoot:up)
+          (group by (namespace, job, cluster_id) (max_over_time(folkmoot_live[1h])) unless on (job, cluster_id) folkmoot:up)
           and on (job) (folkmoot_live unless on (job, cluster_id) max_over_time(folkmoot_live[1h] offset 1h))
         labels: {severity: critical}
         annotations:
@@ -67,7 +69,7 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootdiskfull
 
       - alert: FolkmootMemoryFull
-        expr: max by (cluster_id) (folkmoot_problem_present{code="memory"}) == 1
+        expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="memory"}) == 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -83,7 +85,7 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootcertificateexpires
 
       - alert: FolkmootWorkSuspended
-        expr: max by (cluster_id) (folkmoot_problem_present{code="suspended"}) == 1
+        expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="suspended"}) == 1
         labels: {severity: critical}
         annotations:
           summary: The leader of cluster {{ $labels.cluster_id }} leaves work undone because of a bug.
@@ -93,7 +95,7 @@ groups:
       - alert: FolkmootServerDown
         expr: |
           folkmoot:up == 0
-          or group by (cluster_id, server_id) (
+          or group by (namespace, cluster_id, server_id) (
             label_replace(folkmoot_peer_silence_seconds > 5, "server_id", "$1", "peer", "(.*)")
           ) unless on (cluster_id, server_id) folkmoot:up
         for: 2m
@@ -119,7 +121,7 @@ groups:
 
       - alert: FolkmootProblem
         expr: |
-          folkmoot_problem_present{code!~"memory|suspended"} == 1
+          folkmoot_problem_present{code!~"memory|suspended|ownerless|throttled"} == 1
           or increase(folkmoot_problems_total{code="buffers"}[10m]) > 0
         for: 2m
         labels: {severity: warning}
@@ -137,7 +139,7 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootslowdisk
 
       - alert: FolkmootSlowCommits
-        expr: histogram_quantile(0.99, sum by (cluster_id, le) (rate(folkmoot_commit_seconds_bucket[3m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (namespace, cluster_id, le) (rate(folkmoot_commit_seconds_bucket[3m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -146,7 +148,7 @@ groups:
 
       # A rolling restart of five servers can change the leader five times.
       - alert: FolkmootFrequentElections
-        expr: max by (cluster_id) (increase(folkmoot_leader_changes_total[10m])) > 6
+        expr: max by (namespace, cluster_id) (increase(folkmoot_leader_changes_total[10m])) > 6
         labels: {severity: warning}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} keeps changing its leader.
@@ -154,8 +156,8 @@ groups:
 
       - alert: FolkmootSessionsExpire
         expr: |
-          sum by (cluster_id) (increase(folkmoot_session_expiries_total[5m])) >= 3
-          > max by (cluster_id) (folkmoot_sessions) / 10
+          sum by (namespace, cluster_id) (increase(folkmoot_session_expiries_total[5m])) >= 3
+          > max by (namespace, cluster_id) (folkmoot_sessions) / 10
         labels: {severity: warning}
         annotations:
           summary: Many sessions of cluster {{ $labels.cluster_id }} have expired.
@@ -171,7 +173,7 @@ groups:
 
       # The age is infinite until the first backup is complete.
       - alert: FolkmootBackupOld
-        expr: min by (cluster_id) (folkmoot_backup_age_seconds / folkmoot_backup_interval_seconds) > 2
+        expr: min by (namespace, cluster_id) (folkmoot_backup_age_seconds / folkmoot_backup_interval_seconds) > 2
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -179,7 +181,7 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootbackupold
 
       - alert: FolkmootMountThrottled
-        expr: max by (cluster_id, mount) (max_over_time(folkmoot_throttled_mounts[1m])) > 0
+        expr: max by (namespace, cluster_id, mount) (max_over_time(folkmoot_throttled_mounts[1m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -187,7 +189,7 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmountthrottled
 
       - alert: FolkmootPartitionsOwnerless
-        expr: max by (cluster_id, group) (folkmoot_ownerless_partitions) > 0
+        expr: max by (namespace, cluster_id, group) (folkmoot_ownerless_partitions) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -31,6 +31,15 @@ fn rules_and_board_use_documented_series() {
 }
 
 #[test]
+fn each_aggregation_keeps_the_namespace() {
+    let rules = read("deploy/monitoring/rules.yml");
+    let labels = rules.split(" by (").skip(1);
+    let lacking = labels.filter(|labels| !labels.starts_with("namespace, "));
+    let first_line = |labels: &str| labels.lines().next().unwrap().to_owned();
+    assert_none(&Vec::from_iter(lacking.map(first_line)));
+}
+
+#[test]
 fn each_alert_links_to_its_section_and_has_a_test() {
     let rules = read("deploy/monitoring/rules.yml");
     let tests = read("deploy/monitoring/rules-test.yml");
