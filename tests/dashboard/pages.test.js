@@ -378,7 +378,7 @@ test('with one server stopped, no other one may stop', async () => {
 
 test('the cluster is shown without a leader, and its data marked as old without a server', async () => {
   await cluster.kill(2);
-  await shows(heading(page), 'The cluster has no leader');
+  await shows(heading(page), 'Server 1 cannot reach a leader');
   await page.reload();
   await shows(page.locator('.lead'), 'Servers 2 and 3 cannot be reached');
   await cluster.kill(1);

@@ -64,6 +64,9 @@ fn because(reason: MoveReason) -> &'static str {
 
 fn why_here(map: &MapView, partition: &PartitionView, members: &[MemberInfo]) -> Vec<String> {
     let mut lines = vec![match &partition.owner {
+        None if members.is_empty() => {
+            "It has no owner, because the group has no members.".to_owned()
+        }
         None => "It has no owner yet.".to_owned(),
         Some(owner) if owner.lives => {
             let (member, token, why) = (&owner.member, owner.token, because(partition.why));

@@ -175,9 +175,23 @@ impl ClusterStatus {
         if self.servers().next().is_none() {
             return Err(Code::NoServerReachable.because("no server can be reached"));
         }
-        let text = "none of the reachable servers is the leader, so writes are not possible: start \
-                    the missing servers, and delete no data. If a majority has lost its data, use \
-                    `folkmoot backup rescue`";
+        let is_missing = |voter: &&_| self.answer_of(**voter).is_none();
+        // A server that is cut off must not declare an outage of the others.
+        let may_be_cut_off = self.servers().any(|own| {
+            2 * own.voters.iter().filter(is_missing).count() > own.voters.len()
+                || own.leader.iter().any(|leader| is_missing(&leader))
+        });
+        let text = match may_be_cut_off {
+            true => {
+                "none of the reachable servers is the leader, but the others may have one: ask them from \
+                 another host. Start those that are down, and delete no data. Only if a majority has lost \
+                 its data, use `folkmoot backup rescue`"
+            }
+            false => {
+                "none of the reachable servers is the leader, so writes are not possible: start the missing \
+                 servers, and delete no data. If a majority has lost its data, use `folkmoot backup rescue`"
+            }
+        };
         self.leader()
             .ok_or_else(|| Code::NoLeader.because(text).and_all(self.lost_majority()))
     }

@@ -56,6 +56,17 @@ function seats({ servers, endpoints, leader }) {
 }
 
 /**
+ * Returns whether the voters that this server cannot reach can have a leader that it does not see.
+ * @param {Seat[]} all
+ */
+function mayBeCutOff(all) {
+  const voters = all.filter((seat) => seat.role !== 'observer' && seat.role !== 'learner');
+  const unseen = voters.filter((seat) => !seat.reachable);
+  const isNamed = (/** @type {Seat} */ seat) => all.some((other) => other.report?.leader === seat.server);
+  return 2 * unseen.length > voters.length || unseen.some(isNamed);
+}
+
+/**
  * @param {Status} status
  * @param {Seat[]} all
  * @returns {{tone: Tone, title: string, lead: string}}
@@ -64,10 +75,14 @@ function verdict(status, all) {
   const leader = all.find((seat) => seat.leads)?.report;
   const missing = all.filter((seat) => !seat.reachable).map((seat) => seat.server);
   const absent = `${missing.length === 1 ? 'Server' : 'Servers'} ${listed(missing)} cannot be reached`;
+  if (!leader && mayBeCutOff(all)) {
+    const seen = all.filter((seat) => seat.reachable).map((seat) => seat.server);
+    const title = `${seen.length === 1 ? 'Server' : 'Servers'} ${listed(seen)} cannot reach a leader`;
+    const lead = `${absent} from here, and may work. Look at another server first. Start those that are down, and delete no data.`;
+    return { tone: 'bad', title, lead };
+  }
   if (!leader) {
-    const remedy = missing.length
-      ? `${absent}. Start the missing servers, and delete no data.`
-      : 'An election is in progress.';
+    const remedy = missing.length ? `${absent}. Start what is down, and delete no data.` : 'An election is in progress.';
     return { tone: 'bad', title: 'The cluster has no leader', lead: `Writes are not possible. ${remedy}` };
   }
   const survived = leader.failures_survived;
@@ -142,7 +157,7 @@ function overview(status, trail) {
     status.leader === null &&
       actions([
         ['See the servers from another host.', folkmoot('cluster status')],
-        [
+        !mayBeCutOff(all) && [
           'Only if a majority has lost its data: copy the state of a stopped server.',
           folkmoot('backup rescue', ['rescued.backup'], '--config server.toml'),
         ],

@@ -22,7 +22,7 @@ import {
   table,
 } from '../parts.js';
 import { here, names, page } from '../route.js';
-import { folkmoot } from '../shell.js';
+import { folkmoot, quote } from '../shell.js';
 
 /** @import { Node } from '../api.js' */
 
@@ -94,6 +94,13 @@ export function nodes({ parts, query }) {
 }
 
 /**
+ * The version alone would also match a later node with this path, such as that of a lock's next holder.
+ * @param {string} path
+ * @param {Node['stat']} stat
+ */
+const unchanged = (path, stat) => `--expect ${stat.version} --guard ${quote(`${path}=${stat.czxid}`)}`;
+
+/**
  * @param {string} path
  * @param {Node} node
  * @returns {Parameters<typeof actions>[0]}
@@ -101,11 +108,11 @@ export function nodes({ parts, query }) {
 const changes = (path, { stat }) => [
   [
     'Set its value from a file, unless it has changed.',
-    folkmoot('set', [path], `--file FILE --expect ${stat.version}`),
+    folkmoot('set', [path], `--file FILE ${unchanged(path, stat)}`),
   ],
   stat.num_children === 0 && [
     'Delete it, unless it has changed.',
-    folkmoot('delete', [path], `--expect ${stat.version}`),
+    folkmoot('delete', [path], unchanged(path, stat)),
   ],
 ];
 
