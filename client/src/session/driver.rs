@@ -456,7 +456,7 @@ impl Driver {
 fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
     match frame {
         _ if attachment.link.is_local() => frame.name_process(|mut process| {
-            process.program = Some("HTTP API".to_owned());
+            process.program = Some(folkmoot_proto::session::ClientProcess::HTTP_API.to_owned());
             process
         }),
         _ if attachment.stream.version() >= Version::V3 => {

@@ -45,6 +45,8 @@ pub(crate) struct Connector {
     closing: watch::Sender<bool>,
     /// The shared connection, for callers that must not wait for `state`.
     shared: watch::Sender<Weak<Link>>,
+    /// When the client has last left a server that reported an outage.
+    looked: watch::Sender<Option<Instant>>,
     state: Mutex<State>,
 }
 
@@ -118,6 +120,7 @@ impl Connector {
             sockets: Arc::default(),
             closing: watch::Sender::new(false),
             shared: watch::Sender::default(),
+            looked: watch::Sender::default(),
             state,
         })
     }
@@ -139,6 +142,7 @@ impl Connector {
         avoid: Option<u64>,
         urgency: Urgency,
     ) -> Result<Arc<Link>, ConnectError> {
+        let avoid = self.wait_out_outage(avoid).await;
         let asked = Instant::now();
         let mut state = self.state.lock().await;
         if let Some(current) = &state.current
@@ -158,6 +162,29 @@ impl Connector {
         let connected = self.round(&mut state, urgency).await?;
         connected.log();
         Ok(self.adopt(&mut state, connected))
+    }
+
+    /// Returns the generation that is still to be avoided. While no server can serve, all clients would
+    /// go from one to the next. The server can be wrong, so the first wait ends within the lease.
+    async fn wait_out_outage(&self, avoid: Option<u64>) -> Option<u64> {
+        let shared = self.shared.borrow().upgrade();
+        let Some(link) = shared.filter(|link| Some(link.generation) == avoid) else {
+            return avoid;
+        };
+        let timeout = self.config.session_timeout;
+        let has_looked = self
+            .looked
+            .borrow()
+            .is_some_and(|at| at.elapsed() < timeout);
+        let limit = jitter(if has_looked { timeout } else { timeout / 5 });
+        match tokio::time::timeout(limit, link.outlasts_outage()).await {
+            Ok(true) => None,
+            Ok(false) => avoid,
+            Err(_) => {
+                self.looked.send_replace(Some(Instant::now()));
+                avoid
+            }
+        }
     }
 
     /// Tries each endpoint once, after a pause if the last round has failed.

@@ -76,6 +76,8 @@ pub(crate) struct Link {
     pub(crate) server: ServerId,
     /// The servers of the cluster, as last reported.
     servers: watch::Receiver<Servers>,
+    /// Whether the server reports that no server can serve.
+    outage: watch::Receiver<bool>,
     wire: Wire,
     version: Version,
     control: mpsc::UnboundedSender<Control>,
@@ -142,6 +144,7 @@ impl Link {
         let expectations = Arc::<Expectations>::default();
         let (control, commands) = mpsc::unbounded_channel();
         let (reported, servers) = watch::channel(welcome.servers);
+        let (reported_outage, outage) = watch::channel(false);
         let version = stream.version();
         let task = ControlTask {
             wire: wire.clone(),
@@ -150,6 +153,7 @@ impl Link {
             heartbeats: Heartbeats::default(),
             notices: BTreeMap::new(),
             servers: reported,
+            outage: reported_outage,
             expectations: expectations.clone(),
         };
         tokio::spawn(task.run());
@@ -158,6 +162,7 @@ impl Link {
             endpoint,
             server: welcome.server,
             servers,
+            outage,
             wire,
             version,
             control,
@@ -193,6 +198,14 @@ impl Link {
     /// Returns the servers of the cluster, as last reported.
     pub(crate) fn servers(&self) -> Servers {
         self.servers.borrow().clone()
+    }
+
+    /// Waits while the server reports that no server can serve. Returns whether such a report has ended,
+    /// with the connection still open.
+    pub(crate) async fn outlasts_outage(&self) -> bool {
+        let mut outage = self.outage.clone();
+        let was_present = *outage.borrow();
+        was_present && outage.wait_for(|is_present| !is_present).await.is_ok()
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -430,6 +443,7 @@ struct ControlTask {
     /// The channels for acknowledgements, by session.
     notices: BTreeMap<SessionId, Notices>,
     servers: watch::Sender<Servers>,
+    outage: watch::Sender<bool>,
     expectations: Arc<Expectations>,
 }
 
@@ -506,6 +520,7 @@ impl ControlTask {
             ControlReply::Leader { leader } => tracing::debug!(?leader, "leader changed"),
             ControlReply::Closing { reason } => tracing::debug!(reason, "the server is closing"),
             ControlReply::Welcome { servers, .. } => _ = self.servers.send_replace(servers),
+            ControlReply::Outage { is_present } => _ = self.outage.send_replace(is_present),
             ControlReply::Status(_)
             | ControlReply::Health(_)
             | ControlReply::ServersChanged { .. }

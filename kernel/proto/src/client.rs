@@ -105,6 +105,8 @@ pub enum ControlReply {
     CertificateRenewed { result: Result<(), String> },
     /// The reply to `Health`.
     Health(Box<ServerHealth>),
+    /// Whether no server can serve at present, so that a client gains nothing by moving. Since version 4.
+    Outage { is_present: bool },
 }
 
 /// The `last_seen` of a client that keeps no zxids. The server serves the session once it has applied

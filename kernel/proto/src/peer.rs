@@ -72,6 +72,20 @@ pub enum PeerMessage {
     },
     /// The sender's status and health, with the round of the request. Since version 3.
     Report(Box<(u64, ServerStatus, ServerHealth)>),
+    /// Since version 4.
+    Fitness(Fitness),
+}
+
+/// How well a server can take clients and the leadership. It tells all peers four times a second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Fitness {
+    pub commit: LogIndex,
+    /// It has a leader, and no fault that has lasted.
+    pub serves: bool,
+    /// It also has no recent delay.
+    pub is_well: bool,
+    /// It has not compiled or loaded all components that are in use.
+    pub is_loading: bool,
 }
 
 impl PeerMessage {

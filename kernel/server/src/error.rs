@@ -221,6 +221,12 @@ pub enum RunError {
          server.toml`. If the cluster has no leader, see docs/operate/recovery.md"
     )]
     Copied { by: ServerId },
+    /// The server cannot hold the state, and would be killed if it continued (rule R51).
+    #[error(
+        "the server stopped because it lacks memory ({reason}): give it more, raise \
+         memory.state_bytes_max if that is set, or delete nodes, and then start it again"
+    )]
+    Memory { reason: String },
     /// A thread was still running when the time for stopping had passed.
     #[error(
         "the server did not stop in time, probably because a write to its disk hangs: check the disk"

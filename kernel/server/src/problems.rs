@@ -42,10 +42,24 @@ pub enum ProblemKind {
     Suspended,
     /// New connections are refused, for lack of time or of memory.
     Connections,
+    /// The server sends its clients to the others.
+    Unfit,
+    /// Partitions have no owner. This and the following kinds come only from the leader.
+    Ownerless,
+    /// Partitions have fewer replicas than their map wants.
+    Replicas,
+    /// A map's policy has failed, or waits for approval.
+    PolicyStopped,
+    /// A mount's handler keeps failing for an event.
+    StuckEvents,
+    /// Calls of a mount are refused, because it takes too much time.
+    Throttled,
+    /// A quota is nearly used up.
+    Quota,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::NameServer,
@@ -59,6 +73,13 @@ impl ProblemKind {
         Self::InternalError,
         Self::Suspended,
         Self::Connections,
+        Self::Unfit,
+        Self::Ownerless,
+        Self::Replicas,
+        Self::PolicyStopped,
+        Self::StuckEvents,
+        Self::Throttled,
+        Self::Quota,
     ];
 
     /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`].
@@ -77,6 +98,13 @@ impl ProblemKind {
             Self::InternalError => "internal-error",
             Self::Suspended => "suspended",
             Self::Connections => "connections",
+            Self::Unfit => "unfit",
+            Self::Ownerless => "ownerless",
+            Self::Replicas => "replicas",
+            Self::PolicyStopped => "policy-stopped",
+            Self::StuckEvents => "stuck-events",
+            Self::Throttled => "throttled",
+            Self::Quota => "quota",
         }
     }
 }

@@ -148,6 +148,9 @@ pub(crate) struct Shared {
     leader: Option<ServerId>,
     /// The time at which `leader` last changed.
     leader_changed: Tick,
+    /// See [`Gateway::send_away`].
+    is_sending_away: bool,
+    is_refusing: bool,
     started: Tick,
     totals: Totals,
     actions: VecDeque<Action>,
@@ -198,6 +201,8 @@ impl Gateway {
                 zxid: 0,
                 leader: None,
                 leader_changed: now,
+                is_sending_away: false,
+                is_refusing: false,
                 started: now,
                 totals: Totals::default(),
                 actions: VecDeque::new(),
@@ -365,6 +370,21 @@ impl Gateway {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Disconnects the clients when the server begins to send them to others, and further ones while it
+    /// refuses them. Their sessions stay open. Read-only clients need no leader, so they stay without one.
+    pub fn send_away(&mut self, is_sending_away: bool, is_refusing: bool) {
+        let now = (is_sending_away, is_refusing);
+        let before = (self.shared.is_sending_away, self.shared.is_refusing);
+        (self.shared.is_sending_away, self.shared.is_refusing) = now;
+        if is_sending_away && now != before {
+            let clients = self.clients.iter();
+            let leaving = clients.filter(|(_, client)| is_refusing || !client.is_read_only);
+            for id in Vec::from_iter(leaving.map(|(id, _)| *id)) {
+                self.with_client(id, Client::close);
+            }
         }
     }
 

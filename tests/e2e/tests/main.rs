@@ -44,6 +44,7 @@ mod storms;
 mod support;
 mod text;
 mod top;
+mod unfit;
 mod upgrades;
 mod versions;
 mod workers;

@@ -483,7 +483,10 @@ impl World {
                 self.server(to).give_network(input);
             }
             // Each simulated server has its own limit of memory, and sends no reports.
-            PeerMessage::Room { .. } | PeerMessage::AskReport { .. } | PeerMessage::Report(_) => {}
+            PeerMessage::Room { .. }
+            | PeerMessage::AskReport { .. }
+            | PeerMessage::Report(_)
+            | PeerMessage::Fitness(_) => {}
             PeerMessage::Execution(_) if self.servers[place(to)].replaced(from, incarnation) => {}
             PeerMessage::Execution(message) => {
                 let input = ExecutionInput::Peer(from, message);

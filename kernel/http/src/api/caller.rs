@@ -15,7 +15,7 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::access::Proof;
 use folkmoot_relay::Limits;
 use folkmoot_server::{Admitted, Entrance, Report, config};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -47,6 +47,8 @@ pub(crate) struct Callers {
     /// A permit for each byte of the bodies that are being read or handled.
     pub(super) bodies: Semaphore,
     all: Mutex<HashMap<Key, Caller>>,
+    /// Becomes true when the server stops. Each watch has a receiver, until its session is closed.
+    stopping: watch::Sender<bool>,
 }
 
 impl Callers {
@@ -56,6 +58,7 @@ impl Callers {
             section,
             bodies: Semaphore::new(BODIES_BYTES_MAX),
             all: Mutex::default(),
+            stopping: watch::Sender::default(),
         }
     }
 
@@ -88,10 +91,12 @@ impl Callers {
         }
     }
 
-    /// Closes the shared sessions of all callers.
+    /// Ends the watches, and closes their sessions and the shared ones of all callers.
     pub(crate) async fn close(&self) {
+        self.stopping.send_replace(true);
         let all = std::mem::take(&mut *lock(&self.all));
-        close(all.into_values()).await;
+        let watches = timeout(CLOSE_TIMEOUT, self.stopping.closed());
+        let _ = tokio::join!(close(all.into_values()), watches);
     }
 }
 
@@ -119,6 +124,7 @@ struct State {
     relay: OnceLock<RelayHandle>,
     lingering: Arc<Lingering>,
     used: Mutex<Instant>,
+    stopping: watch::Sender<bool>,
     /// For heartbeats, and for all other requests.
     rates: [Rate; 2],
 }
@@ -138,6 +144,7 @@ impl Caller {
             relay: OnceLock::new(),
             lingering: Arc::default(),
             used: Mutex::new(Instant::now()),
+            stopping: callers.stopping.clone(),
             rates: [callers.section.requests_per_second_max; 2].map(Rate::new),
         }))
     }
@@ -194,6 +201,11 @@ impl Caller {
     pub(super) fn relay(&self) -> &RelayHandle {
         let start = || RelayHandle::start(Limits::default(), None);
         self.0.relay.get_or_init(start)
+    }
+
+    /// Returns whether the server stops. It waits a moment for the result to be dropped.
+    pub(super) fn stopping(&self) -> watch::Receiver<bool> {
+        self.0.stopping.subscribe()
     }
 
     pub(super) fn lingering(&self) -> Arc<Lingering> {

@@ -23,6 +23,7 @@ former!(enum PeerMessage = crate::peer::PeerMessage {
     Room { state_bytes_max: u64, },
     AskReport { round: u64, },
     Report(report: Box<(u64, crate::client::ServerStatus, crate::health::ServerHealth)>),
+    Fitness(fitness: crate::peer::Fitness),
 });
 
 former!(enum ConsensusMessage = crate::peer::ConsensusMessage {
@@ -87,6 +88,7 @@ former!(enum ControlReply = crate::client::ControlReply {
     ServersChanged { result: Box<Result<ServerId, crate::servers::ChangeRefused>>, },
     CertificateRenewed { result: Result<(), String>, },
     Health(health: Box<crate::health::ServerHealth>),
+    Outage { is_present: bool, },
 });
 
 former!(struct ServerStatus = crate::client::ServerStatus {

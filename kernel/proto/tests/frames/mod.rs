@@ -67,6 +67,13 @@ fn golden_frames() {
         }
         if version >= Version::V4 {
             add_typed_refusals_and_operations(&mut lines);
+            lines.extend([ControlReply::Outage { is_present: true }]);
+            lines.extend([PeerMessage::Fitness(folkmoot_proto::peer::Fitness {
+                commit: folkmoot_proto::LogIndex(1),
+                serves: true,
+                is_well: false,
+                is_loading: true,
+            })]);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);

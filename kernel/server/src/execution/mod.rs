@@ -4,6 +4,7 @@
 
 mod announcements;
 mod bugs;
+mod conditions;
 pub(crate) mod plugins;
 mod policies;
 
@@ -11,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use folkmoot_core::driver::{ConsensusInput, execution_turn};
+use folkmoot_core::driver::{ConsensusInput, ExecutionInput, execution_turn};
 use folkmoot_core::execution::{Execution, ExecutionAction, Progress};
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::{LogIndex, ServerId};
@@ -70,12 +71,13 @@ impl ExecutionThread {
     pub(crate) fn run(mut self) {
         let mut inbox = VecDeque::new();
         let mut announcements = Announcements::default();
+        let mut conditions = conditions::Conditions::default();
         let (mut progress, mut suspended) = (Progress::Idle, 0);
-        let (mut reviewed, mut reported) = (Instant::now(), Instant::now());
+        let (mut reviewed, mut reported) = (None::<Instant>, Instant::now());
         let view = self.services.view.clone();
         let turning = view.clone();
         folkmoot_core::state::progress::observe(move || turning.begin_turn(clock::now().tick));
-        while let Some(items) = self.receive(progress) {
+        while let Some(items) = self.receive(progress, conditions.is_busy()) {
             let began = clock::now().tick;
             view.begin_turn(began);
             for item in items {
@@ -95,10 +97,8 @@ impl ExecutionThread {
             self.execution.observe_log_write(self.log_pace.millis());
             let state_limit = view.state_limit();
             self.execution.set_state_limit(state_limit);
-            if reviewed.elapsed() >= IDLE {
-                reviewed = Instant::now();
-                view.set_lacks_plugin(self.plugins.review(&self.execution));
-            }
+            let is_ready = |(input, _): &(_, _)| matches!(input, ExecutionInput::ComponentReady(_));
+            let has_loaded = view.is_loading() && inbox.iter().any(is_ready);
             // The permit of an input is dropped here.
             let inputs = std::iter::from_fn(|| inbox.pop_front().map(|(input, _)| input));
             let runtime = &mut self.plugins.runtime;
@@ -108,7 +108,14 @@ impl ExecutionThread {
             if let Some(observer) = &mut self.observer {
                 observer.end_turn(&mut self.execution, began, &mut actions);
             }
+            let compiles = |of: &_| matches!(of, ExecutionAction::CompileComponent { .. });
+            let has_changed = has_loaded || actions.iter().any(compiles);
             let output = self.sort(actions);
+            if has_changed || reviewed.is_none_or(|at| at.elapsed() >= IDLE) {
+                reviewed = Some(Instant::now());
+                self.plugins.review(&self.execution, &view);
+            }
+            conditions.review(&self.execution, &self.services, began);
             view.end_turn(&self.execution);
             let count = view.suspended();
             if std::mem::replace(&mut suspended, count) != count {
@@ -132,11 +139,10 @@ impl ExecutionThread {
 
     /// Takes all queued items. If execution is idle, waits for an item or for its timeout. Returns
     /// none once all senders are dropped.
-    fn receive(&self, progress: Progress) -> Option<Vec<ToExecution>> {
+    fn receive(&self, progress: Progress, is_observing: bool) -> Option<Vec<ToExecution>> {
         let wait = match progress {
             Progress::More => None,
             Progress::Idle => {
-                let is_observing = self.observer.as_ref().is_some_and(Observer::is_busy);
                 let idle = match self.applied.is_some() || is_observing {
                     true => REPORT_DELAY,
                     false => IDLE,
@@ -183,7 +189,10 @@ impl ExecutionThread {
                 }
                 ExecutionAction::AskPolicy { id, call } => self.plugins.policies.ask(id, *call),
                 ExecutionAction::CompileComponent { digest, bytes } => {
-                    self.plugins.service.submit_compile(digest, bytes);
+                    match self.execution.user_of(digest) {
+                        Some(_) => self.plugins.service.submit_compile(digest, bytes),
+                        None => self.plugins.service.submit_unused(digest, bytes),
+                    }
                 }
                 ExecutionAction::ForgetComponent { digest } => {
                     self.plugins.service.submit_forget(digest);

@@ -18,6 +18,7 @@ use crate::execution::policies::PolicyThreads;
 use crate::parts::Parts;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::ExecutionQueue;
+use crate::views::ExecutionView;
 
 /// The parts of the plugin host that the execution thread uses.
 #[derive(Debug)]
@@ -42,10 +43,10 @@ impl Plugins {
         let sandbox = Sandbox::new().map_err(|error| failed(error.to_string()))?;
         let components = Components::in_directory(sandbox, compiler, &directory)
             .map_err(|error| failed(error.to_string()))?;
-        let components = Arc::new(components);
+        let components = Arc::new(components.within_memory(crate::host::exhausted_memory));
         let (policies, threads) = PolicyThreads::start(&components, &queue, fatal)?;
         let runtime = WasmRuntime::new(components.clone(), CallLimits::default());
-        // Dropped with the closure, when the service's thread ends.
+        // Dropped with the closure, when the service's threads end.
         let guard = fatal.guard("plugin-compiler");
         let on_done = move |completion| {
             let _guard = &guard;
@@ -66,10 +67,12 @@ impl Plugins {
         Ok((plugins, threads))
     }
 
-    /// Reports the components that this server cannot run. Returns whether one of them is in use.
-    pub(crate) fn review(&mut self, execution: &Execution) -> bool {
+    /// Reports the components that this server cannot run, or not yet.
+    pub(crate) fn review(&mut self, execution: &Execution, view: &ExecutionView) {
         let user_of = |digest| execution.user_of(digest);
-        self.reports.update(self.service.failures(), user_of)
+        view.set_lacks_plugin(self.reports.update(self.service.failures(), user_of));
+        let mut loading = self.service.loading().into_iter();
+        view.set_loading(loading.any(|digest| user_of(digest).is_some()));
     }
 }
 

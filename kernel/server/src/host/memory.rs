@@ -72,6 +72,11 @@ impl Memory {
         open.saturating_add(more).max(CONNECTIONS_MIN)
     }
 
+    /// Returns whether work that can be given up must end, before the system kills the process.
+    pub(super) fn is_exhausted(self) -> bool {
+        self.free < RESERVE_BYTES / 4
+    }
+
     fn reserve(self, size: u64) -> u64 {
         let all = self.free.saturating_add(size);
         RESERVE_BYTES.max(all / 8).min(all / 2)

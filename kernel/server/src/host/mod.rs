@@ -34,6 +34,13 @@ pub(crate) fn raise_files_max() {
     let _ = setrlimit(Resource::Nofile, raised);
 }
 
+/// Returns the limit that is nearly reached, if there is one. A compilation or a snapshot must then end.
+pub(crate) fn exhausted_memory() -> Option<&'static str> {
+    // Resource limits also count freed memory, and a child process has its own.
+    let memory = Memory::read(u64::MAX).filter(|memory| memory.is_exhausted())?;
+    Some(memory.limited_by)
+}
+
 /// Returns the budget for the buffers of all clients.
 pub(crate) fn buffer_bytes_max(config: &config::Memory, state_bytes: u64) -> usize {
     let default = || {
@@ -108,7 +115,8 @@ impl HostThread {
             Some(limit) if limit <= of_host => (limit, "memory.state_bytes_max in server.toml"),
             _ => (of_host, memory.limited_by),
         };
-        self.limit.set(limit);
+        let is_hard = self.configured == Some(limit) || memory.is_exhausted();
+        self.limit.set(limit, is_hard);
         // Writes of the largest size are refused first.
         let margin = (limit / 2).min(4 << 20).max(limit / 20);
         let is_full = size + margin > limit;
@@ -117,8 +125,8 @@ impl HostThread {
         }
         if is_full {
             let message = format!(
-                "the state has little or no room to grow, so writes can fail with memory-full: \
-                 delete nodes, move clients to other servers, or raise {remedy}"
+                "the state has little or no room to grow, so writes can fail with memory-full, or this \
+                 server stops if a majority has more: delete nodes, move clients to other servers, or raise {remedy}"
             );
             tracing::warn!(size, limit, "{message}");
             self.services

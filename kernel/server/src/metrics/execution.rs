@@ -11,7 +11,6 @@ use folkmoot_proto::client::{NotAdmitted, ServerFrame, WatchEnd};
 use folkmoot_proto::{ServerId, Tick, Zxid};
 
 use super::figures::{Figures, between};
-use super::owners::Owners;
 use super::plugins::Plugins;
 use super::staleness::Staleness;
 use super::{Metrics, NAMES_MAX};
@@ -25,8 +24,6 @@ pub(crate) struct Observer {
     metrics: Metrics,
     names_max: usize,
     staleness: Staleness,
-    /// Only while this server leads.
-    owners: Option<Owners>,
     plugins: Plugins,
     plugins_due: Tick,
     /// The last zxid and the time of each batch that is proposed and not applied.
@@ -40,16 +37,10 @@ impl Observer {
             names_max: if metrics.0.shows_names { NAMES_MAX } else { 0 },
             metrics,
             staleness: Staleness::new(server, run),
-            owners: None,
             plugins: Plugins::default(),
             plugins_due: Tick::ZERO,
             proposed: VecDeque::new(),
         }
-    }
-
-    /// Returns whether the observer needs further turns soon.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.owners.as_ref().is_some_and(Owners::is_counting)
     }
 
     /// Looks at an input. Returns true if it is only for the observer.
@@ -62,12 +53,8 @@ impl Observer {
                 return self.staleness.answered(context, Some(index));
             }
             ConsensusEvent::ReadLost { context } => return self.staleness.answered(context, None),
-            ConsensusEvent::Elected { .. } => {
-                self.owners = Some(Owners::default());
-                self.plugins.elected();
-            }
+            ConsensusEvent::Elected { .. } => self.plugins.elected(),
             ConsensusEvent::Deposed { .. } => {
-                self.owners = None;
                 self.proposed.clear();
                 self.metrics.figures().ownerless.clear();
             }
@@ -90,8 +77,6 @@ impl Observer {
             self.plugins_due = now.plus_millis(PLUGINS_EVERY_MS);
             self.update_plugins(execution);
         }
-        let owners = self.owners.as_mut();
-        let ownerless = owners.and_then(|owners| owners.step(state, now, self.names_max));
         let barrier = self.staleness.ask(now);
         actions.extend(barrier.map(|context| ExecutionAction::ReadBarrier { context }));
 
@@ -101,9 +86,6 @@ impl Observer {
         figures.current_at = self.staleness.current_at(state.position().index);
         figures.counters = Some(state.counters());
         figures.expiries += expiries;
-        if let Some(ownerless) = ownerless {
-            figures.ownerless = ownerless;
-        }
         while let Some(&(zxid, proposed)) = self.proposed.front()
             && zxid <= state.zxid()
         {

@@ -34,6 +34,8 @@ pub(crate) struct Figures {
     pub(super) execution_turned: Option<Tick>,
     /// The state contains every write that was acknowledged before this time.
     pub(super) current_at: Option<Tick>,
+    /// Whether the server has not had all plugins in use since its start.
+    pub(crate) is_loading_plugins: bool,
     pub(super) counters: Option<Counters>,
     pub(super) turns: Histogram,
     pub(super) commits: Histogram,

@@ -2,7 +2,7 @@
 //! only reads them. It therefore succeeds while the data loads, and while any of these threads hangs.
 //!
 //! - `figures`: the shared memory. `sample`: one reading of it.
-//! - `execution` observes the execution thread, with `staleness`, `owners` and `plugins`.
+//! - `execution` observes the execution thread, with `staleness` and `plugins`. `owners` counts partitions.
 //! - `series`: the names and meanings. `family`: their encoding. `probes`: the checks.
 
 mod execution;
@@ -24,6 +24,7 @@ use folkmoot_proto::bootstrap::Bootstrap;
 
 pub(crate) use self::execution::Observer;
 pub(crate) use self::figures::{Figures, Peer, Process, Replication};
+pub(crate) use self::owners::{Census, Owners};
 pub use self::probes::Check;
 use self::sample::Sample;
 pub(crate) use self::sample::Sources;
@@ -54,6 +55,11 @@ struct Shared {
 }
 
 impl Metrics {
+    pub(crate) fn set_ownerless(&self, census: &[Census]) {
+        let names_max = if self.0.shows_names { NAMES_MAX } else { 0 };
+        self.figures().ownerless = owners::by_group(census, names_max);
+    }
+
     /// The media type of [`Metrics::text`].
     pub const CONTENT_TYPE: &str = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 

@@ -1,10 +1,10 @@
-//! Counts the partitions without an owner, a slice at a time, so that turns stay short.
+//! Counts the partitions that lack an owner or a replica, a slice at a time, so that turns stay short.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use folkmoot_core::state::{Key, Value, View};
-use folkmoot_proto::partition::{Owner, PartitionId};
+use folkmoot_proto::partition::{Assignment, MemberIndex, PartitionId};
 use folkmoot_proto::{MapId, Tick};
 
 /// The partitions of one slice.
@@ -14,8 +14,16 @@ const SLICE_EVERY_MS: u64 = 10;
 /// The shortest pause after a count, in milliseconds. It grows with the time that the count took.
 const PAUSE_MS: u64 = 1000;
 
+/// The result for one group. A partition without an owner does not count a second time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Census {
+    pub(crate) group: String,
+    pub(crate) ownerless: u64,
+    pub(crate) short_of_replicas: u64,
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Owners {
+pub(crate) struct Owners {
     due: Tick,
     count: Option<Count>,
 }
@@ -25,29 +33,23 @@ pub(super) struct Owners {
 struct Count {
     began: Tick,
     next: Key,
-    ownerless: BTreeMap<MapId, u64>,
+    maps: BTreeMap<MapId, Census>,
 }
 
 impl Owners {
-    pub(super) fn is_counting(&self) -> bool {
+    pub(crate) fn is_counting(&self) -> bool {
         self.count.is_some()
     }
 
-    /// Counts a slice, if one is due. After the last one, returns the result for at most `names_max`
-    /// groups, and the sum of the others with an empty name.
-    pub(super) fn step(
-        &mut self,
-        state: &impl View,
-        now: Tick,
-        names_max: usize,
-    ) -> Option<Vec<(String, u64)>> {
+    /// Counts a slice, if one is due. After the last one, returns the result.
+    pub(crate) fn step(&mut self, state: &impl View, now: Tick) -> Option<Vec<Census>> {
         if now < self.due {
             return None;
         }
         let mut count = self.count.take().unwrap_or_else(|| Count {
             began: now,
             next: Key::Partition(MapId::ZERO, PartitionId(0)),
-            ownerless: BTreeMap::new(),
+            maps: BTreeMap::new(),
         });
         if let Some(next) = count.slice(state) {
             self.count = Some(Count { next, ..count });
@@ -55,7 +57,11 @@ impl Owners {
             return None;
         }
         self.due = now.plus_millis(PAUSE_MS + 4 * now.millis_since(count.began));
-        Some(count.by_group(state, names_max))
+        let existing = |(map, census)| {
+            let group = state.map(map)?.group.clone();
+            Some(Census { group, ..census })
+        };
+        Some(count.maps.into_iter().filter_map(existing).collect())
     }
 }
 
@@ -73,28 +79,39 @@ impl Count {
             }
             left -= 1;
             // The record keeps an owner that has gone until another one is promoted (rule R33).
-            let lives = |owner: Owner| {
-                let incarnation = incarnations.entry((map, owner.member)).or_insert_with(|| {
+            let mut incarnation_of = |member: MemberIndex| {
+                *incarnations.entry((map, member)).or_insert_with(|| {
                     let record = state.map(map)?;
-                    state.incarnation(&record.group, record.members.get(owner.member.0 as usize)?)
-                });
-                *incarnation == Some(owner.incarnation)
+                    state.incarnation(&record.group, record.members.get(member.0 as usize)?)
+                })
             };
-            let is_owned = partition.assignment.owner.is_some_and(lives);
-            *self.ownerless.entry(map).or_default() += u64::from(!is_owned);
+            let Assignment {
+                owner, replicas, ..
+            } = &partition.assignment;
+            let is_owned =
+                owner.is_some_and(|owner| incarnation_of(owner.member) == Some(owner.incarnation));
+            let live = replicas
+                .iter()
+                .filter_map(|replica| incarnation_of(replica.member));
+            let wanted = state.map(map).map_or(0, |record| record.config.replicas);
+            let is_short = live.count() < wanted as usize;
+            let census = self.maps.entry(map).or_default();
+            census.ownerless += u64::from(!is_owned);
+            census.short_of_replicas += u64::from(is_owned && is_short);
             ControlFlow::Continue(())
         });
         next
     }
+}
 
-    fn by_group(self, state: &impl View, names_max: usize) -> Vec<(String, u64)> {
-        let existing = |(map, count)| Some((&state.map(map)?.group, count));
-        let mut groups: Vec<_> = self.ownerless.into_iter().filter_map(existing).collect();
-        // The groups that need attention get their names first.
-        groups.sort_by_key(|(_, count)| *count == 0);
-        let others = groups.iter().skip(names_max).map(|(_, count)| count).sum();
-        let named = groups.into_iter().take(names_max);
-        let named = named.map(|(group, count)| (group.clone(), count));
-        named.chain([(String::new(), others)]).collect()
-    }
+/// Returns the partitions without an owner for at most `names_max` groups, and the sum of the others with
+/// an empty name.
+pub(super) fn by_group(census: &[Census], names_max: usize) -> Vec<(String, u64)> {
+    let mut groups = Vec::from_iter(census.iter().map(|of| (&of.group, of.ownerless)));
+    // The groups that need attention get their names first.
+    groups.sort_by_key(|(_, count)| *count == 0);
+    let others = groups.iter().skip(names_max).map(|(_, count)| count).sum();
+    let named = groups.into_iter().take(names_max);
+    let named = named.map(|(group, count)| (group.clone(), count));
+    named.chain([(String::new(), others)]).collect()
 }

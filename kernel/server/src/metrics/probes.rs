@@ -60,18 +60,22 @@ pub(super) fn liveness(sample: &Sample) -> Vec<Check> {
     threads.map(check).into()
 }
 
-/// A full disk does not count, because reads and sessions continue.
+/// A fault that all servers share does not count as such, because their clients have no other place.
 pub(super) fn readiness(sample: &Sample) -> Vec<Check> {
     const LOADING: &str = "the server loads its data: wait, because a restart begins again";
     const NOT_ADMITTED: &str = "the server is neither a voter that may vote nor an observer: let it \
         catch up, and see `folkmoot cluster status`";
     const STOPPING: &str = "the server is stopping: use another one";
+    const PLUGINS: &str = "the server compiles the plugins that are in use: wait";
+    let is_loading = sample.figures.is_loading_plugins;
     let replication = sample.figures.replication.as_ref();
     let is_admitted = replication.is_some_and(|replication| replication.is_admitted);
     vec![
         Check::new("loaded", sample.loaded_at.is_none().then_some(LOADING)),
         Check::new("current", staleness_failure(sample)),
         Check::new("role", (!is_admitted).then_some(NOT_ADMITTED)),
+        Check::new("serving", sample.service.reason()),
+        Check::new("plugins", is_loading.then_some(PLUGINS)),
         Check::new("running", sample.is_stopping.then_some(STOPPING)),
     ]
 }
@@ -133,5 +137,8 @@ mod tests {
         assert_eq!(failed(readiness(&sample)), ["role"]);
         (sample.now, sample.is_stopping) = (Tick::ZERO.plus_millis(5_000), true);
         assert_eq!(failed(readiness(&sample)), ["current", "role", "running"]);
+        sample.service = crate::views::Service::SendsAway(crate::views::Fault::Disk);
+        sample.figures.is_loading_plugins = true;
+        assert_eq!(failed(readiness(&sample))[2..4], ["serving", "plugins"]);
     }
 }

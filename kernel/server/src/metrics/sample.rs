@@ -7,6 +7,7 @@ use folkmoot_core::execution::ExecutionStatus;
 use folkmoot_proto::Tick;
 use folkmoot_proto::health::Problem;
 use folkmoot_storage::{LogGrowth, LogPace, LogSpace};
+use tokio::sync::watch;
 
 use super::Shared;
 use super::figures::{Figures, between};
@@ -15,13 +16,14 @@ use crate::clock;
 use crate::fatal::Fatal;
 use crate::lock::lock;
 use crate::transport::tcp;
-use crate::views::{ExecutionView, LastBackup, StateLimit};
+use crate::views::{ExecutionView, LastBackup, Service, StateLimit};
 
 /// The figures that the threads share with each other anyway.
 #[derive(Debug)]
 pub(crate) struct Sources {
     pub(crate) loaded_at: Tick,
     pub(crate) view: Arc<ExecutionView>,
+    pub(crate) service: watch::Receiver<Service>,
     pub(crate) buffers: Buffers,
     pub(crate) tcp: tcp::Port,
     pub(crate) last_backup: LastBackup,
@@ -78,6 +80,7 @@ pub(super) struct Sample {
     pub(super) loaded_at: Option<Tick>,
     pub(super) running: Option<Running>,
     pub(super) is_stopping: bool,
+    pub(super) service: Service,
 }
 
 impl Sample {
@@ -92,6 +95,7 @@ impl Sample {
             backup_interval: shared.backup_interval,
             loaded_at: sources.map(|sources| sources.loaded_at),
             running: sources.map(Sources::read),
+            service: sources.map_or(Service::Serves, |sources| *sources.service.borrow()),
             is_stopping: sources.is_some_and(|sources| sources.fatal.stops_within(Duration::ZERO)),
         }
     }

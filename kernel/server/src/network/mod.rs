@@ -5,11 +5,13 @@
 
 mod certificates;
 mod ensemble;
+mod fitness;
 mod handover;
 mod metrics;
 mod operator;
 mod reports;
 mod stall;
+mod standing;
 mod start;
 
 use std::sync::Arc;
@@ -18,9 +20,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use folkmoot_core::consensus::{Action, Consensus, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
+use folkmoot_proto::ServerId;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
-use folkmoot_proto::{ServerId, Tick};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -34,7 +36,7 @@ use crate::listeners::quic::{ClientsLink, OperatorEvent};
 use crate::network::certificates::Certificates;
 use crate::peers::snapshots::Snapshots;
 use crate::peers::socket::PeerSocket;
-use crate::peers::{self, LocalServer, PeerEvent, PeersContext, dial, room};
+use crate::peers::{self, LocalServer, PeerEvent, PeersContext, dial};
 use crate::services::{Services, ToExecution};
 use crate::snapshots::checkpoint::CheckpointQueue;
 use crate::store::LogFeed;
@@ -130,8 +132,11 @@ impl NetworkThread {
         let mut state = Loop {
             peers,
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
-            room: room::Room::new(self.links.state_limit.clone()),
-            handover: handover::Handover::default(),
+            standing: standing::Standing::new(
+                self.own.server,
+                self.links.state_limit.clone(),
+                self.services.clone(),
+            ),
             round: reports::Round::default(),
             ensemble: ensemble::Publisher::new(
                 self.services.ensemble.clone(),
@@ -236,6 +241,9 @@ impl NetworkThread {
     fn peer_event(&mut self, state: &mut Loop, event: PeerEvent) {
         match event {
             PeerEvent::Refused(address) => {
+                if let Some(peer) = state.peers.last_at(address) {
+                    state.standing.assessment.ended(peer, clock::now().tick);
+                }
                 if let Some(peer) = state.peers.at(address) {
                     tracing::info!(%peer, %address, "a peer's process has ended");
                     state.peers.reconnect(peer);
@@ -266,6 +274,8 @@ impl NetworkThread {
                 }
             }
             PeerEvent::Messages(from, incarnation, messages) => {
+                let now = clock::now().tick;
+                state.standing.assessment.heard(from, now);
                 for message in messages {
                     match message {
                         PeerMessage::Consensus(message) => {
@@ -275,9 +285,10 @@ impl NetworkThread {
                         PeerMessage::Execution(ExecutionMessage::ToLeader(_))
                             if self.consensus.is_replaced(from, incarnation) => {}
                         PeerMessage::Room { state_bytes_max } => {
-                            state
-                                .room
-                                .reported(from, state_bytes_max, clock::now().tick);
+                            state.standing.room.reported(from, state_bytes_max, now);
+                        }
+                        PeerMessage::Fitness(report) => {
+                            state.standing.assessment.reported(from, report, now);
                         }
                         PeerMessage::AskReport { round } => {
                             let (status, health) = self.report(&state.peers);
@@ -323,14 +334,7 @@ impl NetworkThread {
                 .send(std::mem::take(&mut state.execution));
         }
         let now = clock::now().tick;
-        state.room.report(&state.peers, now, || {
-            // A server that still receives the state knows only a part of its room.
-            let status = self.consensus.status();
-            let is_following = status.leader.is_some() && status.commit_index.0 > 0;
-            is_following && self.services.view.status().applied_index >= status.commit_index
-        });
-        self.services.view.set_state_limit(state.room.lowest());
-        self.hand_over(state, now);
+        (state.standing).hand_over(now, &mut self.consensus, &state.peers);
         let has_room = self.space.has_room();
         if std::mem::replace(&mut state.has_room, has_room) != has_room {
             log_disk_room(has_room);
@@ -340,6 +344,8 @@ impl NetworkThread {
             .stalls
             .check(now, self.services.view.busy_since(), &mut state.inbox);
         let actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
+        let disk = (has_room, state.stalls.writing_since());
+        (state.standing).review(now, &self.consensus, &state.peers, state.role, disk);
         state.ensemble.update(&self.consensus, now);
         for change in self.consensus.take_role_changes() {
             tracing::info!("{change}");
@@ -425,29 +431,12 @@ impl NetworkThread {
 
     /// Handles the end of a peer's process. None of its messages follow.
     fn peer_ended(&self, state: &mut Loop, peer: ServerId) {
+        state.standing.room.ended(peer);
         let lost = ExecutionInput::PeerStreamLost(peer);
         state.execution.push(lost.into());
         if self.consensus.leader() == Some(peer) {
             let term = self.consensus.status().term;
             state.inbox.push(ConsensusInput::LeaderEnded(term));
-        }
-    }
-
-    /// Transfers the leadership if this server cannot run a plugin that the cluster uses.
-    fn hand_over(&mut self, state: &mut Loop, now: Tick) {
-        let own = self.own.server;
-        if !state
-            .handover
-            .is_due(self.services.view.lacks_plugin(), now)
-            || self.consensus.leader() != Some(own)
-        {
-            return;
-        }
-        let mut others = self.consensus.servers().voters();
-        others.retain(|voter| *voter != own && state.peers.version(*voter).is_some());
-        if let Some(to) = state.handover.next(&others, now) {
-            tracing::warn!(%to, "this server cannot run a plugin, and transfers its leadership");
-            self.consensus.transfer_leadership(now, Some(to));
         }
     }
 }
@@ -457,8 +446,7 @@ struct Loop {
     peers: dial::Peers,
     /// The time at which consensus begins to run, while it does not.
     held_until: Option<Instant>,
-    room: room::Room,
-    handover: handover::Handover,
+    standing: standing::Standing,
     round: reports::Round,
     ensemble: ensemble::Publisher,
     stalls: stall::Stalls,

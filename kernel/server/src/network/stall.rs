@@ -41,6 +41,11 @@ impl Stalls {
         self.persisting.insert(id, now);
     }
 
+    /// Returns the beginning of the oldest write that is not durable.
+    pub(crate) fn writing_since(&self) -> Option<Tick> {
+        self.persisting.first_key_value().map(|(_, since)| *since)
+    }
+
     /// Logs stalls that began or ended, and reports a stall of execution to consensus. The inbox
     /// contains the inputs since the last check.
     pub(crate) fn check(
@@ -56,7 +61,7 @@ impl Stalls {
         if let Some(durable) = durable {
             self.persisting = self.persisting.split_off(&PersistId(durable.0 + 1));
         }
-        let oldest = self.persisting.first_key_value().map(|(_, since)| *since);
+        let oldest = self.writing_since();
         for (since, stall) in [
             (oldest, Stall::Disk),
             (execution_busy_since, Stall::Execution),

@@ -78,6 +78,7 @@ struct Link {
     /// The number of the connection's version, or 0 without a connection.
     version: AtomicU32,
     connection: Mutex<Option<quinn::Connection>>,
+    last_address: Mutex<Option<SocketAddr>>,
     /// The peer has connected to this server, so that dialling it is worth another attempt.
     is_back: Notify,
 }
@@ -161,6 +162,13 @@ impl Peers {
         })
     }
 
+    /// Does the same, even if that connection has ended.
+    pub(crate) fn last_at(&self, address: SocketAddr) -> Option<ServerId> {
+        let mut links = self.links.iter();
+        let found = links.find(|(_, dialled)| *lock(&dialled.link.last_address) == Some(address));
+        found.map(|(server, _)| *server)
+    }
+
     /// Closes the connection to a peer whose process has ended, and dials again.
     pub(crate) fn reconnect(&self, server: ServerId) {
         if let Some(link) = self.link(server) {
@@ -229,6 +237,9 @@ impl Link {
         let version = connection.as_ref().and_then(peer_version);
         self.version
             .store(version.map_or(0, Version::number), Ordering::Relaxed);
+        if let Some(open) = &connection {
+            *lock(&self.last_address) = Some(transport::canonical(open.remote_address()));
+        }
         *lock(&self.connection) = connection;
     }
 

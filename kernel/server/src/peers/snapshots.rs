@@ -1,6 +1,7 @@
 //! The snapshots that this server sends to its peers, one at a time, and those that it receives.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use folkmoot_core::driver::ConsensusInput;
 use folkmoot_proto::peer::{SnapshotFrame, StreamPurpose};
@@ -10,7 +11,8 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use crate::peers::{LocalServer, PeerEvent};
 use crate::services::Services;
 use crate::snapshots::checkpoint::CheckpointQueue;
-use crate::snapshots::transfer;
+use crate::snapshots::incoming::SnapshotRefused;
+use crate::snapshots::transfer::{self, SnapshotError};
 use crate::transport::stream::FrameReader;
 
 /// The parts that send and receive snapshots.
@@ -68,6 +70,7 @@ impl Snapshots {
         let result = match result {
             Ok((term, meta)) => {
                 tracing::info!(%from, index = %meta.index, "received a snapshot");
+                self.services.refused_snapshots.store(0, Ordering::Relaxed);
                 let event = PeerEvent::Consensus(ConsensusInput::SnapshotPrepared(term, meta));
                 // This fails only while the server stops.
                 let _ = self.events.send(event).await;
@@ -75,6 +78,9 @@ impl Snapshots {
             }
             Err(error) => {
                 tracing::warn!(%from, %error, "could not receive a snapshot");
+                if matches!(error, SnapshotError::Store(SnapshotRefused::Memory(_))) {
+                    (self.services.refused_snapshots).fetch_add(1, Ordering::Relaxed);
+                }
                 Err(error.to_string())
             }
         };

@@ -6,9 +6,11 @@ pub(crate) mod state_access;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 use folkmoot_proto::ServerId;
 use folkmoot_storage::LogService;
+use tokio::sync::watch;
 
 pub(crate) use self::queue::{Announce, ExecutionInbox, ExecutionQueue, ToExecution};
 use self::state_access::StateAccess;
@@ -18,7 +20,7 @@ use crate::fatal::Fatal;
 use crate::metrics::{Metrics, Sources};
 use crate::problems::Problems;
 use crate::transport::tcp;
-use crate::views::{EnsembleView, ExecutionView, LastBackup, StateLimit};
+use crate::views::{EnsembleView, ExecutionView, LastBackup, Service, StateLimit};
 
 /// The parts of a server that any thread can use. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -29,12 +31,16 @@ pub(crate) struct Services {
     pub(crate) queue: ExecutionQueue,
     pub(crate) view: Arc<ExecutionView>,
     pub(crate) ensemble: EnsembleView,
+    /// What the network thread has decided about the clients of all listeners.
+    pub(crate) service: watch::Sender<Service>,
     /// The directories of the checkpoint and of the log.
     pub(crate) directories: Arc<[PathBuf; 2]>,
     pub(crate) buffers: Buffers,
     pub(crate) tcp: tcp::Port,
     /// The connections over TCP of all listeners.
     pub(crate) sockets: tcp::Sockets,
+    /// The incoming snapshots in a row for which the memory was too small.
+    pub(crate) refused_snapshots: Arc<AtomicU32>,
     pub(crate) last_backup: LastBackup,
     pub(crate) problems: Problems,
     pub(crate) metrics: Option<Metrics>,
@@ -51,6 +57,7 @@ impl Services {
         Sources {
             loaded_at: clock::now().tick,
             view: self.view.clone(),
+            service: self.service.subscribe(),
             buffers: self.buffers.clone(),
             tcp: self.tcp.clone(),
             last_backup: self.last_backup.clone(),
@@ -101,10 +108,12 @@ pub(crate) mod tests {
                 queue,
                 view: Arc::new(ExecutionView::new(&execution)),
                 ensemble: EnsembleView::default(),
+                service: watch::Sender::default(),
                 directories: Arc::default(),
                 buffers: Buffers::new(usize::MAX, Problems::default()),
                 tcp: tcp::Port::default(),
                 sockets: tcp::Sockets::default(),
+                refused_snapshots: Arc::default(),
                 last_backup: LastBackup::default(),
                 problems: Problems::default(),
                 metrics: None,

@@ -2,6 +2,7 @@
 //! state is built from them and verified.
 
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore, FullWriter};
@@ -10,6 +11,8 @@ use folkmoot_proto::record::{RecordChange, StateMeta};
 
 /// Maximum number of chunks that wait for the thread that builds the state.
 const CHUNKS_AHEAD: usize = 4;
+/// The time for which a chunk waits for memory. A compilation gives its own back meanwhile.
+const MEMORY_WAIT: Duration = Duration::from_secs(1);
 
 /// The reason a snapshot from a peer is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +23,9 @@ pub(crate) enum SnapshotRefused {
     Stopping,
     #[error(transparent)]
     Store(#[from] CheckpointError),
+    /// The limit, as operators know it.
+    #[error("the snapshot does not fit beside the former state, within {0}")]
+    Memory(&'static str),
     /// The records do not form the announced state.
     #[error("the snapshot is invalid: {0}")]
     Unsound(String),
@@ -66,6 +72,13 @@ impl Receiving {
     }
 
     pub(crate) fn write(&mut self, records: Vec<RecordChange>) -> Result<(), SnapshotRefused> {
+        let began = Instant::now();
+        while let Some(limit) = crate::host::exhausted_memory() {
+            if began.elapsed() >= MEMORY_WAIT {
+                return Err(SnapshotRefused::Memory(limit));
+            }
+            std::thread::sleep(MEMORY_WAIT / 20);
+        }
         self.writer.write(records.clone())?;
         // If the building thread has ended, it has found an error, which `finish` returns.
         let _ = self.records.send(records);

@@ -1,5 +1,5 @@
 //! Copies of the whole state: checkpoints on this server's disk, and snapshots on streams.
 
 pub(crate) mod checkpoint;
-mod incoming;
+pub(crate) mod incoming;
 pub(crate) mod transfer;

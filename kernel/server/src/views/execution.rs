@@ -26,7 +26,9 @@ pub(crate) struct ExecutionView {
     busy_since: AtomicU64,
     /// Whether this server cannot run a plugin that the cluster uses.
     lacks_plugin: AtomicBool,
-    /// The size beyond which the state must not grow: the lowest limit of all servers.
+    /// Whether the first attempt to compile or load such a plugin has not ended.
+    is_loading: AtomicBool,
+    /// The size beyond which the state must not grow (rule R51).
     state_limit: AtomicU64,
 }
 
@@ -39,6 +41,7 @@ impl ExecutionView {
             dirty_bytes: AtomicU64::new(0),
             busy_since: AtomicU64::new(0),
             lacks_plugin: AtomicBool::new(false),
+            is_loading: AtomicBool::new(true),
             state_limit: AtomicU64::new(u64::MAX),
         }
     }
@@ -80,6 +83,14 @@ impl ExecutionView {
 
     pub(crate) fn set_lacks_plugin(&self, lacks_plugin: bool) {
         self.lacks_plugin.store(lacks_plugin, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_loading(&self) -> bool {
+        self.is_loading.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_loading(&self, is_loading: bool) {
+        self.is_loading.store(is_loading, Ordering::Relaxed);
     }
 
     pub(crate) fn state_limit(&self) -> u64 {

@@ -1,14 +1,16 @@
 //! The values that one thread publishes, and that others read without waiting for that thread.
 
 mod execution;
+mod service;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
 use folkmoot_zookeeper::words::{Ensemble, Summary};
 
 pub(crate) use self::execution::ExecutionView;
+pub(crate) use self::service::{Fault, Service};
 use crate::lock::lock;
 
 /// The state of the other servers, as the network thread has published it. Cheap to clone.
@@ -52,18 +54,24 @@ impl LastBackup {
 
 /// The size up to which this server has room for the state. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct StateLimit(Arc<AtomicU64>);
+pub(crate) struct StateLimit(Arc<(AtomicU64, AtomicBool)>);
 
 impl StateLimit {
     pub(crate) fn new(bytes: u64) -> Self {
-        Self(Arc::new(AtomicU64::new(bytes)))
+        Self(Arc::new((AtomicU64::new(bytes), AtomicBool::new(false))))
     }
 
-    pub(crate) fn set(&self, bytes: u64) {
-        self.0.store(bytes, Ordering::Relaxed);
+    pub(crate) fn set(&self, bytes: u64, is_hard: bool) {
+        self.0.0.store(bytes, Ordering::Relaxed);
+        self.0.1.store(is_hard, Ordering::Relaxed);
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.0.0.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the server cannot go on beyond the limit: it is configured, or the memory ends.
+    pub(crate) fn is_hard(&self) -> bool {
+        self.0.1.load(Ordering::Relaxed)
     }
 }

@@ -23,6 +23,9 @@ impl Client {
         random: impl FnOnce() -> [u8; 16],
         cx: &mut Shared,
     ) {
+        if cx.is_refusing {
+            return self.close(cx);
+        }
         let (least, most) = cx.config.timeouts_ms;
         hello.timeout_ms = hello
             .timeout_ms

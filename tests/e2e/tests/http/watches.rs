@@ -247,3 +247,15 @@ fn a_snapshot_has_the_stats_on_request() {
     let found = json!([stat["czxid"], stat["mzxid"], stat["data_length"]]);
     assert_eq!(found, json!([created, changed, 5]));
 }
+
+#[test]
+fn a_server_that_stops_ends_its_watches_and_closes_their_sessions() {
+    let mut cluster = cluster(3);
+    let stream = Stream::open(&Http::of(&cluster, 1), "a");
+    wait_for_watches(&cluster, 1);
+    let _ = cluster.stop(1);
+    let end = stream.rest().pop().unwrap();
+    assert_eq!(end.data["error"]["retryable"], true, "{end:?}");
+    let list = cluster.cli_of(2).ask(&["session", "list"]).to_string();
+    assert!(!list.contains("HTTP watch"), "{list}");
+}

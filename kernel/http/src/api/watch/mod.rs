@@ -127,8 +127,13 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
 
 /// Runs a watch until it ends or its reader goes away, and closes its session.
 async fn serve(caller: Caller, watch: Watch, options: Options, sink: Sink) {
+    let mut stopping = caller.stopping();
     let (session, frames) = WatchSession::new(caller);
-    let ended = run(&session, frames, watch, options, &sink).await;
+    let ended = tokio::select! {
+        biased;
+        _ = stopping.wait_for(|is_stopping| *is_stopping) => Err(interrupted("the server is stopping")),
+        ended = run(&session, frames, watch, options, &sink) => ended,
+    };
     let last = async move {
         let last = ended.map(|()| events::end(None));
         let _ = sink.send_timeout(last, UNREAD_MAX).await;

@@ -65,7 +65,7 @@ impl WatchSession {
     }
 
     async fn open_with_timeout(&self, timeout_ms: u32) -> Result<Response, Failure> {
-        let program = Some("HTTP watch".to_owned());
+        let program = Some(ClientProcess::HTTP_WATCH.to_owned());
         let open = Call::OpenLocal {
             secret: self.secret,
             timeout_ms,

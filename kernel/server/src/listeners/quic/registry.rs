@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ServerFrame};
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ConnEpoch, ServerId, SessionId, Tick, frame};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
@@ -17,6 +18,7 @@ use crate::clock;
 use crate::services::ToExecution;
 use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
+use crate::views::Service;
 
 /// Maximum bytes that wait for a client that does not read its session's stream. Watches end long
 /// before, by their own limits, and stored replies are limited too, so only a faulty client reaches
@@ -44,6 +46,7 @@ pub(super) struct Clients {
     pacing: Pacing,
     /// The leader that execution has last reported.
     leader: Option<ServerId>,
+    service: Service,
 }
 
 /// The fields of [`ClientEvent::Heartbeat`].
@@ -86,6 +89,14 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    fn announce_outage(&self, is_present: bool) {
+        if self.is_direct && self.client.version >= Version::V4 {
+            let notice = ControlReply::Outage { is_present };
+            let _ = self.control.push_frame(&notice, self.client.version);
+            self.control.wake();
+        }
+    }
+
     /// Checks that the client reads the data that it is sent. Otherwise closes the connection and
     /// returns false.
     fn check(&self, control_waiting: usize) -> bool {
@@ -115,6 +126,15 @@ impl SessionStream {
         reading.abort();
     }
 
+    /// Does the same with a reason, after which the client tries another server.
+    fn end_because(&self, stream: StreamId, reason: &str) {
+        let reason = Closure::Other(reason.to_owned());
+        let (version, mut bytes) = (super::output::stream_version(stream), Vec::new());
+        let _ = frame::encode(&ServerFrame::Closing { reason }, version, &mut bytes);
+        self.outgoing.push(&bytes);
+        self.end();
+    }
+
     /// Closes the stream immediately.
     fn cut(&self) {
         self.tasks.iter().for_each(AbortHandle::abort);
@@ -131,6 +151,7 @@ impl Clients {
             of_connection: BTreeSet::new(),
             pacing: Pacing::default(),
             leader: None,
+            service: Service::Serves,
         }
     }
 
@@ -161,15 +182,20 @@ impl Clients {
         match event {
             ClientsEvent::Opened(connection, opened) => {
                 // A client leaves a working server for this one only if it reports a leader.
-                let leader = self
-                    .leader
-                    .filter(|_| !(opened.is_direct && opened.is_early));
+                let is_unfit = opened.is_early || self.service != Service::Serves;
+                let leader = self.leader.filter(|_| !(opened.is_direct && is_unfit));
                 let reply = ControlReply::Leader { leader };
                 let _ = opened.control.push_frame(&reply, opened.client.version);
+                if self.service == Service::Waits {
+                    opened.announce_outage(true);
+                }
                 if opened.is_direct {
                     self.share_windows(&opened.client.handle);
                 }
                 self.connections.insert(connection, opened);
+            }
+            ClientsEvent::StreamOpened(stream, opened) if self.service.refuses() => {
+                opened.end_because(stream, &self.service.reason().unwrap_or_default());
             }
             ClientsEvent::StreamOpened(stream, opened) => {
                 self.of_connection.insert((opened.connection, stream));
@@ -399,17 +425,29 @@ impl Clients {
         }
     }
 
+    /// Sends the sessions to other servers, or asks them to stay. The connections remain for operators.
+    pub(super) fn set_service(&mut self, service: Service, inputs: &mut Vec<ToExecution>) {
+        let is_outage = service == Service::Waits;
+        if (std::mem::replace(&mut self.service, service) == Service::Waits) != is_outage {
+            (self.connections.values()).for_each(|open| open.announce_outage(is_outage));
+        }
+        let Some(reason) = service.reason() else {
+            return;
+        };
+        self.of_connection.clear();
+        for (stream, session) in self.streams.drain() {
+            session.end_because(stream, &reason);
+            let by_client = false;
+            let event = ClientEvent::StreamClosed { stream, by_client };
+            inputs.push(ExecutionInput::Client(event).into());
+        }
+    }
+
     /// Closes all streams with a reason, because the server is stopping. The sessions continue to
     /// exist.
     pub(super) fn stop(&mut self, reason: &str) {
-        let frame = ServerFrame::Closing {
-            reason: Closure::Other(reason.to_owned()),
-        };
         for (stream, session) in self.streams.drain() {
-            let mut frames = Vec::new();
-            let _ = frame::encode(&frame, super::output::stream_version(stream), &mut frames);
-            session.outgoing.push(&frames);
-            session.end();
+            session.end_because(stream, reason);
         }
         let closing = ControlReply::Closing {
             reason: reason.to_owned(),
@@ -425,8 +463,6 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_proto::handshake::Version;
-
     use super::*;
     use crate::listeners::admission::Authenticated;
 

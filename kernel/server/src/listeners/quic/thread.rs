@@ -134,6 +134,8 @@ impl ClientsThread {
         let (mut stopped, mut alarm) = (pin!(context.operators.closed()), pin!(sleep(IDLE)));
         let (mut events, mut inputs) = (Vec::new(), Vec::new());
         let (mut heartbeats_due, mut has_events, mut is_stopping) = (Instant::now(), false, false);
+        let mut service = services.service.subscribe();
+        service.mark_changed();
         while !is_stopping {
             tokio::select! {
                 _ = self.events.recv_many(&mut events, EVENTS_MAX) => {}
@@ -142,6 +144,10 @@ impl ClientsThread {
                     metrics.figures().clients_turned = Some(clock::now().tick);
                 },
                 () = std::future::ready(()), if has_events => {}
+                Ok(()) = service.changed() => {
+                    let service = *service.borrow_and_update();
+                    clients.set_service(service, &mut inputs);
+                }
                 () = &mut stopped => is_stopping = true,
             }
             // Heartbeats alone stay in `inputs` until they are due.

@@ -44,6 +44,7 @@ use crate::listeners::{Ids, mailbox};
 use crate::lock::lock;
 use crate::services::{Services, ToExecution};
 use crate::transport::stream::Outgoing;
+use crate::views::Service;
 
 use self::link::GatewayLink;
 use self::refusals::{Refusals, warn_of_lower_limits};
@@ -252,11 +253,13 @@ impl ZooKeeperThread {
         }
         let own = shared.clone();
         fatal.spawn(async move { own.handshakes.run().await });
-        let mut turns = VecDeque::new();
+        let (mut turns, mut service) = (VecDeque::new(), shared.services.service.subscribe());
         while !(turns.is_empty() && self.turns.has_ended()) {
             let access = shared.services.view.status().access;
             let (inputs, due) = {
-                let mut state = shared.state();
+                let (mut state, service) = (shared.state(), *service.borrow_and_update());
+                let is_leaving = matches!(service, Service::SendsAway(_));
+                state.gateway.send_away(is_leaving, service.refuses());
                 state.gateway.set_access(access);
                 // The timer below cannot fire while the loop keeps replacing it.
                 state.gateway.handle_timeout(clock::now().tick);
@@ -273,6 +276,7 @@ impl ZooKeeperThread {
                     () = self.turns.arrived() => {}
                     () = tokio::time::sleep_until(Instant::now() + wait) => {}
                     () = shared.has_work.notified() => {}
+                    _ = service.changed() => {}
                 }
                 turns = self.turns.take().into();
             }

@@ -1,0 +1,211 @@
+//! What the leader knows to be wrong with maps, mounts and quotas. It reports these as problems, so that
+//! the status, the dashboard, the log and the alerts agree.
+
+use std::collections::BTreeMap;
+
+use folkmoot_core::execution::Execution;
+use folkmoot_core::state::{State, View as _, usage};
+use folkmoot_proto::Tick;
+use folkmoot_proto::client::CalledPlugin;
+
+use crate::metrics::{Census, Owners};
+use crate::problems::ProblemKind;
+use crate::services::Services;
+
+/// The time between two reviews.
+const REVIEW_EVERY_MS: u64 = 1000;
+
+/// A kind of problem, and the group, the mount or the quota that has it.
+type Subject = (ProblemKind, String);
+
+/// Returns for how long a condition must last before it is a problem, and for how long it stays one.
+fn delays_ms(kind: ProblemKind) -> (u64, u64) {
+    match kind {
+        ProblemKind::StuckEvents => (5_000, 0),
+        // Each start of an application, each failover and each burst passes through these.
+        ProblemKind::Ownerless | ProblemKind::Replicas | ProblemKind::Quota => (30_000, 0),
+        // A mount is throttled for moments, again and again.
+        ProblemKind::Throttled => (0, 60_000),
+        _ => (0, 0),
+    }
+}
+
+#[derive(Debug)]
+struct Seen {
+    first: Tick,
+    last: Tick,
+    reported: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Conditions {
+    owners: Owners,
+    census: Vec<Census>,
+    /// When that was complete. With large maps, the next one takes many seconds.
+    counted_at: Tick,
+    due: Tick,
+    seen: BTreeMap<Subject, Seen>,
+}
+
+impl Conditions {
+    /// Returns whether this needs further turns soon.
+    pub(super) fn is_busy(&self) -> bool {
+        self.owners.is_counting()
+    }
+
+    pub(super) fn review(&mut self, execution: &Execution, services: &Services, now: Tick) {
+        if !execution.leads() {
+            for (kind, subject) in std::mem::take(self).seen.into_keys() {
+                services.problems.end(kind, &subject);
+            }
+            return;
+        }
+        if let Some(census) = self.owners.step(execution.state(), now) {
+            if let Some(metrics) = &services.metrics {
+                metrics.set_ownerless(&census);
+            }
+            (self.census, self.counted_at) = (census, now);
+        }
+        if now >= self.due {
+            self.due = now.plus_millis(REVIEW_EVERY_MS);
+            let mut found = review_maps(execution.state(), &self.census);
+            found.extend(review_mounts(execution));
+            found.extend(review_quotas(execution.state()));
+            self.report(found, services, now);
+        }
+    }
+
+    fn report(&mut self, found: Vec<(Subject, String)>, services: &Services, now: Tick) {
+        for ((kind, subject), message) in found {
+            let observed = match kind {
+                ProblemKind::Ownerless | ProblemKind::Replicas => self.counted_at,
+                _ => now,
+            };
+            let seen = self.seen.entry((kind, subject.clone())).or_insert(Seen {
+                first: observed,
+                last: now,
+                reported: None,
+            });
+            seen.last = now;
+            let has_lasted = observed.millis_since(seen.first) >= delays_ms(kind).0;
+            if has_lasted && seen.reported.as_ref() != Some(&message) {
+                if services.problems.begin(kind, &subject, &message) {
+                    tracing::warn!("{message}");
+                }
+                seen.reported = Some(message);
+            }
+        }
+        let has_ended =
+            |(kind, _): &Subject, seen: &mut Seen| now > seen.last.plus_millis(delays_ms(*kind).1);
+        for ((kind, subject), _) in self.seen.extract_if(.., has_ended) {
+            services.problems.end(kind, &subject);
+        }
+    }
+}
+
+fn review_maps(state: &State, census: &[Census]) -> Vec<(Subject, String)> {
+    let mut found = Vec::new();
+    let mut add = |kind, group: &str, message| found.push(((kind, group.to_owned()), message));
+    for of in census {
+        let (group, ownerless, short) = (&of.group, of.ownerless, of.short_of_replicas);
+        let advice = format!("see `folkmoot partition map {group}` and the group's members");
+        if ownerless > 0 {
+            let message =
+                format!("group {group} has partitions without an owner ({ownerless}): {advice}");
+            add(ProblemKind::Ownerless, group, message);
+        }
+        if short > 0 {
+            let message =
+                format!("group {group} has partitions with too few replicas ({short}): {advice}");
+            add(ProblemKind::Replicas, group, message);
+        }
+    }
+    for record in state.maps().into_iter().filter_map(|map| state.map(map)) {
+        if let Some(breaker) = &record.breaker {
+            let (group, reason) = (&record.group, breaker.reason.escape_debug());
+            let message = format!(
+                "the policy of group {group} is stopped ({reason}): `folkmoot partition approve {group}` \
+                 starts it again"
+            );
+            add(ProblemKind::PolicyStopped, group, message);
+        }
+    }
+    found
+}
+
+fn review_mounts(execution: &Execution) -> Vec<(Subject, String)> {
+    let path_of = |mount| Some(execution.state().mount(mount)?.path.clone());
+    let mut found = Vec::new();
+    for (mount, failure) in execution.failing_events() {
+        if let Some(path) = path_of(mount) {
+            let message = format!(
+                "the later events of the mount at {path} wait, because {failure}: remove that cause, \
+                 or replace the plugin with `folkmoot mount upgrade`"
+            );
+            found.push(((ProblemKind::StuckEvents, path), message));
+        }
+    }
+    for usage in execution.status().plugins.as_deref().unwrap_or_default() {
+        if let (CalledPlugin::Mount(mount), true) = (usage.plugin, usage.throttled)
+            && let Some(path) = path_of(mount)
+        {
+            let message = format!(
+                "the mount at {path} is throttled, so some calls are refused: see `folkmoot plugin top`"
+            );
+            found.push(((ProblemKind::Throttled, path), message));
+        }
+    }
+    found
+}
+
+/// Finds the quotas of which more than nine tenths are used.
+fn review_quotas(state: &State) -> Vec<(Subject, String)> {
+    let mut found = Vec::new();
+    let Some(access) = state.access() else {
+        return found;
+    };
+    for (name, quota) in &access.document().quota {
+        let used = usage::space_of(state, name);
+        for (measure, limit, used) in [
+            ("nodes", quota.nodes, used.nodes),
+            ("bytes", quota.bytes, used.bytes),
+        ] {
+            if let Some(limit) = limit.filter(|limit| used > limit - limit.div_ceil(10)) {
+                let message = format!(
+                    "the quota {name} has more than nine tenths of its {limit} {measure} in use: delete \
+                     nodes, or raise it"
+                );
+                found.push(((ProblemKind::Quota, format!("{name} {measure}")), message));
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_passing_condition_is_no_problem_and_a_recurring_one_stays_one() {
+        let (services, mut conditions) = (Services::idle().0, Conditions::default());
+        let mut present = |second: u64, kinds: &[ProblemKind]| {
+            let found = kinds
+                .iter()
+                .map(|kind| ((*kind, String::new()), String::new()));
+            let now = Tick::ZERO.plus_millis(1000 * second);
+            conditions.counted_at = Tick::ZERO.plus_millis(5000 * (second / 5));
+            conditions.report(found.collect(), &services, now);
+            let problems = services.problems.list().into_iter();
+            let present = problems.filter(|problem| problem.is_present);
+            Vec::from_iter(present.map(|problem| problem.code))
+        };
+        let (ownerless, throttled) = (ProblemKind::Ownerless, ProblemKind::Throttled);
+        assert_eq!(present(0, &[ownerless, throttled]), ["throttled"]);
+        assert_eq!(present(4, &[]), ["throttled"]);
+        assert_eq!(present(5, &[ownerless]), ["throttled"]);
+        assert_eq!(present(34, &[ownerless]), ["throttled"]);
+        assert_eq!(present(35, &[ownerless]), ["ownerless", "throttled"]);
+        assert_eq!(present(61, &[]), [""; 0]);
+    }
+}

@@ -1,0 +1,197 @@
+//! Compares this server with its peers, and acts if it is the one that holds the cluster back: it gives
+//! up its clients, its leadership, or its process.
+
+use std::sync::atomic::Ordering;
+
+use folkmoot_core::consensus::Consensus;
+use folkmoot_proto::handshake::Version;
+use folkmoot_proto::peer::PeerMessage;
+use folkmoot_proto::servers::ServerRole;
+use folkmoot_proto::{ServerId, Tick};
+
+use super::fitness::{Assessment, Symptoms};
+use super::handover::Handover;
+use crate::error::RunError;
+use crate::peers::dial::Peers;
+use crate::peers::room::{REPORT_EVERY_MS, Room};
+use crate::problems::ProblemKind;
+use crate::services::Services;
+use crate::views::{Service, StateLimit};
+
+/// The time between two reviews. Consensus takes thousands of turns in a second.
+const REVIEW_EVERY_MS: u64 = 25;
+/// The time for which a leader loads plugins before it gives way. Code from the disk takes less.
+const LOADING_MS: u64 = 1000;
+/// The snapshots in a row that lack memory before the server stops.
+const SNAPSHOTS_MAX: u32 = 2;
+
+pub(super) struct Standing {
+    pub(super) assessment: Assessment,
+    pub(super) room: Room,
+    own: ServerId,
+    own_limit: StateLimit,
+    handover: Handover,
+    review_due: Tick,
+    room_due: Tick,
+    /// Set once this process has applied all that it knows to be committed.
+    has_state: bool,
+    /// The same for all that the leader has reported.
+    is_level: bool,
+    /// The same once it has also had all plugins that are in use.
+    has_loaded: bool,
+    /// The last time at which this server did not lead while it loaded plugins.
+    could_lead_at: Tick,
+    services: Services,
+}
+
+impl Standing {
+    pub(super) fn new(own: ServerId, own_limit: StateLimit, services: Services) -> Self {
+        let now = crate::clock::now().tick;
+        Self {
+            assessment: Assessment::new(own, now),
+            room: Room::new(own),
+            own,
+            own_limit,
+            handover: Handover::default(),
+            review_due: now,
+            room_due: now,
+            has_state: false,
+            is_level: false,
+            has_loaded: false,
+            could_lead_at: now,
+            services,
+        }
+    }
+
+    /// The last argument says whether the disk has room, and since when it writes.
+    pub(super) fn review(
+        &mut self,
+        now: Tick,
+        consensus: &Consensus,
+        peers: &Peers,
+        role: Option<ServerRole>,
+        (has_room, writing_since): (bool, Option<Tick>),
+    ) {
+        if now < self.review_due {
+            return;
+        }
+        self.review_due = now.plus_millis(REVIEW_EVERY_MS);
+        let (status, view) = (consensus.status(), &self.services.view);
+        let executed = view.status();
+        let is_following = status.leader.is_some() && status.commit_index.0 > 0;
+        self.has_state |= is_following && executed.applied_index >= status.commit_index;
+        let has_reached = |leader| match self.assessment.report_of(leader, now) {
+            Some(report) => executed.applied_index >= report.commit,
+            None => leader == self.own || peers.version(leader) < Some(Version::V4),
+        };
+        self.is_level |= self.has_state && status.leader.is_some_and(has_reached);
+        let is_loading = view.is_loading();
+        let symptoms = Symptoms {
+            has_leader: status.leader.is_some(),
+            is_listed: role.is_some_and(|role| role.is_voter() || role == ServerRole::Observer),
+            commit: status.commit_index,
+            awaits_commit: status.last_index > status.commit_index,
+            is_disk_full: !has_room,
+            writing_since,
+            executing_since: view.busy_since(),
+            is_loading: is_loading || view.lacks_plugin(),
+        };
+        // Later installations must not take all servers out of a load balancer.
+        self.has_loaded |= self.is_level && !is_loading;
+        if let Some(metrics) = &self.services.metrics {
+            metrics.figures().is_loading_plugins = is_loading && !self.has_loaded;
+        }
+        let voters = || consensus.servers().voters();
+        let (service, report) = self.assessment.look(now, symptoms, voters);
+        if let Some(report) = report {
+            peers.broadcast(Version::V4, &PeerMessage::Fitness(report));
+        }
+        self.publish(service);
+        self.review_room(now, &voters(), peers, executed.state_bytes);
+    }
+
+    fn publish(&self, service: Service) {
+        let is_new = |last: &mut Service| std::mem::replace(last, service) != service;
+        if !self.services.service.send_if_modified(is_new) {
+            return;
+        }
+        let problems = &self.services.problems;
+        // A server that starts has no clients to send away.
+        match service.reason().filter(|_| self.has_state) {
+            Some(reason) => {
+                tracing::warn!("{reason}");
+                problems.begin(ProblemKind::Unfit, "", reason);
+            }
+            None if problems.end(ProblemKind::Unfit, "") => {
+                tracing::info!("this server keeps its clients again");
+            }
+            None => {}
+        }
+    }
+
+    /// Sets the limit of a state of this `size`, and stops this server if it lacks the memory for it.
+    fn review_room(&mut self, now: Tick, voters: &[ServerId], peers: &Peers, size: u64) {
+        let state_bytes_max = self.own_limit.bytes();
+        self.room.reported(self.own, state_bytes_max, now);
+        // A server that still receives the state knows only a part of its room. All peers get the
+        // report, so that the next leader has it.
+        if self.has_state && now >= self.room_due {
+            self.room_due = now.plus_millis(REPORT_EVERY_MS);
+            peers.broadcast(Version::V3, &PeerMessage::Room { state_bytes_max });
+        }
+        let stops_by_itself = |peer| peers.version(peer) != Some(Version::V3);
+        let serves = |server| match self.assessment.report_of(server, now) {
+            Some(report) => report.serves,
+            None => server == self.own || !stops_by_itself(server),
+        };
+        let limit = self.room.limit(voters, serves, stops_by_itself, now);
+        self.services.view.set_state_limit(limit);
+        let others = voters
+            .iter()
+            .filter(|voter| **voter != self.own && serves(**voter));
+        if self.services.refused_snapshots.load(Ordering::Relaxed) >= SNAPSHOTS_MAX
+            && 2 * others.count() > voters.len()
+        {
+            let reason =
+                "a snapshot does not fit beside its former state, which `folkmoot rebuild` drops";
+            let reason = reason.to_owned();
+            self.services.fatal.ended(RunError::Memory { reason });
+        }
+        // Below the reserve, the limit holds back growth, but the server still has room to work.
+        let size_that_counts = if self.own_limit.is_hard() { size } else { 0 };
+        if (self.room).must_stop(voters, serves, size_that_counts, self.is_level, now) {
+            let (size, limit) = (size >> 20, state_bytes_max >> 20);
+            let reason = format!(
+                "the state takes {size} MiB, and it has room for {limit} MiB, whereas a majority has enough"
+            );
+            self.services.fatal.ended(RunError::Memory { reason });
+        }
+    }
+
+    /// Transfers the leadership if this server cannot run a plugin that the cluster uses, or cannot do
+    /// so yet while another one can.
+    pub(super) fn hand_over(&mut self, now: Tick, consensus: &mut Consensus, peers: &Peers) {
+        let (view, leads) = (&self.services.view, consensus.leader() == Some(self.own));
+        if !(leads && view.is_loading()) {
+            self.could_lead_at = now;
+        }
+        let lacks_plugin = view.lacks_plugin();
+        let is_late = now.millis_since(self.could_lead_at) >= LOADING_MS;
+        if !self.handover.is_due(lacks_plugin || is_late, now) || !leads {
+            return;
+        }
+        let is_ready = |voter| {
+            let report = self.assessment.report_of(voter, now);
+            report.is_some_and(|report| report.is_well && !report.is_loading)
+        };
+        let mut others = consensus.servers().voters();
+        others.retain(|voter| *voter != self.own && peers.version(*voter).is_some());
+        if !lacks_plugin || others.iter().any(|voter| is_ready(*voter)) {
+            others.retain(|voter| is_ready(*voter));
+        }
+        if let Some(to) = self.handover.next(&others, now) {
+            tracing::warn!(%to, "this server cannot run a plugin, and transfers its leadership");
+            consensus.transfer_leadership(now, Some(to));
+        }
+    }
+}
