@@ -50,6 +50,7 @@ export interface Report {
   feature_level?: number;
   state_bytes?: number;
   state_bytes_max?: number;
+  leader: number | null;
   problems?: { code: string; message: string; count: number; age_ms: number; present: boolean }[];
 }
 

@@ -82,7 +82,9 @@ function verdict(status, all) {
     return { tone: 'bad', title, lead };
   }
   if (!leader) {
-    const remedy = missing.length ? `${absent}. Start what is down, and delete no data.` : 'An election is in progress.';
+    const remedy = missing.length
+      ? `${absent}. Start what is down, and delete no data.`
+      : 'An election is in progress.';
     return { tone: 'bad', title: 'The cluster has no leader', lead: `Writes are not possible. ${remedy}` };
   }
   const survived = leader.failures_survived;

@@ -110,10 +110,7 @@ const changes = (path, { stat }) => [
     'Set its value from a file, unless it has changed.',
     folkmoot('set', [path], `--file FILE ${unchanged(path, stat)}`),
   ],
-  stat.num_children === 0 && [
-    'Delete it, unless it has changed.',
-    folkmoot('delete', [path], unchanged(path, stat)),
-  ],
+  stat.num_children === 0 && ['Delete it, unless it has changed.', folkmoot('delete', [path], unchanged(path, stat))],
 ];
 
 /** @param {Node} node */
