@@ -256,6 +256,9 @@ fn a_server_that_stops_ends_its_watches_and_closes_their_sessions() {
     let _ = cluster.stop(1);
     let end = stream.rest().pop().unwrap();
     assert_eq!(end.data["error"]["retryable"], true, "{end:?}");
+    assert_eq!(end.name, "end");
+    let message = end.data["error"]["message"].to_string();
+    assert!(message.contains("the server is stopping"), "{message}");
     let list = cluster.cli_of(2).ask(&["session", "list"]).to_string();
     assert!(!list.contains("HTTP watch"), "{list}");
 }
