@@ -38,7 +38,9 @@ pub(crate) fn config(global: &Global) -> Result<ClientConfig, Failure> {
         key: global.key.clone(),
     };
     if let Some(directory) = operator(global) {
-        choice.ca = Some(directory.join("ca.crt"));
+        // A Secret of `kubectl create secret tls` has no authority.
+        let authority = Some(directory.join("ca.crt")).filter(|file| file.exists());
+        choice.ca = authority.or(choice.ca);
         choice.certificate = Some(directory.join("tls.crt"));
         choice.key = Some(directory.join("tls.key"));
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use folkmoot_admin::Admin;
 use folkmoot_admin::addresses::Addresses;
-use folkmoot_admin::status::{ClusterStatus, Listed, Server, ServerRole};
-use folkmoot_auto::{Instructions, Traces};
+use folkmoot_admin::status::{ClusterStatus, ConsensusRole, Server, ServerRole};
+use folkmoot_auto::{Hazard, Rollout, Sighting, Traces, check_rollout};
 
 use super::Settings;
 use super::history::History;
@@ -26,22 +26,20 @@ pub(crate) async fn check_change(
         history.search(&mut traces)?;
     }
     let next = next.instructions();
-    // Without an answer, any server of the present list can be a voter.
-    let stays =
-        |server: &String| next.servers.contains(server) || next.accepts(next.replace, server);
     let listed = present.map(listed).transpose()?.unwrap_or_default();
-    let begins = next.has_unused(&traces.lineage) && listed.iter().all(stays);
     let until = Instant::now() + ELECTION;
     loop {
         let status = admin.status().await?;
-        let verdict = judge(&status, &next, begins);
-        // Servers that answer without a leader can be electing one.
-        let is_silent = status
-            .endpoints
-            .iter()
-            .all(|asked| asked.server().is_none());
-        if (is_silent && verdict.is_ok()) || status.leader().is_some() || Instant::now() > until {
-            return verdict;
+        let sightings = sightings(&status);
+        let verdict = check_rollout((&listed, &next), &traces.lineage, &sightings);
+        // Servers that answer without a leader can be electing one, also beside a stray cluster that has one.
+        let is_final = match verdict {
+            Ok(Rollout::Begins) => true,
+            Ok(Rollout::Replaces) => false,
+            _ => status.leader().is_some(),
+        };
+        if is_final || Instant::now() > until {
+            return describe(verdict, &status);
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -62,56 +60,51 @@ fn listed(path: &Path) -> Result<Vec<String>, Failure> {
     Ok(servers.iter().map(Addresses::peer).collect())
 }
 
-/// `begins` says whether a new cluster is to begin if there is none.
-fn judge(
-    status: &ClusterStatus,
-    next: &Instructions,
-    begins: bool,
-) -> Result<Option<&'static str>, Failure> {
-    let answers = || status.endpoints.iter().filter_map(|asked| asked.server());
-    if answers().next().is_none() {
-        // Silence does not show that they are down: a firewall can hide a healthy cluster.
-        return match begins {
-            true => Ok(Some("no server answers, and a new cluster is to begin")),
-            false => Err(Code::NoServerReachable
-                .because("no server answers, so nothing shows that the change is safe: let this check reach them, or skip it if none runs")),
-        };
-    }
-    if answers().any(|server| Some(server.cluster) == next.replace) {
-        // Each server would leave it at its next restart, as after a rollback to a withdrawn recovery.
-        if status.serving().is_ok() {
-            return Err(Code::NotReady.because(
-                "auto.replace names the cluster that serves: remove it. To give that cluster up, stop \
-                 all its servers first",
-            ));
+fn sightings(status: &ClusterStatus) -> Vec<Sighting> {
+    let mut servers = Vec::from_iter(status.endpoints.iter().filter_map(|asked| asked.server()));
+    servers.sort_by_key(|server| std::cmp::Reverse(server.term));
+    let sighting = |server: &Server| {
+        let listed = server.servers.iter();
+        let counted = listed.filter(|it| it.role != ServerRole::Observer);
+        Sighting {
+            cluster: server.cluster,
+            leads: server.role == ConsensusRole::Leader,
+            counted: Vec::from_iter(counted.map(|it| (it.server, it.peer_address.clone()))),
         }
-        // A new cluster would wait for the missing voters, and the present one would have lost them.
-        answers().try_for_each(|server| check_listed(server, next))?;
-        return Ok(Some("auto.replace gives the cluster up"));
-    }
-    let leader = status.serving()?;
-    check_listed(leader, next)?;
-    Ok((leader.voters.len() == 1).then_some("the only voter has no other one to wait for"))
+    };
+    servers.into_iter().map(sighting).collect()
 }
 
-/// Checks that the next list has all servers that count for the majority. A learner would count later.
-fn check_listed(view: &Server, next: &Instructions) -> Result<(), Failure> {
-    let is_surplus = |server: &&Listed| {
-        server.role != ServerRole::Observer
-            && !next.servers.contains(&server.peer_address)
-            && !next.accepts(
-                next.replace.filter(|it| *it == view.cluster),
-                &server.peer_address,
-            )
-    };
-    let step = |it: &Listed| {
-        let (address, id) = (&it.peer_address, it.server);
-        format!("{address}: folkmoot cluster remove {id} --accept-fewer-failures")
-    };
-    let steps = Vec::from_iter(view.servers.iter().rev().filter(is_surplus).map(step));
-    let text = "the new auto.servers lacks servers that count for the majority. Remove them first:";
-    match steps.is_empty() {
-        true => Ok(()),
-        false => Err(Code::NotReady.because(text).and_all(steps)),
+fn describe(
+    verdict: Result<Rollout, Hazard>,
+    status: &ClusterStatus,
+) -> Result<Option<&'static str>, Failure> {
+    match verdict {
+        Ok(Rollout::Begins) => Ok(Some("no server answers, and a new cluster is to begin")),
+        Ok(Rollout::Replaces) => Ok(Some("auto.replace gives the cluster up")),
+        Ok(Rollout::Keeps) => {
+            let is_alone = status.serving()?.voters.len() == 1;
+            Ok(is_alone.then_some("the only voter has no other one to wait for"))
+        }
+        Err(Hazard::Silence) => Err(Code::NoServerReachable.because(
+            "no server answers, so nothing shows that the change is safe: let this check reach them, or \
+             skip it if none runs",
+        )),
+        Err(Hazard::ReplacesServing) => Err(Code::NotReady.because(
+            "auto.replace names the cluster that serves: remove it. To give that cluster up, stop \
+             all its servers first",
+        )),
+        Err(Hazard::NotServing) => {
+            status.serving()?;
+            Err(Code::NoLeader.because("the servers do not agree on a leader"))
+        }
+        Err(Hazard::Unlisted(servers)) => {
+            let steps = servers.iter().rev().map(|(id, address)| {
+                format!("{address}: folkmoot cluster remove {id} --accept-fewer-failures")
+            });
+            let text =
+                "the new auto.servers lacks servers that count for the majority. Remove them first:";
+            Err(Code::NotReady.because(text).and_all(Vec::from_iter(steps)))
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
 
 use folkmoot_auto::{Lineage, Traces};
+use folkmoot_io::text::with_causes;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::{ClusterId, Zxid};
 
@@ -83,11 +84,8 @@ impl History {
         if facts.is_empty() {
             return Ok(());
         }
-        self.add(facts).await.map_err(|error| {
-            // The library names the real cause last.
-            let causes = std::iter::successors(Some(&*error as &dyn Error), |it| (*it).source());
-            Failure::configuration(Vec::from_iter(causes.map(ToString::to_string)).join(": "))
-        })
+        let added = self.add(facts).await;
+        added.map_err(|error| Failure::configuration(with_causes(&*error)))
     }
 
     async fn add(&self, facts: BTreeMap<String, String>) -> Result<()> {

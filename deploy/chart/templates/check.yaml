@@ -60,7 +60,12 @@ spec:
         - name: config
           downwardAPI: {items: [{path: server.toml, fieldRef: {fieldPath: "metadata.annotations['server.toml']"}}]}
         - {name: client, secret: {secretName: {{ include "folkmoot.clientSecret" . | quote }}, optional: true}}
-        - {{ include "folkmoot.operatorVolume" . | fromYaml | toJson }}
+        {{- /* Argo CD runs the check before the first sync, which can create this Secret. */}}
+        {{- $operator := include "folkmoot.operatorVolume" . | fromYaml }}
+        {{- if and .Release.IsInstall $operator.secret }}
+        {{- $_ := set $operator.secret "optional" true }}
+        {{- end }}
+        - {{ toJson $operator }}
         - {name: present, configMap: {name: {{ $name }}, optional: true}}
         - {name: history, configMap: {name: {{ $name }}-history, optional: true}}
 {{- end }}

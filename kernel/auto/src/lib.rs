@@ -5,6 +5,7 @@
 
 mod founding;
 mod messages;
+mod rollout;
 mod step;
 mod writes;
 
@@ -12,5 +13,6 @@ pub use founding::{BACKUPS, Founding, LATER_CLUSTERS, Source, first_zxid};
 pub use messages::{
     Answer, Description, Empty, Former, Leaving, Lineage, Record, Survived, Traces, Vacancy, Volume,
 };
+pub use rollout::{Hazard, Rollout, Sighting, check_rollout};
 pub use step::{Instructions, Own, Step, next, reason_to_stop};
 pub use writes::Write;

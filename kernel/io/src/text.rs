@@ -1,4 +1,4 @@
-//! Text files as editors, shells and other systems save them.
+//! Text files as editors, shells and other systems save them, and errors as text.
 
 use std::io;
 use std::path::Path;
@@ -24,6 +24,18 @@ impl From<TextError> for io::Error {
     fn from(error: TextError) -> Self {
         Self::new(io::ErrorKind::InvalidData, error)
     }
+}
+
+/// Describes an error with all its causes. Libraries for HTTP name the real one last.
+pub fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |cause| (*cause).source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }
 
 /// Reads a file, and returns its text as [`decode`] does.

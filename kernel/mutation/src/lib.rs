@@ -433,6 +433,12 @@ mutations! {
     IgnoreOtherCluster = "R61",
     /// A copy of a volume takes part under another address.
     ServeUnderOtherAddress = "R61",
+    /// New instructions are rolled out although no server answers.
+    RollOutUnseen = "R61",
+    /// Instructions are rolled out that replace the cluster that serves.
+    ReplaceServing = "R61",
+    /// A list of servers is rolled out that lacks voters.
+    UnlistVoters = "R61",
     /// Derived data that differs from a recount is not repaired.
     KeepMiscount = "R62",
     /// The overlay keeps the effects of a transaction that has panicked.

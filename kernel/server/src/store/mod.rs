@@ -7,13 +7,13 @@ mod s3;
 mod transfer;
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use bytes::Bytes;
+use folkmoot_io::text::with_causes;
 use folkmoot_storage::create_private_dir;
 use url::Url;
 
@@ -59,18 +59,6 @@ impl StoreError {
     fn is_replaced(&self) -> bool {
         self.error.kind() == io::ErrorKind::StaleNetworkFileHandle
     }
-}
-
-/// Describes an error with all its causes. Libraries for HTTP name the real one last.
-fn with_causes(error: &io::Error) -> String {
-    let mut text = error.to_string();
-    for cause in std::iter::successors(error.source(), |cause| (*cause).source()) {
-        let cause = cause.to_string();
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
 }
 
 /// What a directory contains.

@@ -110,7 +110,8 @@ impl Platform {
             self.pass(turns)?;
             self.disturb();
         }
-        self.recover()
+        self.recover()?;
+        self.roll_out()
     }
 
     fn listed(&self) -> std::ops::Range<usize> {

@@ -1,6 +1,6 @@
 //! What operators and platforms do to the servers of a world.
 
-use folkmoot_auto::{Instructions, Record};
+use folkmoot_auto::{Instructions, Record, Sighting, check_rollout};
 
 use super::{Disk, MACHINES, Platform, address};
 
@@ -144,6 +144,37 @@ impl Platform {
             }
         };
         self.events.push(event);
+    }
+
+    /// Tries a careless change of a healthy cluster. If the check lets it pass, the cluster must survive it.
+    pub(super) fn roll_out(&mut self) -> Result<(), String> {
+        let cluster = *self.serving.first().ok_or("no cluster serves")?;
+        let next = Instructions {
+            servers: (0..self.dice.one_of(&[1, 3, 5])).map(address).collect(),
+            replace: self.dice.chance(300).then_some(cluster),
+            ..Instructions::default()
+        };
+        // A firewall can hide the servers from the check. It then has to trust an instruction to replace.
+        let is_hidden = next.replace.is_none() && self.dice.chance(300);
+        let running = (0..MACHINES).filter(|machine| !is_hidden && self.runs(*machine, cluster));
+        let listed = &self.clusters[&cluster].servers.servers;
+        let sightings = Vec::from_iter(running.enumerate().map(|(place, _)| Sighting {
+            cluster,
+            leads: place == 0,
+            counted: Vec::from_iter(listed.iter().map(|it| (it.id, it.peer_address.clone()))),
+        }));
+        let lineage = self.store.clone().unwrap_or_default().0.lineage;
+        if check_rollout((&self.instructions.servers, &next), &lineage, &sightings).is_err() {
+            return Ok(());
+        }
+        self.events.push(format!("a rollout of {next:?}"));
+        self.instructions = next;
+        self.restart(true);
+        self.pass(2 * CALM_TURNS)?;
+        match self.serving == [cluster] {
+            true => Ok(()),
+            false => Err(format!("the rollout has ended {cluster}")),
+        }
     }
 
     /// Follows the manual, and checks that one cluster serves. Damaged volumes stay.
