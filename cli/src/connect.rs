@@ -58,6 +58,18 @@ fn operator(global: &Global) -> Option<PathBuf> {
     (is_default && directory.join("tls.key").exists()).then_some(directory)
 }
 
+/// Fails if the chart names a Secret for the operator that has no key. A server's pod would not start.
+pub(crate) fn require_operator_secret() -> Result<(), Failure> {
+    let directory = PathBuf::from(std::env::var_os("FOLKMOOT_OPERATOR").unwrap_or_default());
+    match std::env::var("FOLKMOOT_OPERATOR_SECRET") {
+        Ok(secret) if !directory.join("tls.key").exists() => Err(Code::NotReady.because(format!(
+            "the Secret {secret} of tls.operatorSecret does not exist, or has no tls.key: create it \
+             before this change"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the path of the context file, which need not exist.
 pub(crate) fn context_file(global: &Global) -> Option<PathBuf> {
     global.context.clone().or_else(default_context)

@@ -28,20 +28,24 @@ pub(crate) async fn check_change(
     let next = next.instructions();
     let listed = present.map(listed).transpose()?.unwrap_or_default();
     let until = Instant::now() + ELECTION;
+    let mut status = admin.status().await?;
     loop {
-        let status = admin.status().await?;
-        let sightings = sightings(&status);
-        let verdict = check_rollout((&listed, &next), &traces.lineage, &sightings);
-        // Servers that answer without a leader can be electing one, also beside a stray cluster that has one.
+        let verdict = check_rollout((&listed, &next), &traces.lineage, &sightings(&status));
+        // A new pod can lack its network for a moment. Servers that answer without a leader can be electing
+        // one, also beside a stray cluster that has one.
         let is_final = match verdict {
-            Ok(Rollout::Begins) => true,
-            Ok(Rollout::Replaces) => false,
+            Ok(Rollout::Begins | Rollout::Replaces) => false,
             _ => status.leader().is_some(),
         };
         if is_final || Instant::now() > until {
             return describe(verdict, &status);
         }
         tokio::time::sleep(LOOK_EVERY).await;
+        let later = admin.status().await?;
+        // Silence does not undo an answer.
+        if !sightings(&later).is_empty() {
+            status = later;
+        }
     }
 }
 
@@ -69,6 +73,7 @@ fn sightings(status: &ClusterStatus) -> Vec<Sighting> {
         Sighting {
             cluster: server.cluster,
             leads: server.role == ConsensusRole::Leader,
+            follows: server.leader.is_some() && server.voters.contains(&server.server),
             counted: Vec::from_iter(counted.map(|it| (it.server, it.peer_address.clone()))),
         }
     };

@@ -44,6 +44,9 @@ spec:
             - {name: FOLKMOOT_ENDPOINTS, value: {{ join "," $endpoints | quote }}}
             {{- include "folkmoot.clientVariables" . | nindent 12 }}
             {{- include "folkmoot.historyVariables" . | nindent 12 }}
+            {{- with .Values.tls.operatorSecret }}
+            - {name: FOLKMOOT_OPERATOR_SECRET, value: {{ quote . }}}
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -60,9 +63,9 @@ spec:
         - name: config
           downwardAPI: {items: [{path: server.toml, fieldRef: {fieldPath: "metadata.annotations['server.toml']"}}]}
         - {name: client, secret: {secretName: {{ include "folkmoot.clientSecret" . | quote }}, optional: true}}
-        {{- /* Argo CD runs the check before the first sync, which can create this Secret. */}}
+        {{- /* Argo CD runs the check before the first sync, which can create this Secret. The check itself demands it. */}}
         {{- $operator := include "folkmoot.operatorVolume" . | fromYaml }}
-        {{- if and .Release.IsInstall $operator.secret }}
+        {{- if $operator.secret }}
         {{- $_ := set $operator.secret "optional" true }}
         {{- end }}
         - {{ toJson $operator }}

@@ -11,6 +11,8 @@ use crate::step::Instructions;
 pub struct Sighting {
     pub cluster: ClusterId,
     pub leads: bool,
+    /// Whether it is a voter that has a leader, which the check may be unable to reach.
+    pub follows: bool,
     /// The voters and the learners, which count for the majority later, with their addresses for peers.
     pub counted: Vec<(ServerId, String)>,
 }
@@ -61,7 +63,8 @@ pub fn check_rollout(
     }
     let is_replaced = |it: &Sighting| Some(it.cluster) == next.replace;
     if sightings.iter().any(is_replaced) {
-        let serves = sightings.iter().any(|it| it.leads && is_replaced(it));
+        let mut replaced = sightings.iter().filter(|it| is_replaced(it));
+        let serves = replaced.any(|it| it.leads || it.follows);
         if serves && !mutation::is_on(Mutation::ReplaceServing) {
             return Err(Hazard::ReplacesServing);
         }

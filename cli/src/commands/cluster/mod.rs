@@ -132,6 +132,7 @@ async fn check_upgrade(
     if present.is_some_and(|file| file.try_exists().is_ok_and(|exists| !exists)) {
         return proceed("no server is installed yet");
     }
+    connect::require_operator_secret()?;
     let admin = admin(global)?;
     if let Some((_, Some(settings))) = next
         && let Some(reason) = auto::check_change(&admin, (present, &settings)).await?

@@ -137,6 +137,8 @@ pub(super) fn invalid_setting(release: &mut Release) -> Result<String> {
         "--set 'settings.log\\.segment_byte=8MiB'",
         "segment_byte",
     )?;
+    let mistyped = "--set tls.operatorSecret=mistyped";
+    refuses_upgrade(release, mistyped, "the Secret mistyped")?;
     Ok("refused".to_owned())
 }
 

@@ -156,11 +156,13 @@ impl Platform {
         };
         // A firewall can hide the servers from the check. It then has to trust an instruction to replace.
         let is_hidden = next.replace.is_none() && self.dice.chance(300);
+        let sees_leader = self.dice.chance(700);
         let running = (0..MACHINES).filter(|machine| !is_hidden && self.runs(*machine, cluster));
         let listed = &self.clusters[&cluster].servers.servers;
         let sightings = Vec::from_iter(running.enumerate().map(|(place, _)| Sighting {
             cluster,
-            leads: place == 0,
+            leads: place == 0 && sees_leader,
+            follows: place > 0 || !sees_leader,
             counted: Vec::from_iter(listed.iter().map(|it| (it.id, it.peer_address.clone()))),
         }));
         let lineage = self.store.clone().unwrap_or_default().0.lineage;
