@@ -13,11 +13,12 @@ import (
 const (
 	// partitionsPerRequest is the servers' limit for reports and loads.
 	partitionsPerRequest = 4096
+	declinesPerRequest   = 256
 	loadsEvery           = 5 * time.Second
 )
 
 // Handler has the functions of a program that owns partitions. Those of one partition run one after the
-// other, and each partition has its own goroutine. Both can be nil.
+// other, and each partition has its own goroutine. Each can be nil.
 type Handler struct {
 	// Prepare brings a replica up to date, if the map requires readiness. After an error, it is called
 	// again. The context ends if the replica is no longer needed.
@@ -28,6 +29,15 @@ type Handler struct {
 	//
 	// After [ErrJeopardy], the session can recover. Serve then runs again, with the same token.
 	Serve func(partition *Partition)
+	// Follow runs when the member has a ready replica that it does not own, also after Serve. It must
+	// begin to keep the replica up to date, and return.
+	Follow func(partition PartitionID, keys Keys)
+	// Drop runs when the member no longer has a replica, and can free its data. The end of the member
+	// drops nothing, because its next incarnation can use the data.
+	Drop func(partition PartitionID, keys Keys)
+	// Split runs in place of Drop when a partition was split, and the replica now counts for these
+	// parts. Their functions can run before this one.
+	Split func(partition PartitionID, keys Keys, parts map[PartitionID]Keys)
 }
 
 // Partition is a partition that this member owns.
@@ -48,12 +58,13 @@ type Owner struct {
 	session *Session
 	handler Handler
 	// ctx ends when the member can no longer own partitions.
-	ctx       context.Context
-	cancel    context.CancelFunc
-	tasks     sync.WaitGroup
-	done      chan struct{}
-	begun     signal
-	reportNow signal
+	ctx        context.Context
+	cancel     context.CancelFunc
+	tasks      sync.WaitGroup
+	done       chan struct{}
+	begun      signal
+	reportNow  signal
+	declineNow signal
 
 	// The session's mutex protects these, and the slots.
 	failure  *Error
@@ -62,6 +73,7 @@ type Owner struct {
 	slots    map[PartitionID]*slot
 	index    keyIndex[*slot]
 	loads    map[*Partition]uint64
+	ownLoad  *uint64
 }
 
 // holding is the part of a heartbeat's response about one member.
@@ -101,6 +113,7 @@ type slot struct {
 	until       deadlines
 	held        *Partition
 	stopPrepare context.CancelFunc
+	life
 }
 
 // Own runs the handler for the member's partitions, until it leaves or its session ends. It returns once
@@ -110,7 +123,7 @@ func (m *Member) Own(ctx context.Context, handler Handler) (*Owner, error) {
 	s := m.group.session
 	o := &Owner{
 		member: m, session: s, handler: handler,
-		done: make(chan struct{}), begun: newSignal(), reportNow: newSignal(),
+		done: make(chan struct{}), begun: newSignal(), reportNow: newSignal(), declineNow: newSignal(),
 		slots: map[PartitionID]*slot{}, loads: map[*Partition]uint64{},
 	}
 	if err := o.start(); err != nil {
@@ -154,6 +167,7 @@ func (o *Owner) start() *Error {
 	m.owner = o
 	o.ctx, o.cancel = context.WithCancel(s.ctx)
 	o.spawnLocked(o.report)
+	o.spawnLocked(o.keepDeclining)
 	o.spawnLocked(o.followMap)
 	s.spawnLocked(func() {
 		<-o.ctx.Done()
@@ -208,6 +222,7 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 	}
 	duties := make(map[PartitionID]duty, len(list.Partitions))
 	o.index = keyIndex[*slot]{}
+	var fresh []*slot
 	for _, listed := range list.Partitions {
 		duties[listed.Partition] = listed.duty
 		known := o.slots[listed.Partition]
@@ -216,13 +231,16 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 			if known.keys = (Keys{IsRange: true, First: uint64(listed.First), Last: uint64(listed.Last)}); listed.Name != nil {
 				known.keys = Keys{Name: *listed.Name}
 			}
-			o.slots[known.id] = known
+			o.slots[known.id], fresh = known, append(fresh, known)
 			o.spawnLocked(func() { o.work(known) })
 		}
 		o.index.add(known.keys, known)
 	}
 	o.index.sort()
 	for id, slot := range o.slots {
+		if duties[id] == (duty{}) && slot.duty != (duty{}) {
+			slot.life = life{isEnded: true, parts: split(slot, fresh)}
+		}
 		slot.assign(duties[id], until)
 	}
 	o.layout, o.isListed = list.Layout, true
@@ -244,6 +262,13 @@ func (s *slot) assign(next duty, until deadlines) {
 			held.end(ErrGrantLost.because("this member no longer owns partition %d", s.id))
 		}
 	}
+	if next != s.duty {
+		s.isFollowing, s.lags = false, s.lags && next.State == "follow"
+		if next.State == "follow" {
+			// After Unready, the same move can ask for another preparation.
+			s.completed = duty{}
+		}
+	}
 	if next != s.duty || next.State == "own" && s.held == nil {
 		s.wake.raise()
 	}
@@ -256,10 +281,26 @@ func (o *Owner) work(slot *slot) {
 	for {
 		s.mu.Lock()
 		switch current := slot.duty; {
+		case o.ctx.Err() == nil && slot.isEnded:
+			ended := slot.life
+			slot.isEnded, slot.completed = false, duty{}
+			s.mu.Unlock()
+			o.end(slot.id, slot.keys, ended)
+			continue
 		case o.ctx.Err() != nil || current == duty{}:
 			delete(o.slots, slot.id)
+			o.declineNow.raise()
 			s.mu.Unlock()
 			return
+		case slot.hasFailed:
+			o.reportNow.raise()
+		case current.State == "follow" && !slot.isFollowing:
+			slot.isFollowing = true
+			s.mu.Unlock()
+			if o.handler.Follow != nil {
+				o.handler.Follow(slot.id, slot.keys)
+			}
+			continue
 		case current.State == "own" && s.client.now().until(slot.until.jeopardy) > 0:
 			guard := Guard{fmt.Sprintf("%s/owners/%d", o.member.group.nodePath(), slot.id), current.Token}
 			slot.held = &Partition{tenure: s.holdLocked(guard, slot.until), ID: slot.id, Keys: slot.keys, owner: o}
@@ -316,7 +357,7 @@ func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
 	o.session.mu.Lock()
 	defer o.session.mu.Unlock()
 	if ctx.Err() == nil {
-		slot.completed = current
+		slot.completed, slot.lags = current, false
 		o.reportNow.raise()
 	}
 }
@@ -332,18 +373,23 @@ func (o *Owner) report() {
 		case <-o.ctx.Done():
 			return
 		}
+		o.declineNow.raise()
 		var ready, released, loads []object
+		var own object
 		s.mu.Lock()
 		for id, slot := range o.slots {
 			switch d := slot.duty; {
 			case d != slot.completed:
-			case d.State == "prepare":
+			case d.State == "prepare" && !slot.hasFailed:
 				ready = append(ready, object{"partition": id, "move": d.Move})
 			case d.State == "release":
 				released = append(released, object{"partition": id, "move": d.Move, "token": d.Token})
 			}
 		}
-		if len(o.loads) > 0 && time.Since(loadsSent) >= loadsEvery {
+		if (len(o.loads) > 0 || o.ownLoad != nil) && time.Since(loadsSent) >= loadsEvery {
+			if o.ownLoad != nil {
+				own = object{"incarnation": o.member.incarnation, "load": *o.ownLoad}
+			}
 			for partition, load := range o.loads {
 				loads = append(loads, object{"partition": partition.ID, "token": partition.Token(), "load": load})
 			}
@@ -361,6 +407,9 @@ func (o *Owner) report() {
 		// Loads are hints, so a failure is ignored.
 		for some := range slices.Chunk(loads, partitionsPerRequest) {
 			s.attempt(o.ctx, newRequest("POST", route+"/loads", object{"loads": some}), writePatience)
+		}
+		if own != nil {
+			s.attempt(o.ctx, newRequest("POST", route+"/loads", object{"loads": []object{}, "member": own}), writePatience)
 		}
 	}
 }
@@ -447,4 +496,15 @@ func (p *Partition) ReportLoad(load uint64) {
 		o.reportNow.raise()
 	}
 	o.loads[p] = load
+}
+
+// ReportMemberLoad sets the load of this member as a whole, such as its use of the processor, for
+// policies that need `members.load`.
+func (o *Owner) ReportMemberLoad(load uint64) {
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	if o.ownLoad == nil {
+		o.reportNow.raise()
+	}
+	o.ownLoad = &load
 }

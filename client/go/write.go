@@ -118,6 +118,8 @@ func (s *Session) exchange(w *write) response {
 	defer func() { s.number <- next }()
 
 	var pause backoff
+	// unserved is the refusal of a server whose release lacks the route.
+	var unserved *Error
 	for isUncertain := false; ; s.sleep(s.ctx, pause.next(retryPause)) {
 		if err := s.ended(); err != nil {
 			if isUncertain {
@@ -133,7 +135,17 @@ func (s *Session) exchange(w *write) response {
 			return response{err: s.interrupted(w.wanted, nil)}
 		}
 
-		result := s.attempt(s.ctx, w.request, writePatience)
+		sent := w.request
+		if unserved != nil {
+			// A newer server may have consumed the number. An empty write settles that at any server.
+			sent = newRequest("POST", "/v1/session/acknowledge", object{"waits": []uint64{}})
+			sent.number = w.number
+		}
+		result := s.attempt(s.ctx, sent, writePatience)
+		if unserved != nil && (result.isReply() || result.err != nil && result.err.Code == ErrNumberReused) {
+			next++
+			return response{err: unserved.unknown()}
+		}
 		if result.isReply() {
 			next++
 			if errors.Is(result.err.plain(), ErrGuardFailed) {
@@ -153,6 +165,8 @@ func (s *Session) exchange(w *write) response {
 		case !isUncertain || err.Code == ErrBadRequest || err.Code == ErrTooLarge:
 			// No attempt has consumed the number: every server refuses a malformed request.
 			return result
+		case err.Code == ErrNoRoute:
+			unserved = err
 		}
 		w.mu.Lock()
 		w.mayHaveEffect, w.last = isUncertain, result.err

@@ -45,6 +45,21 @@ func TestOnlyAReplyConsumesANumber(t *testing.T) {
 	Must(result(t))
 }
 
+func TestAnUncertainWriteThatAnOlderServerLacksBlocksNoOther(t *testing.T) {
+	m := newMock(t, 1)
+	m.answersBeats.Store(true)
+	result := m.set(background, "new")
+	m.expect(1, "new").drop()
+	m.expect(1, "new").respond(404, refusal(ErrNoRoute, false, false))
+	m.expect(1, "waits").respond(409, refusal(ErrNumberReused, false, false))
+	_, err := result(t)
+	Is(t, err, ErrNoRoute, ErrOutcomeUnknown)
+
+	result = m.set(background, "next")
+	m.expect(2, "next").reply(200, "{}")
+	Must(result(t))
+}
+
 func TestACancelledWriteKeepsItsNumberUntilItHasAReply(t *testing.T) {
 	m := newMock(t, 1)
 	m.answersBeats.Store(true)

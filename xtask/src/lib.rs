@@ -35,6 +35,8 @@ const GUESTS: &[(&str, &str, &str)] = &[
         LIB,
         "examples/custom-rebalancer",
     ),
+    ("example-newest-first", LIB, "examples/newest-first"),
+    ("example-local-health", LIB, "examples/local-health"),
     ("example-four-eyes", LIB, "examples/four-eyes"),
     ("example-reboot-permits", LIB, "examples/reboot-permits"),
     ("folkmoot-hostile", "--example=recipe", "for-tests/hostile"),

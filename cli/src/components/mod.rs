@@ -8,7 +8,8 @@ use std::path::Path;
 pub(crate) use folkmoot_admin::inspect::plugins::{
     describes_itself_as, label, names_of, with_digest,
 };
-use folkmoot_client::{Digest, PluginInfo, Session, Zxid};
+use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
+use serde_json::Value;
 use wasmparser::{Parser, Payload};
 use wit_component::ComponentEncoder;
 
@@ -121,19 +122,53 @@ pub(crate) async fn mount_at(
 }
 
 /// Finds a plugin as [`find`] does. A standard plugin is installed first, if the cluster has none of
-/// its name.
+/// its name, or only versions before the named one. Its name alone stands for the newest installed one.
 pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<Digest, Failure> {
     let Some(plugin) = Standard::named(wanted) else {
         return find(&session.plugins().await?, wanted);
     };
-    let installed = plugin.install(session).await?;
+    let installed = plugin.install(session, wanted).await?;
     match plugin.among(&installed).as_slice() {
         [renamed] if renamed.name != plugin.name => Ok(renamed.digest),
         _ => {
-            let nearest = plugin.nearest(wanted, installed.iter().map(label));
-            find(&installed, nearest.as_deref().unwrap_or(wanted))
+            let chosen = match wanted == plugin.name {
+                true => plugin.newest(&installed),
+                false => plugin.nearest(wanted, installed.iter().map(label)),
+            };
+            find(&installed, chosen.as_deref().unwrap_or(wanted))
         }
     }
+}
+
+/// Returns the configuration that a policy takes over from the one before it: that of any version of
+/// the same policy, and otherwise an empty one.
+pub(crate) async fn kept_configuration(
+    session: &Session,
+    before: Option<PolicyConfig>,
+    digest: Digest,
+) -> Result<String, Failure> {
+    let Some(before) = before else {
+        return Ok(String::new());
+    };
+    let is_kept =
+        before.digest == digest || share_a_name(&session.plugins().await?, before.digest, digest);
+    Ok(if is_kept {
+        before.configuration
+    } else {
+        String::new()
+    })
+}
+
+/// Compares the names in the descriptions too, because that of a file often contains the version.
+fn share_a_name(plugins: &[PluginInfo], one: Digest, other: Digest) -> bool {
+    let others = names_of(plugins, other);
+    names_of(plugins, one).into_iter().any(|one| {
+        let description = serde_json::from_str::<Value>(&one.description).unwrap_or_default();
+        let described = description.get("name").and_then(Value::as_str);
+        others.iter().any(|other| {
+            one.name == other.name || described.is_some_and(|name| describes_itself_as(other, name))
+        })
+    })
 }
 
 /// Finds a plugin by its name, by its name and version, or by the first digits of its digest.
@@ -212,6 +247,26 @@ mod tests {
         for unknown in ["barrier", "lock@3"] {
             let failure = find(&plugins, unknown).unwrap_err();
             assert_eq!(failure.code, Code::UnknownComponent);
+        }
+    }
+
+    #[test]
+    fn versions_of_a_policy_share_the_installed_or_the_described_name() {
+        let plugin = |(name, described): (&str, Option<&str>), bytes: &[u8]| PluginInfo {
+            digest: Digest::sha256(bytes),
+            name: name.to_owned(),
+            size: 1,
+            description: json!({ "name": described }).to_string(),
+        };
+        for (one, other, expected) in [
+            (("p-0.1.0", Some("p")), ("p-0.2.0", Some("p")), true),
+            (("p", Some("old")), ("p", Some("new")), true),
+            (("p", Some("p")), ("q", Some("q")), false),
+            (("p", None), ("q", None), false),
+        ] {
+            let plugins = [plugin(one, b"1"), plugin(other, b"2")];
+            let found = share_a_name(&plugins, plugins[0].digest, plugins[1].digest);
+            assert_eq!(found, expected, "{one:?} {other:?}");
         }
     }
 }

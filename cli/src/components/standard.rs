@@ -81,7 +81,7 @@ pub(crate) async fn install_all(session: &Session) -> Result<Vec<Provided>, Fail
         if let Some(path) = plugin.path() {
             mount = Some((path, plugin.mount(session, path).await?));
         }
-        plugin.install(session).await?;
+        plugin.install(session, plugin.name).await?;
         all.push(Provided {
             name: plugin.name,
             is_new: !plugin.is_among(&before),
@@ -238,14 +238,39 @@ impl Standard {
         !self.among(installed).is_empty()
     }
 
-    /// Installs the plugin, unless the cluster has one of this name. Returns all installed plugins.
-    pub(super) async fn install(self, session: &Session) -> Result<Vec<PluginInfo>, Failure> {
+    /// Returns the label of the newest installed version, unless another plugin has this name too.
+    pub(super) fn newest(self, installed: &[PluginInfo]) -> Option<String> {
+        let named = || installed.iter().filter(|plugin| plugin.name == self.name);
+        if !named().all(|plugin| super::describes_itself_as(plugin, self.name)) {
+            return None;
+        }
+        named()
+            .max_by_key(|plugin| numbers(&plugin.version()?))
+            .map(super::label)
+    }
+
+    /// Returns whether the cluster has no plugin of this name, or no version that stands for `wanted`.
+    fn is_missing(self, wanted: &str, installed: &[PluginInfo]) -> bool {
+        let is_upgrade = self.version_in(wanted).is_some()
+            && self.newest(installed).is_some()
+            && self
+                .nearest(wanted, installed.iter().map(super::label))
+                .is_none();
+        is_upgrade || !self.is_among(installed)
+    }
+
+    /// Installs the plugin, unless the cluster has one for `wanted`. Returns all installed plugins.
+    pub(super) async fn install(
+        self,
+        session: &Session,
+        wanted: &str,
+    ) -> Result<Vec<PluginInfo>, Failure> {
         let installed = session.plugins().await?;
-        if self.is_among(&installed) {
+        if !self.is_missing(wanted, &installed) {
             return Ok(installed);
         }
         let install = async |session: &Session| {
-            if !self.is_among(&session.plugins().await?) {
+            if self.is_missing(wanted, &session.plugins().await?) {
                 note(format!("installing the standard plugin {}", self.name));
                 session.install(self.component, self.name).await?;
             }
@@ -440,5 +465,31 @@ mod tests {
             assert_eq!(recipe.name, *name);
             assert!(wasmparser::Parser::is_component(recipe.component), "{name}");
         }
+    }
+
+    #[test]
+    fn only_a_named_version_is_installed_beside_an_earlier_one() {
+        let lock = Standard {
+            name: "lock",
+            version: "0.10.0",
+            component: &[],
+        };
+        let plugin = |described: &str, version: &str| PluginInfo {
+            digest: Digest::sha256(version.as_bytes()),
+            name: "lock".to_owned(),
+            size: 1,
+            description: serde_json::json!({"name": described, "version": version}).to_string(),
+        };
+        let missing = |installed: &[PluginInfo]| {
+            ["lock", "lock@0.1.0", "lock@0.10.0"].map(|wanted| lock.is_missing(wanted, installed))
+        };
+        assert_eq!(missing(&[]), [true; 3]);
+        assert_eq!(missing(&[plugin("lock", "0.2.0")]), [false, false, true]);
+        let both = [plugin("lock", "0.10.0"), plugin("lock", "0.2.0")];
+        assert_eq!(missing(&both), [false; 3]);
+        assert_eq!(lock.newest(&both).as_deref(), Some("lock@0.10.0"));
+        let foreign = [plugin("lock", "0.1.0"), plugin("mine", "0.2.0")];
+        assert_eq!(missing(&foreign), [false; 3]);
+        assert_eq!(lock.newest(&foreign), None);
     }
 }

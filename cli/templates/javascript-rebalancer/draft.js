@@ -4,15 +4,22 @@ import { NONE, read, write } from './policy.js';
 
 const WEIGHTS = ['weight', 'weight-2', 'weight-3', 'weight-4'];
 const CAPACITIES = ['capacity', 'capacity-2', 'capacity-3', 'capacity-4'];
+// The reasons for missing replicas, which follow the policy's own one in the table `reasons`.
+const UNPLACED = ['its pinned member cannot hold it', 'it is frozen', 'no member can hold it'];
 
 // A plan. It begins with the replicas that can stay where they are.
 export class Draft {
   constructor(tables) {
     const rows = read(tables);
     this.members = rows.members.map(readMember);
+    for (const { member, name, value } of rows.meta ?? []) {
+      this.members[member].meta.set(name, value);
+    }
+    // The time of the request, in milliseconds on the clock of the columns `since`.
+    this.now = rows.request?.[0]?.now ?? 0;
     this.partitions = rows.partitions.map((cells, row) => ({
       row,
-      // All columns of the table `partitions`, such as `label`, `load` and `replicas`.
+      // All columns of the table `partitions`, such as `name`, `label`, `load` and `since`.
       cells,
       frozen: (cells.flags & 1) === 1,
       // The only member that may own it.
@@ -24,6 +31,8 @@ export class Draft {
       // The members that are up to date, and those that are allowed to hold it (all if it is empty).
       ready: [],
       allowed: [],
+      // The member to which a move has failed recently.
+      failedAt: undefined,
     }));
     for (const cells of rows.replicas) {
       const partition = this.partitions[cells.partition];
@@ -42,6 +51,9 @@ export class Draft {
 
     const holders = this.partitions.map((partition) => [...partition.before]);
     for (const { partition, from, to, state } of rows.moves ?? []) {
+      if (state === 1) {
+        this.partitions[partition].failedAt = this.members[to];
+      }
       // A move in progress counts as completed.
       if (state === 0 && this.members[to].accepts) {
         completeMove(holders[partition], this.members[from], this.members[to]);
@@ -102,26 +114,59 @@ export class Draft {
     }
   }
 
-  // Returns the plan as tables. Operators see the reason.
-  tables(reason) {
-    const assigned = [];
-    const unplaced = [];
-    for (const partition of this.partitions) {
-      chooseOwner(partition);
-      const { row, members, before } = partition;
-      const wanted = partition.cells.replicas;
-      const waits = waitsForPin(partition);
-      if (members.length < wanted || waits) {
-        unplaced.push({ partition: row, missing: Math.max(wanted - members.length, 1) });
-      }
+  // Returns the members to which a replica can move.
+  targets(partition, source) {
+    if (partition.frozen || partition.pin || !source.accepts) {
+      return [];
+    }
+    const members = partition.members.filter((member) => member !== source);
+    return this.candidates({ ...partition, members }).filter((member) => member !== source);
+  }
+
+  // Moves a replica to one of its targets. The owner's replica stays the owner's.
+  move(partition, source, target) {
+    const at = partition.members.indexOf(source);
+    this.remove(partition, source);
+    this.add(partition, target);
+    partition.members.splice(at, 0, partition.members.pop());
+  }
+
+  // Returns the followers that can become the owner.
+  successors({ frozen, pin, members: [owner, ...followers] }) {
+    return frozen || pin || !owner?.accepts ? [] : followers.filter((member) => member.accepts);
+  }
+
+  // Makes one of the successors the owner.
+  makeOwner({ members }, member) {
+    members.unshift(...members.splice(members.indexOf(member), 1));
+  }
+
+  // Returns the partitions that the plan changes.
+  changes() {
+    this.partitions.forEach(chooseOwner);
+    return this.partitions.filter((partition) => {
+      const { members, before, cells } = partition;
       // A partition gives up a replica only if another one takes its place.
       const present = before.filter((member) => !member.gone).length;
-      const isBetter = members.length > 0 && members.length >= Math.min(present, wanted);
+      const isBetter = members.length > 0 && members.length >= Math.min(present, cells.replicas);
       const isSame =
         members.length === before.length && members.every((member, at) => member === before[at]);
       const isFixed = partition.frozen && before[0]?.live;
-      if (isBetter && !waits && !isFixed && !isSame) {
-        assigned.push(partition);
+      return isBetter && !waitsForPin(partition) && !isFixed && !isSame;
+    });
+  }
+
+  // Returns the plan as tables. Operators see the reason. A policy that moves a little at a time
+  // asks with `againMs` to be called again.
+  tables(reason, againMs) {
+    const assigned = this.changes();
+    const unplaced = [];
+    for (const partition of this.partitions) {
+      const missing = partition.cells.replicas - partition.members.length;
+      const waits = waitsForPin(partition);
+      if (missing > 0 || waits) {
+        const why = waits ? 1 : partition.frozen ? 2 : 3;
+        unplaced.push({ partition: partition.row, missing: Math.max(missing, 1), reason: why });
       }
     }
     const assign = write(
@@ -140,8 +185,9 @@ export class Draft {
     assign.columns.push({ name: 'members.offsets', data: { tag: 'u32s', val: offsets } });
     return [
       assign,
-      write('unplaced', { partition: 'u32s', missing: 'u32s' }, unplaced),
-      write('reasons', { text: 'strings' }, [{ text: reason }]),
+      write('unplaced', { partition: 'u32s', missing: 'u32s', reason: 'u32s' }, unplaced),
+      write('reasons', { text: 'strings' }, [reason, ...UNPLACED].map((text) => ({ text }))),
+      write('again', { after: 'u64s' }, againMs === undefined ? [] : [{ after: againMs }]),
     ];
   }
 
@@ -162,8 +208,10 @@ export class Draft {
 function readMember(cells, row) {
   return {
     row,
-    // All columns of the table `members`.
+    // All columns of the table `members`, such as `since`, `failures` and `load`.
     cells,
+    // The metadata with which it has joined, such as its version. It is empty unless it is live.
+    meta: new Map(),
     zone: (cells.topology ?? '').split('/')[0] || cells.name,
     // An absent member is neither live nor gone. It keeps its replicas, because it may return.
     live: cells.live === 1,

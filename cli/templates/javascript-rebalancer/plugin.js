@@ -44,7 +44,49 @@ export const planner = {
           draft.add(partition, candidates.find((member) => member.count === fewest));
         }
       }
-      return draft.tables('the member with the fewest partitions');
+      // A new member gets its share: replicas move while one member has two more than another.
+      for (let hasMoved = true; hasMoved; ) {
+        hasMoved = false;
+        for (const partition of draft.partitions) {
+          // Followers move first, because a change of the owner interrupts its clients.
+          for (const source of [...partition.members].reverse()) {
+            const limit = Math.min(source.count - 1, settings.at_most);
+            const hasRoom = (member) => member.accepts && member.count < limit;
+            const targets = draft.members.some(hasRoom) ? draft.targets(partition, source) : [];
+            const [target] = targets.filter(hasRoom).sort((a, b) => a.count - b.count);
+            if (target) {
+              draft.move(partition, source, target);
+              hasMoved = true;
+            }
+          }
+        }
+      }
+      balanceOwners(draft);
+      // These moves can make room for further ones, so ask to be called again.
+      const againMs = draft.changes().length > 0 ? 5000 : undefined;
+      return draft.tables('the member with the fewest partitions', againMs);
     });
   },
 };
+
+// Makes a follower the owner while it owns at least two partitions fewer.
+function balanceOwners(draft) {
+  const partitions = draft.partitions.filter(({ members }) => members.length > 0);
+  const owned = draft.members.map(() => 0);
+  for (const { members } of partitions) {
+    owned[members[0].row] += 1;
+  }
+  for (let hasMoved = true; hasMoved; ) {
+    hasMoved = false;
+    for (const partition of partitions) {
+      const [owner] = partition.members;
+      const [successor] = draft.successors(partition).sort((a, b) => owned[a.row] - owned[b.row]);
+      if (successor && owned[successor.row] + 1 < owned[owner.row]) {
+        owned[owner.row] -= 1;
+        owned[successor.row] += 1;
+        draft.makeOwner(partition, successor);
+        hasMoved = true;
+      }
+    }
+  }
+}

@@ -2,13 +2,15 @@
 
 from dataclasses import dataclass, field
 
-from wit_world.imports.tables import Column, Data_Strings, Data_U32s, Table
+from wit_world.imports.tables import Column, Data_Strings, Data_U32s, Data_U64s, Table
 
 from policy import NONE, read, write
 
 WEIGHTS = ["weight", "weight-2", "weight-3", "weight-4"]
 CAPACITIES = ["capacity", "capacity-2", "capacity-3", "capacity-4"]
 UNLIMITED = 2**64 - 1
+# The reasons for missing replicas, which follow the policy's own one in the table `reasons`.
+UNPLACED = ["its pinned member cannot hold it", "it is frozen", "no member can hold it"]
 
 
 @dataclass(eq=False)
@@ -16,7 +18,7 @@ class Member:
     """A member of the group."""
 
     row: int
-    # All columns of the table `members`.
+    # All columns of the table `members`, such as `since`, `failures` and `load`.
     cells: dict
     zone: str
     # An absent member is neither live nor gone. It keeps its replicas, because it may return.
@@ -25,6 +27,8 @@ class Member:
     # Whether it can keep its replicas, and whether it can get new ones.
     keeps: bool
     accepts: bool
+    # The metadata with which it has joined, such as its version. It is empty unless it is live.
+    meta: dict[str, str] = field(default_factory=dict)
     # The number of replicas that it holds after the plan.
     count: int = 0
     # The weight that it carries until the plan is carried out, in each dimension.
@@ -36,7 +40,7 @@ class Partition:
     """A partition."""
 
     row: int
-    # All columns of the table `partitions`, such as `label`, `load` and `replicas`.
+    # All columns of the table `partitions`, such as `name`, `label`, `load` and `since`.
     cells: dict
     frozen: bool
     # The only member that may own it.
@@ -48,6 +52,8 @@ class Partition:
     # The members that are up to date, and those that are allowed to hold it (all if it is empty).
     ready: list[Member] = field(default_factory=list)
     allowed: list[Member] = field(default_factory=list)
+    # The member to which a move has failed recently.
+    failed_at: Member | None = None
 
 
 class Draft:
@@ -56,6 +62,10 @@ class Draft:
     def __init__(self, tables: list[Table]):
         rows = read(tables)
         self.members = [read_member(row, cells) for row, cells in enumerate(rows["members"])]
+        for cells in rows.get("meta", []):
+            self.members[cells["member"]].meta[cells["name"]] = cells["value"]
+        # The time of the request, in milliseconds on the clock of the columns `since`.
+        self.now: int = next(iter(rows.get("request", [])), {}).get("now", 0)
         self.partitions = [
             Partition(
                 row,
@@ -77,6 +87,8 @@ class Draft:
 
         holders = [list(partition.before) for partition in self.partitions]
         for cells in rows.get("moves", []):
+            if cells["state"] == 1:
+                self.partitions[cells["partition"]].failed_at = self.members[cells["to"]]
             # A move in progress counts as completed.
             if cells["state"] == 0 and self.members[cells["to"]].accepts:
                 source = self.members[cells["from"]] if cells["from"] != NONE else None
@@ -123,21 +135,61 @@ class Draft:
         if member not in partition.before:
             carry(member, partition, -1)
 
-    def tables(self, reason: str) -> list[Table]:
-        """Returns the plan as tables. Operators see the reason."""
-        assigned, unplaced = [], []
+    def targets(self, partition: Partition, source: Member) -> list[Member]:
+        """Returns the members to which a replica can move."""
+        if partition.frozen or partition.pin or not source.accepts:
+            return []
+        at = partition.members.index(source)
+        del partition.members[at]
+        others = [member for member in self.candidates(partition) if member is not source]
+        partition.members.insert(at, source)
+        return others
+
+    def move(self, partition: Partition, source: Member, target: Member) -> None:
+        """Moves a replica to one of its targets. The owner's replica stays the owner's."""
+        at = partition.members.index(source)
+        self.remove(partition, source)
+        self.add(partition, target)
+        partition.members.insert(at, partition.members.pop())
+
+    def successors(self, partition: Partition) -> list[Member]:
+        """Returns the followers that can become the owner."""
+        members = partition.members
+        if partition.frozen or partition.pin or not members or not members[0].accepts:
+            return []
+        return [member for member in members[1:] if member.accepts]
+
+    def make_owner(self, partition: Partition, member: Member) -> None:
+        """Makes one of the successors the owner."""
+        partition.members.remove(member)
+        partition.members.insert(0, member)
+
+    def changes(self) -> list[Partition]:
+        """Returns the partitions that the plan changes."""
+        changed = []
         for partition in self.partitions:
             choose_owner(partition)
             has, wanted = len(partition.members), partition.cells["replicas"]
-            waits = waits_for_pin(partition)
-            if has < wanted or waits:
-                unplaced.append({"partition": partition.row, "missing": max(wanted - has, 1)})
             # A partition gives up a replica only if another one takes its place.
             present = sum(not member.gone for member in partition.before)
-            is_better = has > 0 and has >= min(present, wanted) and not waits
+            is_better = has > 0 and has >= min(present, wanted) and not waits_for_pin(partition)
             is_fixed = partition.frozen and partition.before and partition.before[0].live
             if is_better and not is_fixed and partition.members != partition.before:
-                assigned.append(partition)
+                changed.append(partition)
+        return changed
+
+    def tables(self, reason: str, again_ms: int | None = None) -> list[Table]:
+        """Returns the plan as tables. Operators see the reason. A policy that moves a little at a
+        time asks with `again_ms` to be called again."""
+        assigned, unplaced = self.changes(), []
+        for partition in self.partitions:
+            missing = partition.cells["replicas"] - len(partition.members)
+            waits = waits_for_pin(partition)
+            if missing > 0 or waits:
+                why = 1 if waits else 2 if partition.frozen else 3
+                unplaced.append(
+                    {"partition": partition.row, "missing": max(missing, 1), "reason": why}
+                )
         assign = write(
             "assign",
             {"partition": Data_U32s, "reason": Data_U32s},
@@ -152,8 +204,13 @@ class Draft:
         assign.columns.append(Column("members.offsets", Data_U32s(offsets)))
         return [
             assign,
-            write("unplaced", {"partition": Data_U32s, "missing": Data_U32s}, unplaced),
-            write("reasons", {"text": Data_Strings}, [{"text": reason}]),
+            write(
+                "unplaced",
+                {"partition": Data_U32s, "missing": Data_U32s, "reason": Data_U32s},
+                unplaced,
+            ),
+            write("reasons", {"text": Data_Strings}, [{"text": it} for it in [reason, *UNPLACED]]),
+            write("again", {"after": Data_U64s}, [] if again_ms is None else [{"after": again_ms}]),
         ]
 
     def lacks_any(self, partition: Partition) -> bool:

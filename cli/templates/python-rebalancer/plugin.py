@@ -1,6 +1,7 @@
 """Places each partition on the member that holds the fewest."""
 
 import json
+from collections import Counter
 
 from wit_world import exports
 from wit_world.imports.tables import Table
@@ -48,4 +49,36 @@ class Planner(exports.Planner):
                 if not candidates:
                     break
                 draft.add(partition, min(candidates, key=lambda member: member.count))
-        return draft.tables("the member with the fewest partitions")
+        # A new member gets its share: replicas move while one member has two more than another.
+        has_moved = True
+        while has_moved:
+            has_moved = False
+            for partition in draft.partitions:
+                # Followers move first, because a change of the owner interrupts its clients.
+                for source in partition.members[::-1]:
+                    limit = min(source.count - 1, at_most or source.count)
+                    if all(member.count >= limit for member in draft.members if member.accepts):
+                        continue
+                    targets = [it for it in draft.targets(partition, source) if it.count < limit]
+                    if targets:
+                        draft.move(partition, source, min(targets, key=lambda it: it.count))
+                        has_moved = True
+        balance_owners(draft)
+        # These moves can make room for further ones, so ask to be called again.
+        again_ms = 5000 if draft.changes() else None
+        return draft.tables("the member with the fewest partitions", again_ms)
+
+
+def balance_owners(draft: Draft) -> None:
+    """Makes a follower the owner while it owns at least two partitions fewer."""
+    owned = Counter(partition.members[0] for partition in draft.partitions if partition.members)
+    has_moved = True
+    while has_moved:
+        has_moved = False
+        for partition in draft.partitions:
+            successor = min(draft.successors(partition), key=lambda it: owned[it], default=None)
+            if successor and owned[successor] + 1 < owned[partition.members[0]]:
+                owned[partition.members[0]] -= 1
+                owned[successor] += 1
+                draft.make_owner(partition, successor)
+                has_moved = True

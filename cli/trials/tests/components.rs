@@ -1,7 +1,7 @@
 //! Rebalancers that are called with tables, as components are.
 
 use folkmoot_core::policy::{PolicyAnswer, PolicyFailure, Table};
-use folkmoot_sdk::rebalancer::{Input, MemberRow, Plan, Row};
+use folkmoot_sdk::rebalancer::{Input, MemberRow, MoveState, PartitionRow, Plan, Row};
 use folkmoot_test_kernel::tables::{from_sdk, to_sdk};
 use folkmoot_trials::rebalancing::{
     Measures, Options, POLICIES, Policy, TRACES, Trace, component, run,
@@ -17,12 +17,16 @@ fn judge(ask: impl FnMut(Vec<Table>) -> PolicyAnswer) -> Measures {
 }
 
 fn zone_loss() -> Trace {
+    trace("zone-loss")
+}
+
+fn trace(wanted: &str) -> Trace {
     let options = Options {
         members: 6,
         partitions: 24,
         seed: 1,
     };
-    let churn = TRACES.into_iter().find(|(name, _)| *name == "zone-loss");
+    let churn = TRACES.into_iter().find(|(name, _)| *name == wanted);
     Trace::new(churn.expect("a known trace"), &options)
 }
 
@@ -86,4 +90,45 @@ fn a_policy_that_fails_moves_nothing() {
     assert_eq!(measures.moves, 0);
     let reason = "the policy is loading".to_owned();
     assert_eq!(measures.refusal, Some((0, reason)));
+}
+
+/// Returns the inputs of `sticky-balanced`, whose plans get this `again`.
+fn inputs(churn: &str, again_ms: Option<u64>) -> Vec<Input> {
+    let mut inputs = Vec::new();
+    let measures = run(&trace(churn), "mine", &mut |input| {
+        inputs.push(input.clone());
+        let mut plan = policy("sticky-balanced")(input)?;
+        plan.again_ms = again_ms;
+        Ok(plan)
+    });
+    assert_eq!(measures.refusal, None);
+    inputs
+}
+
+#[test]
+fn a_policy_gets_names_metadata_times_loads_and_failures() {
+    let (inputs, sick) = (inputs("sick-member", None), MemberRow(6));
+    let joined = Vec::from_iter(inputs.iter().filter(|input| input.members().len() == 7));
+    let first = joined[0];
+    let partition = first.partition_details(PartitionRow(3));
+    assert_eq!(partition.name, "partition-3");
+    assert!((1..first.members()[sick].since_ms).contains(&partition.since_ms));
+    assert_eq!(first.meta(sick, "version"), Some("1"));
+    let load = |member| first.member_details(member).load.map(|load| load.value);
+    assert_eq!([MemberRow(0), sick].map(load), [Some(4.0), Some(0.0)]);
+
+    let mut moves = joined.iter().flat_map(|input| input.moves());
+    assert!(moves.any(|it| it.state == MoveState::Failed && it.to == sick));
+    let failures = joined.iter().map(|it| it.member_details(sick).failures);
+    assert!(failures.max() >= Some(2), "the kernel tries it again");
+}
+
+#[test]
+fn a_policy_is_called_again_after_minutes() {
+    let inputs = inputs("slow-growth", Some(120_000));
+    let pauses = inputs
+        .windows(2)
+        .map(|pair| pair[1].request.now_ms - pair[0].request.now_ms);
+    let longest = pauses.max().expect("several plans");
+    assert!((120_000..125_000).contains(&longest), "{longest}");
 }

@@ -6,11 +6,11 @@
 //! earlier than one session timeout after the leader applied the revoke. By then, the lease has
 //! expired.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+mod table;
 
-use folkmoot_mutation::{self as mutation, Mutation};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
 use folkmoot_proto::client::Guard;
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{
@@ -19,15 +19,15 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{Tick, Zxid};
 
+use self::table::{Held, Revoke};
+pub use self::table::{SharedTable, Table};
 use super::Lease;
 use super::copies::{ChangedPartitions, FullMap, Keys};
+use super::replicas::{Replicas, Role, overlap};
 
 /// The maximum number of acknowledgements that wait for the map. With the default session timeout,
 /// that is about two minutes of heartbeats.
 const ACKNOWLEDGEMENTS_MAX: usize = 64;
-
-/// The time after which a report is repeated if the map does not reflect it, in milliseconds.
-const REPORT_AGAIN_MS: u64 = 1000;
 
 /// The interval between reports of loads, in milliseconds.
 const LOADS_MS: u64 = 5000;
@@ -90,6 +90,22 @@ pub enum OwnerEvent {
         token: Zxid,
         gains: u64,
     },
+    /// The replica is ready, and another member owns the partition or will.
+    Follow {
+        partition: PartitionId,
+        key: PartitionKey,
+    },
+    /// The member no longer has a replica.
+    Dropped {
+        partition: PartitionId,
+        key: PartitionKey,
+    },
+    /// The partition no longer exists. The member has replicas of these parts in its place.
+    Split {
+        partition: PartitionId,
+        key: PartitionKey,
+        parts: Vec<(PartitionId, PartitionKey)>,
+    },
     /// No more events follow.
     Ended(HolderEnd),
 }
@@ -105,191 +121,6 @@ pub enum HolderEnd {
     Refused {
         reason: String,
     },
-}
-
-#[derive(Clone, Debug)]
-struct Held {
-    grant: Grant,
-    /// Whether the owner was notified that it owns the partition.
-    gained: bool,
-    /// The number of these notifications. There can be several, because an acknowledgement can
-    /// extend a lease that has already expired.
-    gains: u64,
-    revoke: Option<Revoke>,
-    released: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Revoke {
-    movement: Zxid,
-    /// The end of the lease at the time of the revoke.
-    lease_end: Option<Tick>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct DueReport {
-    report: PartitionReport,
-    sent: Option<Tick>,
-}
-
-/// The owned partitions, for all threads.
-#[derive(Debug, Default)]
-pub struct Table {
-    /// The end of the lease, except for revoked partitions. `None` before the first extension.
-    lease_end: Option<Tick>,
-    pub layout: Zxid,
-    held: BTreeMap<PartitionId, Held>,
-    keys: Keys,
-    /// Reports that are repeated until the map reflects them.
-    due: BTreeMap<PartitionId, DueReport>,
-    /// The latest load of each partition.
-    loads: BTreeMap<PartitionId, u64>,
-}
-
-/// A table that the session's task writes and the handles read.
-#[derive(Clone, Debug, Default)]
-pub struct SharedTable(Arc<RwLock<Table>>);
-
-impl SharedTable {
-    pub fn read(&self) -> RwLockReadGuard<'_, Table> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub fn write(&self) -> RwLockWriteGuard<'_, Table> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Table {
-    /// Returns the grant of a partition, if its lease is valid at `now` and it was not released.
-    pub fn owned(&self, partition: PartitionId, now: Tick) -> Option<&Grant> {
-        let held = self.held.get(&partition)?;
-        (self.is_live(held, now) && !held.released).then_some(&held.grant)
-    }
-
-    /// Returns the same grant as [`Self::owned`], and the end of its lease.
-    pub fn owned_until(&self, partition: PartitionId, now: Tick) -> Option<(&Grant, Tick)> {
-        let end = self.lease_of(self.held.get(&partition)?)?;
-        Some((self.owned(partition, now)?, end))
-    }
-
-    /// Returns the grant for the partition that contains a key.
-    pub fn owned_key(&self, key: &[u8], now: Tick) -> Option<&Grant> {
-        self.owned(self.keys.find(key)?, now)
-    }
-
-    /// Returns the grants of all owned partitions.
-    pub fn grants(&self, now: Tick) -> impl Iterator<Item = &Grant> {
-        let live = move |held: &&Held| self.is_live(held, now) && !held.released;
-        self.held.values().filter(live).map(|held| &held.grant)
-    }
-
-    /// Releases a partition that is being revoked, after its owner has stopped. `gains` is the last
-    /// gain that the owner had handled. If the owner has been notified of another gain since, the
-    /// partition is not released yet: the owner first handles that gain and its revoke.
-    pub fn release(&mut self, partition: PartitionId, token: Zxid, gains: u64) {
-        let Some(held) = self.held.get_mut(&partition) else {
-            return;
-        };
-        let is_last = held.grant.token == token && held.gains == gains;
-        let Some(revoke) = held.revoke.filter(|_| is_last) else {
-            return;
-        };
-        held.released = true;
-        self.add_report(PartitionReport::Released {
-            partition,
-            movement: revoke.movement,
-            token,
-        });
-    }
-
-    /// Reports that a replica is up to date.
-    pub fn prepared(&mut self, partition: PartitionId, movement: Zxid) {
-        self.add_report(PartitionReport::Ready {
-            partition,
-            movement,
-        });
-    }
-
-    fn add_report(&mut self, report: PartitionReport) {
-        let sent = None;
-        self.due
-            .insert(partition_of(&report), DueReport { report, sent });
-    }
-
-    /// Returns at most `count` reports that are due at `now`.
-    pub fn take_reports(&mut self, now: Tick, count: usize) -> Vec<PartitionReport> {
-        let is_due = |due: &&mut DueReport| {
-            due.sent
-                .is_none_or(|sent| sent.plus_millis(REPORT_AGAIN_MS) <= now)
-        };
-        let due = self.due.values_mut().filter(is_due).take(count);
-        due.map(|due| {
-            due.sent = Some(now);
-            due.report
-        })
-        .collect()
-    }
-
-    /// Returns the time at which the next report is due.
-    pub fn reports_at(&self) -> Option<Tick> {
-        let at = |due: &DueReport| {
-            due.sent
-                .map_or(Tick::ZERO, |sent| sent.plus_millis(REPORT_AGAIN_MS))
-        };
-        self.due.values().map(at).min()
-    }
-
-    /// Records the load of an owned partition. Returns whether it is the first recorded load.
-    pub fn measured(&mut self, partition: PartitionId, load: u64, now: Tick) -> bool {
-        if self.owned(partition, now).is_none() {
-            return false;
-        }
-        let is_first = self.loads.is_empty();
-        self.loads.insert(partition, load);
-        is_first
-    }
-
-    /// Returns the loads of at most `count` owned partitions after `after`.
-    fn loads(&self, after: Option<PartitionId>, now: Tick, count: usize) -> Vec<PartitionLoad> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let known = self.loads.range((from, Bound::Unbounded));
-        let owned = known.filter_map(|(partition, load)| {
-            let token = self.owned(*partition, now)?.token;
-            Some(PartitionLoad {
-                partition: *partition,
-                token,
-                load: *load,
-            })
-        });
-        owned.take(count).collect()
-    }
-
-    fn lease_of(&self, held: &Held) -> Option<Tick> {
-        let revoke = held
-            .revoke
-            .filter(|_| !mutation::is_on(Mutation::LeaseThroughRevoke));
-        revoke.map_or(self.lease_end, |of| of.lease_end)
-    }
-
-    fn is_live(&self, held: &Held, now: Tick) -> bool {
-        self.lease_of(held).is_some_and(|over| now < over)
-    }
-
-    fn remove(&mut self, partition: PartitionId) -> Option<Held> {
-        let held = self.held.remove(&partition)?;
-        self.keys.remove(&held.grant.key, partition);
-        self.loads.remove(&partition);
-        Some(held)
-    }
-}
-
-fn partition_of(report: &PartitionReport) -> PartitionId {
-    match report {
-        PartitionReport::Ready { partition, .. } | PartitionReport::Released { partition, .. } => {
-            *partition
-        }
-    }
 }
 
 /// Tracks the partitions of one incarnation of a member (rule R34).
@@ -347,6 +178,7 @@ impl OwnershipTracker {
         let shared = self.table.clone();
         let mut table = shared.write();
         table.layout = map.layout;
+        table.readiness = map.map.as_ref().is_some_and(|it| it.config.readiness);
         self.changed = true;
         if !std::mem::replace(&mut self.began, true) {
             self.events.push(OwnerEvent::Began);
@@ -362,20 +194,24 @@ impl OwnershipTracker {
                 }
                 for partition in partitions {
                     self.apply_record(&mut table, *partition, map.partitions.get(partition), me);
+                    self.apply_role(&mut table, *partition, map, me);
                 }
             }
             ChangedPartitions::All => {
                 let known = table.held.keys().chain(self.preparing.keys());
-                let known: Vec<_> = known.chain(table.due.keys()).copied().collect();
+                let known = known.chain(table.due.keys()).copied();
+                let known = BTreeSet::from_iter(known.chain(table.replicas.partitions()));
                 for partition in known {
                     let record = map.partitions.get(&partition);
                     self.drop_stale(&mut table, partition, record, me);
                     if record.is_none() {
                         self.apply_record(&mut table, partition, None, me);
+                        self.apply_role(&mut table, partition, map, me);
                     }
                 }
                 for (partition, record) in &map.partitions {
                     self.apply_record(&mut table, *partition, Some(record), me);
+                    self.apply_role(&mut table, *partition, map, me);
                 }
             }
         }
@@ -432,6 +268,7 @@ impl OwnershipTracker {
                 grant,
                 gained: false,
                 gains: 0,
+                stopped: 0,
                 revoke: None,
                 released: false,
             };
@@ -463,6 +300,61 @@ impl OwnershipTracker {
                 }
             });
         }
+    }
+
+    /// Reports that the member has become a follower, or no longer has a replica.
+    fn apply_role(
+        &mut self,
+        table: &mut Table,
+        partition: PartitionId,
+        map: &FullMap,
+        me: Option<MemberIndex>,
+    ) {
+        // The end of the member drops nothing: its next incarnation can use the data.
+        let Some(me) = me else { return };
+        let own = (me, self.incarnation);
+        let is_ready = |record: &PartitionRecord| {
+            let mut replicas = record.assignment.replicas.iter();
+            replicas
+                .find(|it| (it.member, it.incarnation) == own)
+                .map(|it| it.ready)
+        };
+        let record = map.partitions.get(&partition);
+        if let Some((record, is_ready)) = record.zip(record.and_then(is_ready)) {
+            let role = match (table.held.contains_key(&partition), is_ready) {
+                (true, _) => Role::Owner,
+                (false, true) => Role::Follower,
+                (false, false) => Role::Preparing,
+            };
+            if table.replicas.set(partition, &record.key, role) && role == Role::Follower {
+                let key = record.key.clone();
+                self.events.push(OwnerEvent::Follow { partition, key });
+            }
+            return;
+        }
+        let Some((key, declined)) = table.replicas.remove(partition) else {
+            return;
+        };
+        let mut parts = Vec::new();
+        if record.is_none() && matches!(key, PartitionKey::Range { .. }) {
+            let own = map
+                .partitions
+                .iter()
+                .filter(|(_, it)| overlap(&key, &it.key) && is_ready(it).is_some());
+            parts.extend(own.map(|(part, record)| (*part, record.key.clone())));
+        }
+        if !parts.is_empty() {
+            let parts = parts.iter().map(|(part, _)| *part);
+            table.replicas.split(partition, &key, parts, &declined);
+        }
+        self.events.push(match parts.is_empty() {
+            true => OwnerEvent::Dropped { partition, key },
+            false => OwnerEvent::Split {
+                partition,
+                key,
+                parts,
+            },
+        });
     }
 
     /// Returns the token with which this incarnation owns a partition.
@@ -547,11 +439,12 @@ impl OwnershipTracker {
             !is_known(*position)
         });
         let extended = self.acknowledged.len() < before;
-        let changed = std::mem::take(&mut self.changed);
+        let changed = std::mem::take(&mut self.changed) || self.table.read().is_changed;
         if !extended && !changed && self.next.is_none_or(|at| now < at) {
             return;
         }
         let mut table = self.table.write();
+        table.is_changed = false;
         table.lease_end = self.lease.as_ref().map(Lease::expires_at);
         let mut changed = Vec::new();
         for (partition, held) in &table.held {
@@ -593,19 +486,26 @@ impl OwnershipTracker {
     /// Returns the time at which the next lease expires, when [`OwnershipTracker::settle`] must be
     /// called.
     pub(super) fn timeout(&self) -> Option<Tick> {
-        self.next
+        self.table
+            .read()
+            .is_changed
+            .then_some(Tick::ZERO)
+            .or(self.next)
     }
 
     /// Returns the loads for the next frame.
     pub(super) fn take_loads(&mut self, now: Tick) -> Vec<PartitionLoad> {
         let table = self.table.read();
         if self.loads_after.is_none() {
-            if now < self.loads_from || table.loads.is_empty() {
+            if now < self.loads_from || !table.has_loads() {
                 return Vec::new();
             }
             self.loads_from = now.plus_millis(LOADS_MS);
         }
-        let loads = table.loads(self.loads_after, now, MAP_NAMED_MAX);
+        let own = table.member_load.filter(|_| self.loads_after.is_none());
+        let mut loads =
+            Vec::from_iter(own.map(|it| PartitionLoad::for_member(self.incarnation, it)));
+        loads.extend(table.loads(self.loads_after, now, MAP_NAMED_MAX - loads.len()));
         let is_full = loads.len() == MAP_NAMED_MAX;
         self.loads_after = loads.last().filter(|_| is_full).map(|load| load.partition);
         loads
@@ -614,7 +514,7 @@ impl OwnershipTracker {
     /// Returns the time at which loads must be sent. `None` if they are already due and only wait
     /// for the stream.
     pub(super) fn loads_at(&self, now: Tick) -> Option<Tick> {
-        let is_later = now < self.loads_from && !self.table.read().loads.is_empty();
+        let is_later = now < self.loads_from && self.table.read().has_loads();
         is_later.then_some(self.loads_from)
     }
 
@@ -625,6 +525,7 @@ impl OwnershipTracker {
         table.keys = Keys::default();
         table.due.clear();
         table.loads.clear();
+        (table.replicas, table.member_load) = (Replicas::default(), None);
         let gained = held.values().filter(|held| held.gained && !held.released);
         self.events.extend(gained.map(|held| OwnerEvent::Lost {
             partition: held.grant.partition,

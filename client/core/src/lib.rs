@@ -21,6 +21,7 @@ mod maps;
 mod output;
 mod reads;
 mod renamed;
+mod replicas;
 mod requests;
 #[cfg(test)]
 mod tests;

@@ -23,6 +23,7 @@ type Event = (
     &'static str,
     Partition,
     Option<(String, u64)>,
+    Vec<Partition>,
     Option<Callback>,
 );
 
@@ -59,6 +60,16 @@ struct Handler {
 impl Handler {
     /// Returns whether Python's callback has succeeded.
     async fn call(&self, name: &'static str, of: Partition, guard: Option<(String, u64)>) -> bool {
+        self.call_with(name, of, guard, Vec::new()).await
+    }
+
+    async fn call_with(
+        &self,
+        name: &'static str,
+        of: Partition,
+        guard: Option<(String, u64)>,
+        parts: Vec<Partition>,
+    ) -> bool {
         let id = of.0;
         let turns = Arc::clone(lock(&self.turns).entry(id).or_default());
         let _turn = turns.lock_owned().await;
@@ -67,7 +78,7 @@ impl Handler {
             result: Mutex::new(Some(sender)),
             _turn,
         }));
-        let event: Event = (name, of, guard, Some(callback));
+        let event: Event = (name, of, guard, parts, Some(callback));
         self.sink.push(event);
         let mut abort = Abort(Some((&self.sink, id)));
         let succeeded = result.await.unwrap_or(false);
@@ -82,7 +93,7 @@ struct Abort<'a>(Option<(&'a Sink, u32)>);
 impl Drop for Abort<'_> {
     fn drop(&mut self) {
         if let Some((sink, id)) = self.0 {
-            let event: Event = ("abort", (id, None, None), None, None);
+            let event: Event = ("abort", (id, None, None), None, Vec::new(), None);
             sink.push(event);
         }
     }
@@ -100,9 +111,31 @@ impl PartitionHandler for Handler {
         }
     }
 
-    async fn assigned(&self, grant: &Grant) {
+    async fn try_assigned(&self, grant: &Grant) -> std::result::Result<(), PrepareError> {
         let (partition, guard) = owned(grant);
-        self.call("assigned", partition, Some(guard)).await;
+        match self.call("assigned", partition, Some(guard)).await {
+            true => Ok(()),
+            false => Err("`assigned` has raised an exception".into()),
+        }
+    }
+
+    async fn keep_following(&self, id: PartitionId, key: &PartitionKey) {
+        self.call("keep_following", partition(id, key), None).await;
+    }
+
+    async fn replica_dropped(&self, id: PartitionId, key: &PartitionKey) {
+        self.call("replica_dropped", partition(id, key), None).await;
+    }
+
+    async fn replica_split(
+        &self,
+        id: PartitionId,
+        key: &PartitionKey,
+        parts: &[(PartitionId, PartitionKey)],
+    ) {
+        let parts = parts.iter().map(|(id, key)| partition(*id, key)).collect();
+        self.call_with("replica_split", partition(id, key), None, parts)
+            .await;
     }
 
     async fn revoked(&self, id: PartitionId) {
@@ -173,6 +206,28 @@ impl Owner {
     fn report_load(&self, id: u32, load: u64) -> Result<()> {
         let report = |owner: &PartitionOwner| owner.report_load(PartitionId(id), load);
         self.0.read(report).map(drop)
+    }
+
+    fn fail(&self, id: u32) -> Result<()> {
+        self.0.read(|owner| owner.fail(PartitionId(id))).map(drop)
+    }
+
+    fn give_back(&self, id: u32) -> Result<()> {
+        self.0
+            .read(|owner| owner.give_back(PartitionId(id)))
+            .map(drop)
+    }
+
+    fn unready(&self, id: u32) -> Result<()> {
+        self.0
+            .read(|owner| owner.unready(PartitionId(id)))
+            .map(drop)
+    }
+
+    fn report_member_load(&self, load: u64) -> Result<()> {
+        self.0
+            .read(|owner| owner.report_member_load(load))
+            .map(drop)
     }
 
     fn close(&self) -> Result<()> {

@@ -88,6 +88,40 @@ def test_a_partition_moves_after_its_callback_has_returned(
     assert first.calls[-3:] == ["assigned", "revoked", "returns"]
 
 
+def test_a_partition_whose_callback_keeps_failing_goes_to_another_member(
+    session: Session, other: Session, group: str
+) -> None:
+    class Broken(Recorder):
+        def assigned(self, partition: OwnedPartition) -> None:
+            super().assigned(partition)
+            raise OSError("the disk is broken")
+
+    broken = Broken()
+    owner = session.group(group).join("a").partitions(broken)
+    until(lambda: "assigned" in broken.calls)
+    successor = other.group(group).join("b").partitions()
+    until(successor.owned)
+    assert owner.owned() == []
+    assert broken.calls[:8] == ["prepare"] * 2 + ["assigned", "lost"] * 3
+    assert broken.calls[2:] == ["assigned", "lost"] * broken.calls.count("assigned")
+
+
+def test_an_only_member_keeps_its_replica_while_its_callback_fails(
+    session: Session, group: str
+) -> None:
+    tokens: list[int] = []
+
+    class Recovering(folkmoot.PartitionHandler):
+        def assigned(self, partition: OwnedPartition) -> None:
+            tokens.append(partition.token)
+            if len(tokens) < 5:
+                raise OSError("the database is down")
+
+    owner = session.group(group).join("a").partitions(Recovering())
+    until(lambda: len(tokens) == 5)
+    assert tokens == [owner.owns(0).token] * 5
+
+
 def test_named_partitions(session: Session, folkmoot_server: Server, name: str) -> None:
     folkmoot_server.run("partition", "create", name, "--name=eu", "--name=us")
     owner = session.group(name).join("a").partitions()

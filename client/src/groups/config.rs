@@ -3,7 +3,7 @@
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::group::{GroupConfig, group_path};
-use folkmoot_proto::group_call::ConfigureGroup;
+use folkmoot_proto::group_call::{ConfigureGroup, CordonMember};
 use folkmoot_proto::released::{ReadRefusal, Refusal};
 use folkmoot_proto::reply::Outcome;
 use serde::de::DeserializeOwned;
@@ -36,6 +36,23 @@ impl Group {
         let group = self.name().to_owned();
         let call = KernelOperation::ConfigureGroup(ConfigureGroup { group, config });
         let (zxid, _) = self.call::<GroupConfig>(call).await?;
+        Ok(zxid)
+    }
+
+    /// Lets a member keep its partitions and get no new ones (`true`), or ends that (`false`). This survives
+    /// the member's restarts.
+    ///
+    /// # Errors
+    ///
+    /// The group has no such member, or a server has an earlier release (a rejection `upgrade-needed`).
+    pub async fn cordon(&self, id: &str, cordoned: bool) -> Result<Zxid, WriteError> {
+        let (group, member) = (self.name().to_owned(), id.to_owned());
+        let call = KernelOperation::CordonMember(CordonMember {
+            group,
+            member,
+            cordoned,
+        });
+        let (zxid, _) = self.call::<bool>(call).await?;
         Ok(zxid)
     }
 

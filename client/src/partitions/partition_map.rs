@@ -223,7 +223,7 @@ impl PartitionMap {
     }
 
     /// Freezes the map (`true`) or unfreezes it (`false`). A frozen map does not move partitions
-    /// for balance or for drains, but still replaces missing owners.
+    /// for balance, but still replaces missing owners and replicas, and completes drains.
     ///
     /// # Errors
     ///
@@ -262,6 +262,15 @@ impl PartitionMap {
             (_, Outcome::Planned(plan)) => Ok(plan),
             (_, other) => Err(unexpected_reply(&other).into()),
         }
+    }
+
+    /// Returns the plan that the kernel would make if the map had no policy, in JSON.
+    ///
+    /// # Errors
+    ///
+    /// The group has no map, or one of more than 16,384 partitions.
+    pub async fn plan_without_policy(&self) -> Result<String, WriteError> {
+        self.plan(Some(PolicyConfig::kernel())).await
     }
 
     /// Requests permission to stop all these members at the same time. The permit is valid for

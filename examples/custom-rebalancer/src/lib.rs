@@ -1,5 +1,7 @@
 //! A custom rebalancer. It fills up one member after the other, so that empty members can be shut
-//! down. The standard rebalancers spread partitions instead.
+//! down. It also empties the last member when the others have room.
+//!
+//! The standard rebalancers spread partitions instead.
 
 use core::cmp::Reverse;
 
@@ -48,7 +50,35 @@ impl Rebalancer for FillUp {
                 draft.place(partition.row, member);
             }
         }
+        while let Some(smaller) = self.without_last_member(&draft) {
+            draft = smaller;
+        }
         Ok(draft.into_plan("the fullest member that has room"))
+    }
+}
+
+impl FillUp {
+    /// Moves all replicas of the emptiest member to others that are in use. Returns none if one does
+    /// not fit, because moving only some would free no member.
+    fn without_last_member<'a>(&self, draft: &Draft<'a>) -> Option<Draft<'a>> {
+        let (input, mut draft) = (draft.input(), draft.clone());
+        let takers = input
+            .members()
+            .rows()
+            .filter(|it| input.members()[*it].takes());
+        let mut used = Vec::from_iter(takers.filter(|it| draft.held(*it).count > 0));
+        used.sort_by_key(|it| Reverse(draft.held(*it).count));
+        let last = used.pop()?;
+        for partition in input.partitions().map(|partition| partition.row) {
+            if draft.members_of(partition).contains(&last) {
+                let to = used.iter().copied().find(|to| {
+                    self.at_most.is_none_or(|most| draft.held(*to).count < most)
+                        && draft.can_move(partition, last, *to)
+                })?;
+                draft.shift(partition, last, to);
+            }
+        }
+        Some(draft)
     }
 }
 

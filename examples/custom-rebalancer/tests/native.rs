@@ -12,7 +12,7 @@ fn policy(configuration: &str) -> FillUp {
 
 #[test]
 fn partitions_of_a_lost_member_go_to_one_other_member() {
-    let policy = policy("");
+    let policy = policy(r#"{"at_most": 8}"#);
     let cluster = TestCluster::new(3, 12).lose("b").check(&policy);
     assert_eq!(cluster.moves(), 4);
     assert_eq!(cluster.counts(), [("a", 8), ("b", 0), ("c", 4)].into());
@@ -30,6 +30,20 @@ fn members_are_filled_up_one_after_the_other() {
         [("a", 6), ("b", 6)].into(),
         "the limit is exceeded evenly"
     );
+}
+
+#[test]
+fn a_member_is_emptied_only_if_the_others_have_room_for_all_its_replicas() {
+    for (configuration, counts) in [
+        (r#"{"at_most": 5}"#, [4, 4, 4]),
+        (r#"{"at_most": 7}"#, [7, 5, 0]),
+        ("", [12, 0, 0]),
+    ] {
+        let policy = policy(configuration);
+        let cluster = TestCluster::new(3, 12).check(&policy);
+        assert_eq!(Vec::from_iter(cluster.counts().into_values()), counts);
+        assert!(cluster.check(&policy).plan().is_empty());
+    }
 }
 
 #[test]

@@ -214,6 +214,20 @@ mutations! {
     ForgetFailures = "R41",
     /// A member that keeps restarting is awaited each time.
     AwaitFlapping = "R41",
+    /// A partition without an owner waits the whole prepare timeout for a member that has never got ready.
+    AwaitLateMember = "R41",
+    /// A member gets or keeps a partition that it has declined.
+    ForgetDeclines = "R41",
+    /// An owner loses a partition by a failure that it has reported as a follower.
+    FailWithoutToken = "R35",
+    /// A follower stays ready although it has withdrawn that.
+    StayReady = "R40",
+    /// A follower that lags during a move is dropped with the move, like an empty replica.
+    LagAsNewcomer = "R40",
+    /// The end of a move drops the replica of a member that has returned during it.
+    DropReturned = "R38",
+    /// A failure of a member's new process ends the lease of its former one.
+    FailWhileFenced = "R34",
     /// A suspect's replica is promoted although a healthy one is ready.
     PromoteSuspect = "R41",
     /// A plan waits only for the former owner, and not for the other replicas.

@@ -1,7 +1,8 @@
-//! The arguments and replies of the operations on a group and its map that need feature level 2.
+//! The arguments and replies of the operations on a group and its map that need feature level 2 or 3.
 
 use serde::{Deserialize, Serialize};
 
+use crate::Zxid;
 use crate::group::GroupConfig;
 use crate::partition::PartitionId;
 
@@ -95,6 +96,89 @@ pub struct DropPartitions {
 pub struct ConfigureGroup {
     pub group: String,
     pub config: GroupConfig,
+}
+
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct CordonMember {
+    pub group: String,
+    pub member: String,
+    pub cordoned: bool,
+}
+
+/// A member's reports that it cannot keep replicas as they are. Only its own session can send them.
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct DeclinePartitions {
+    pub group: String,
+    pub member: String,
+    pub declines: Vec<Decline>,
+}
+
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct Decline {
+    pub partition: PartitionId,
+    pub kind: DeclineKind,
+    /// The token of an owner that has failed. With it, the owner states that its work has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<Zxid>,
+}
+
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum DeclineKind {
+    /// The replica is useless. It is removed at once, and the member is avoided.
+    Failed,
+    /// The replica is to move to another member, as in a drain.
+    GiveBack,
+    /// A follower lags, and must not be promoted before it has prepared again.
+    Unready,
+    /// An owner cannot begin its work, although its data may be good. The member is avoided, and the partition
+    /// goes to a healthy follower, or moves like one that is given back.
+    Unserved,
 }
 
 /// The ids of the partitions that a request has named, in its order.

@@ -128,6 +128,8 @@ pub const PERMIT_MEMBERS_MAX: usize = 1024;
 pub const PERMIT_MS_MAX: u64 = 60 * 60 * 1000;
 /// Partitions in one request of an operator, one report of a member, or one frame of loads.
 pub const MAP_NAMED_MAX: usize = 4096;
+/// The maximum number of partitions that a member declines in one request, and that a map remembers.
+pub const MAP_DECLINED_MAX: usize = 256;
 /// Members in the list of those that are allowed to have a partition.
 pub const PARTITION_ALLOWED_MAX: usize = 64;
 /// Subscriptions to partition maps on one stream.

@@ -8,7 +8,10 @@ use folkmoot_proto::client::{
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::frame::{self, Frame};
 use folkmoot_proto::group::GroupConfig;
-use folkmoot_proto::group_call::{AddPartitions, ConfigureGroup, DropPartitions, NewPartition};
+use folkmoot_proto::group_call::{
+    AddPartitions, ConfigureGroup, CordonMember, Decline, DeclineKind, DeclinePartitions,
+    DropPartitions, NewPartition,
+};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::import::CopiedNode;
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
@@ -194,6 +197,33 @@ pub(crate) fn operations() -> Vec<(KernelOperation, (&'static str, Vec<u8>))> {
                 event: text("0f"),
             }),
             ("skip-event", br#"{"mount":"/a","event":"0f"}"#.into()),
+        ),
+        (
+            KernelOperation::DeclinePartitions(DeclinePartitions {
+                group: text("g"),
+                member: text("a"),
+                declines: vec![Decline {
+                    partition: folkmoot_proto::partition::PartitionId(1),
+                    kind: DeclineKind::GiveBack,
+                    token: None,
+                }],
+            }),
+            (
+                "decline-partitions",
+                br#"{"group":"g","member":"a","declines":[{"partition":1,"kind":"give-back"}]}"#
+                    .into(),
+            ),
+        ),
+        (
+            KernelOperation::CordonMember(CordonMember {
+                group: text("g"),
+                member: text("a"),
+                cordoned: true,
+            }),
+            (
+                "cordon-member",
+                br#"{"group":"g","member":"a","cordoned":true}"#.into(),
+            ),
         ),
         (
             KernelOperation::SetAccess { json: b"{}".into() },

@@ -14,7 +14,7 @@
 //! Leaders are balanced last. They change only among existing replicas, which moves no data.
 //!
 //! With `spread_labels`, members also exchange replicas, and then leaders, until each has its share
-//! of each label.
+//! of each label. With `require`, the partitions of a label are only on members with certain metadata.
 
 mod labels;
 mod leaders;
@@ -22,6 +22,8 @@ mod levels;
 mod replicas;
 mod shares;
 mod spread;
+
+use std::collections::BTreeMap;
 
 use folkmoot_sdk::rebalancer::prelude::*;
 use serde::Deserialize;
@@ -42,6 +44,8 @@ pub struct StickyBalanced {
     slack: f64,
     /// Whether each member also gets its share of the partitions of each label.
     spread_labels: bool,
+    /// By label, the metadata that a member needs for its partitions.
+    require: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Default for StickyBalanced {
@@ -49,6 +53,7 @@ impl Default for StickyBalanced {
         Self {
             slack: 0.1,
             spread_labels: false,
+            require: BTreeMap::new(),
         }
     }
 }
@@ -63,6 +68,10 @@ impl Rebalancer for StickyBalanced {
                 "properties": {
                     "slack": {"type": "number", "minimum": 0, "maximum": 1, "default": 0.1},
                     "spread_labels": {"type": "boolean", "default": false},
+                    "require": {
+                        "type": "object",
+                        "additionalProperties": {"type": "object", "additionalProperties": {"type": "string"}},
+                    },
                 },
                 "additionalProperties": false,
             }))
@@ -80,6 +89,12 @@ impl Rebalancer for StickyBalanced {
     }
 
     fn plan(&self, input: &Input) -> Result<Plan, Rejection> {
+        let suits = |label: &str, member| {
+            let mut required = self.require.get(label).into_iter().flatten();
+            required.all(|(name, value)| input.meta(member, name) == Some(value))
+        };
+        let restricted = (!self.require.is_empty()).then(|| input.restricted(suits));
+        let input = restricted.as_ref().unwrap_or(input);
         let labels = self.spread_labels.then(|| Labels::new(input)).flatten();
         let labels = labels.as_ref();
         let mut balancer = Balancer::new(Draft::keep(input), self.slack, labels);

@@ -4,4 +4,5 @@
 
 mod invariants;
 mod labels;
+mod require;
 mod targets;

@@ -1,5 +1,7 @@
 //! The builder of plans.
 
+mod excluded;
+
 use super::input::{
     Input, Intent, Liveness, Member, MoveState, Partition, PartitionSpec, Weights, allows,
 };
@@ -253,15 +255,18 @@ impl<'a> Draft<'a> {
         self.held[member].leads += 1;
     }
 
-    /// Converts the draft to a plan. Draining members keep replicas that have no other place.
+    /// Converts the draft to a plan. Draining members keep replicas that have no other place, and
+    /// so do members that [`Input::restricted`] excludes.
     /// `reason` explains the moves that only balance the load.
     #[must_use]
     pub fn into_plan(mut self, reason: &'static str) -> Plan {
         let mut plan = Plan::new();
+        let mut has_excluded = false;
         for partition in self.input.partitions() {
             self.keep_drained(&partition);
+            has_excluded |= self.keep_excluded(&partition);
         }
-        self.make_room_for_the_unplaced();
+        self.make_room_for_the_unplaced(has_excluded);
         for partition in self.input.partitions() {
             let target = self.targets.of(partition.row);
             let missing = u64::from(partition.copies).saturating_sub(target.len() as u64);
@@ -280,12 +285,12 @@ impl<'a> Draft<'a> {
     }
 
     /// A partition without a possible place stays where it is for now. Withdraws new replicas that
-    /// would exceed the capacity of a member together with such partitions.
-    fn make_room_for_the_unplaced(&mut self) {
+    /// would exceed the capacity of a member together with such partitions, or with excluded replicas.
+    fn make_room_for_the_unplaced(&mut self, mut has_excluded: bool) {
         let mut staying = Each::filled(self.input.members().len(), Weights::default());
         let mut counted = Each::filled(self.input.partitions().len(), false);
         loop {
-            let mut found = false;
+            let mut found = core::mem::take(&mut has_excluded);
             for partition in self.input.partitions() {
                 let row = partition.row;
                 let target = self.targets.of(row);
@@ -403,7 +408,7 @@ impl<'a> Draft<'a> {
         }
         let others = self.targets.of(partition).iter();
         let others = others.filter(|other| is_in_zone(**other)).count();
-        others + 1 < self.limit_of(spec.copies, self.input.allowed(partition))
+        others + 1 < self.limit_of(spec.copies, partition)
     }
 
     /// Returns how many more replicas the partition can have if the member gets one. One of them is
@@ -457,17 +462,18 @@ impl<'a> Draft<'a> {
         let others = others.filter(|other| **other != from && self.input.zone(**other) == zone);
         // One replica is always within the limit.
         let others = others.count();
-        others == 0 || others < self.limit_of(copies, self.input.allowed(partition))
+        others == 0 || others < self.limit_of(copies, partition)
     }
 
     /// Returns how many replicas of the partition can be in one zone: 1 if there are enough zones.
     #[must_use]
     pub fn zone_limit(&self, partition: &Partition) -> usize {
-        self.limit_of(partition.copies, partition.allowed)
+        self.limit_of(partition.copies, partition.row)
     }
 
     #[inline(always)]
-    fn limit_of(&self, copies: u32, allowed: &[MemberRow]) -> usize {
+    fn limit_of(&self, copies: u32, partition: PartitionRow) -> usize {
+        let allowed = self.input.allowed_by_kernel(partition);
         let zones = if allowed.is_empty() {
             self.zone_count
         } else {

@@ -1,10 +1,12 @@
 //! The input of a rebalancer: members, partitions, and the reason for the request.
 
+mod details;
 mod tables;
 
 use core::ops::Deref;
 use std::collections::BTreeSet;
 
+pub use self::details::{MemberDetails, PartitionDetails};
 use super::rows::{Each, MemberRow, PartitionRow, Row, ZoneRow};
 
 /// The number of dimensions in which weights and capacities are given, such as memory and requests.
@@ -62,7 +64,7 @@ pub struct Member {
     pub topology: String,
     /// The operator's request for the member.
     pub intent: Intent,
-    /// The maximum number of replicas that it can hold.
+    /// The maximum number of replicas that it can hold. The kernel sets none.
     pub max: Option<u32>,
 }
 
@@ -150,11 +152,11 @@ pub struct PartitionSpec {
     pub load: Option<Load>,
     /// The cost of moving a replica, in the unit of the group, such as bytes.
     pub move_cost: u64,
-    /// The time for which it has had no work, in milliseconds; 0 if it is not reported.
+    /// The time for which it has had no work, in milliseconds. The kernel reports none, so it is 0.
     pub idle_ms: u64,
     /// The only member that is allowed to own it.
     pub pin: Option<MemberRow>,
-    /// The member that should own it if all else is equal.
+    /// The member that should own it if all else is equal. The kernel names none.
     pub affinity: Option<MemberRow>,
     /// Whether it must stay where it is.
     pub frozen: bool,
@@ -290,6 +292,11 @@ pub struct Input {
     allowed: Vec<MemberRow>,
     allowed_offsets: Vec<u32>,
     moves: Vec<Move>,
+    member_details: Each<MemberRow, MemberDetails>,
+    partition_details: Each<PartitionRow, PartitionDetails>,
+    /// The policy's own lists of allowed members, and the list of each partition that has one.
+    restrictions: Vec<Vec<MemberRow>>,
+    restriction_of: Vec<Option<u32>>,
     /// The reason and the conditions of this request.
     pub request: Request,
 }
@@ -302,6 +309,10 @@ impl Input {
         let offsets = vec![0; partitions.len() + 1];
         let (zones, zone_count) = zones_of(&members);
         Self {
+            member_details: Each::filled(members.len(), MemberDetails::default()),
+            partition_details: Each::filled(partitions.len(), PartitionDetails::default()),
+            restrictions: Vec::new(),
+            restriction_of: Vec::new(),
             members: Each::of(members),
             zones,
             zone_count,
@@ -393,6 +404,16 @@ impl Input {
 
     #[inline]
     pub(super) fn allowed(&self, row: PartitionRow) -> &[MemberRow] {
+        let own = self.restriction_of.get(row.place()).copied().flatten();
+        match own.and_then(|own| self.restrictions.get(own as usize)) {
+            Some(members) => members,
+            None => self.allowed_by_kernel(row),
+        }
+    }
+
+    /// Only this list frees a partition from the kernel's rule for zones.
+    #[inline]
+    pub(super) fn allowed_by_kernel(&self, row: PartitionRow) -> &[MemberRow] {
         part(&self.allowed, &self.allowed_offsets, row)
     }
 

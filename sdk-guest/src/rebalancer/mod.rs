@@ -46,8 +46,8 @@ mod rows;
 pub use draft::{Draft, Held};
 pub use hash::mix;
 pub use input::{
-    DIMENSIONS, Input, Intent, Liveness, Load, Member, Mode, Move, MoveState, Partition,
-    PartitionSpec, Replica, Request, Role, WEIGHT_MAX, Weights,
+    DIMENSIONS, Input, Intent, Liveness, Load, Member, MemberDetails, Mode, Move, MoveState,
+    Partition, PartitionDetails, PartitionSpec, Replica, Request, Role, WEIGHT_MAX, Weights,
 };
 pub use plan::{Assignment, Plan, Score, Unplaced};
 pub use rows::{Each, MemberRow, PartitionRow, Row, ZoneRow};

@@ -4,11 +4,16 @@ use std::collections::BTreeMap;
 
 use folkmoot_sdk::rebalancer::prelude::Rejection;
 use folkmoot_sdk::rebalancer::{
-    Input, Intent, Liveness, Load, Member, MemberRow, PartitionRow, PartitionSpec, Plan,
-    Rebalancer, Replica, Request, Role, Row, mix,
+    Input, Intent, Liveness, Load, Member, MemberDetails, MemberRow, Move, MoveState,
+    PartitionDetails, PartitionRow, PartitionSpec, Plan, Rebalancer, Replica, Request, Role, Row,
+    mix,
 };
 
 use crate::plan::violations;
+
+/// The times for which the kernel keeps a failed move, and a member's failures after its last one.
+const FAILED_MOVE_MS: u64 = 10 * 60_000;
+const FAILURES_MS: u64 = 120 * 60_000;
 
 /// A group and its partitions, as a rebalancer sees them.
 ///
@@ -20,6 +25,10 @@ pub struct TestCluster {
     partitions: Vec<PartitionSpec>,
     replicas: Vec<Vec<Replica>>,
     allowed: Vec<Vec<MemberRow>>,
+    member_details: Vec<MemberDetails>,
+    partition_details: Vec<PartitionDetails>,
+    /// The last failed move of each partition, and its time.
+    failed_moves: BTreeMap<usize, (Move, u64)>,
     /// The reason and the conditions of the next request.
     pub request: Request,
     moves: usize,
@@ -58,6 +67,9 @@ impl TestCluster {
             partitions: (0..partitions).map(spec).collect(),
             replicas: vec![Vec::new(); partitions],
             allowed: vec![Vec::new(); partitions],
+            member_details: vec![MemberDetails::default(); members],
+            partition_details: vec![PartitionDetails::default(); partitions],
+            failed_moves: BTreeMap::new(),
             request: Request::default(),
             moves: 0,
             owner_moves: 0,
@@ -88,7 +100,9 @@ impl TestCluster {
     pub fn join(mut self, name: &str, zone: &str) -> Self {
         let mut member = Member::new(name, hash(name));
         zone.clone_into(&mut member.topology);
+        member.since_ms = self.request.now_ms;
         self.members.push(member);
+        self.member_details.push(MemberDetails::default());
         self
     }
 
@@ -96,7 +110,7 @@ impl TestCluster {
     #[must_use]
     pub fn lose(mut self, name: &str) -> Self {
         let row = self.row(name);
-        self.member(name).liveness = Liveness::Gone;
+        self.set_liveness(name, Liveness::Gone);
         for replicas in &mut self.replicas {
             replicas.retain(|replica| replica.member != row);
         }
@@ -106,14 +120,14 @@ impl TestCluster {
     /// Marks a member as absent, but expected to return.
     #[must_use]
     pub fn away(mut self, name: &str) -> Self {
-        self.member(name).liveness = Liveness::Away;
+        self.set_liveness(name, Liveness::Away);
         self
     }
 
     /// Marks a member as available again.
     #[must_use]
     pub fn back(mut self, name: &str) -> Self {
-        self.member(name).liveness = Liveness::Live;
+        self.set_liveness(name, Liveness::Live);
         self
     }
 
@@ -163,6 +177,73 @@ impl TestCluster {
         self
     }
 
+    /// Names a partition.
+    #[must_use]
+    pub fn named(mut self, partition: usize, name: &str) -> Self {
+        self.spec(partition);
+        if let Some(details) = self.partition_details.get_mut(partition) {
+            name.clone_into(&mut details.name);
+        }
+        self
+    }
+
+    /// Sets a value of a member's metadata. The policy sees it while the member is live.
+    #[must_use]
+    pub fn meta(mut self, member: &str, name: &str, value: &str) -> Self {
+        self.details(member)
+            .meta
+            .insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Reports the current load of a member as a whole.
+    #[must_use]
+    pub fn member_load(mut self, member: &str, value: f64) -> Self {
+        self.details(member).load = Some(Load { value, age_ms: 0 });
+        self
+    }
+
+    /// Records that the move of a partition to a member has just failed, by the member's fault.
+    #[must_use]
+    pub fn fail(mut self, member: &str, partition: usize) -> Self {
+        self.spec(partition);
+        let now_ms = self.request.now_ms;
+        let details = self.details(member);
+        (details.failures, details.failed_ms) = (details.failures + 1, now_ms);
+        let owner = self.replicas.get(partition).and_then(|it| it.first());
+        let last = self.failed_moves.values().map(|(it, _)| it.id).max();
+        let failed = Move {
+            id: last.unwrap_or(0) + 1,
+            partition: PartitionRow::at(partition),
+            from: owner.map(|it| it.member),
+            to: self.row(member),
+            state: MoveState::Failed,
+        };
+        self.failed_moves.insert(partition, (failed, now_ms));
+        self
+    }
+
+    /// Lets time pass. Members and partitions record when they have joined and moved. Loads age,
+    /// failed moves expire after ten minutes, and a member's failures two hours after its last one.
+    #[must_use]
+    pub fn advance_millis(mut self, millis: u64) -> Self {
+        let now_ms = self.request.now_ms.saturating_add(millis);
+        self.request.now_ms = now_ms;
+        let partitions = self.partitions.iter_mut().map(|it| &mut it.load);
+        let members = self.member_details.iter_mut().map(|it| &mut it.load);
+        for load in partitions.chain(members).flatten() {
+            load.age_ms = load.age_ms.saturating_add(millis);
+        }
+        self.failed_moves
+            .retain(|_, (_, at_ms)| now_ms.saturating_sub(*at_ms) < FAILED_MOVE_MS);
+        for details in &mut self.member_details {
+            if now_ms.saturating_sub(details.failed_ms) >= FAILURES_MS {
+                (details.failures, details.failed_ms) = (0, 0);
+            }
+        }
+        self
+    }
+
     /// Pins a partition: only this member is allowed to own it.
     #[must_use]
     pub fn pin(mut self, partition: usize, name: &str) -> Self {
@@ -184,7 +265,15 @@ impl TestCluster {
     /// Returns the input that the policy receives.
     #[must_use]
     pub fn input(&self) -> Input {
+        let mut details = self.member_details.clone();
+        for (member, details) in self.members.iter().zip(&mut details) {
+            if member.liveness != Liveness::Live {
+                (details.meta, details.load) = (BTreeMap::new(), None);
+            }
+        }
         let mut input = Input::new(self.members.clone(), self.partitions.clone())
+            .with_details(&details, &self.partition_details)
+            .with_moves(self.failed_moves.values().map(|(it, _)| *it).collect())
             .with_replicas(self.replicas.iter().map(Vec::as_slice))
             .with_allowed(self.allowed.iter().map(Vec::as_slice));
         input.request = self.request.clone();
@@ -281,7 +370,13 @@ impl TestCluster {
             let had = |member| replicas.iter().any(|replica| replica.member == member);
             self.moves += assignment.members.iter().filter(|it| !had(**it)).count();
             let owner = replicas.first().map(|replica| replica.member);
-            self.owner_moves += usize::from(owner != assignment.members.first().copied());
+            if owner != assignment.members.first().copied() {
+                self.owner_moves += 1;
+                if let Some(details) = self.partition_details.get_mut(assignment.partition.place())
+                {
+                    details.since_ms = self.request.now_ms;
+                }
+            }
             let members = assignment.members.iter().enumerate();
             *replicas = members
                 .map(|(place, member)| {
@@ -324,6 +419,22 @@ impl TestCluster {
             Some(member) => member,
             None => panic!("there is no member {name}"),
         }
+    }
+
+    #[track_caller]
+    fn details(&mut self, name: &str) -> &mut MemberDetails {
+        let row = self.row(name);
+        match self.member_details.get_mut(row.place()) {
+            Some(details) => details,
+            None => panic!("{name} has no details"),
+        }
+    }
+
+    #[track_caller]
+    fn set_liveness(&mut self, name: &str, liveness: Liveness) {
+        let now_ms = self.request.now_ms;
+        let member = self.member(name);
+        (member.liveness, member.since_ms) = (liveness, now_ms);
     }
 
     #[track_caller]

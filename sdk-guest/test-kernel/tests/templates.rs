@@ -1,5 +1,5 @@
 //! Compiles the Rust templates of `folkmoot plugin new`, and runs their own tests. Also runs the
-//! library `draft` of the other languages, without building a component.
+//! rebalancers of the other languages, without building a component.
 
 #![allow(unreachable_pub, reason = "in a project, they are libraries")]
 
@@ -23,14 +23,22 @@ const TABLES: &str = r#"{
 /// Runs a script that moves the replica to `b`, takes it away twice, and prints the counts of the
 /// members and the number of candidates.
 fn check_removal(program: &str, options: &[&str], script: &str) {
-    let output = match Command::new(program).args(options).arg(script).output() {
+    check_output(program, options, script, "0 1 0\n0 0 2\n");
+}
+
+fn check_output(program: &str, options: &[&str], argument: &str, expected: &str) {
+    let output = match Command::new(program).args(options).arg(argument).output() {
         Err(error) if error.kind() == ErrorKind::NotFound && std::env::var_os("CI").is_none() => {
             return eprintln!("skipped: {program} is not installed");
         }
         output => output.unwrap(),
     };
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.stdout, b"0 1 0\n0 0 2\n", "{errors}");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        expected,
+        "{errors}"
+    );
 }
 
 #[test]
@@ -65,4 +73,22 @@ draft.remove(partition, a); draft.add(partition, b); show()
 draft.remove(partition, b); draft.remove(partition, b); show()"
     );
     check_removal("python3", &["-c"], &script);
+}
+
+const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/templates");
+
+#[test]
+fn the_rebalancer_in_javascript_reads_facts_and_settles() {
+    let options = [
+        "--input-type=module",
+        "--eval",
+        include_str!("rebalancer.js"),
+    ];
+    check_output("node", &options, TEMPLATES, "ok\n");
+}
+
+#[test]
+fn the_rebalancer_in_python_reads_facts_and_settles() {
+    let options = ["-B", "-c", include_str!("rebalancer.py")];
+    check_output("python3", &options, TEMPLATES, "ok\n");
 }

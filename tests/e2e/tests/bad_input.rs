@@ -199,6 +199,22 @@ fn refuse_components(cli: &Cli, folder: &Path) {
     let missing = folder.join("missing.wasm");
     cli.run(&["plugin", "install", &missing.to_string_lossy()])
         .failed(2, "configuration", "missing.wasm: No such file");
+    let counter = folkmoot_e2e::guest("counter");
+    let install = |digest: &str| {
+        let file = counter.to_str().unwrap();
+        cli.run(&[
+            "plugin",
+            "install",
+            file,
+            "--name=pinned",
+            "--digest",
+            digest,
+        ])
+    };
+    install(&"0".repeat(64)).failed(1, "component-refused", "check where it comes from");
+    assert!(!cli.ask(&["plugin", "list"]).to_string().contains("pinned"));
+    let digest = folkmoot_client::Digest::sha256(&fs::read(&counter).unwrap());
+    let _ = install(&format!("sha256:{digest}")).succeeded();
     refuse(cli, BAD_MOUNTS);
 }
 

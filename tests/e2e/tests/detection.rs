@@ -1,8 +1,8 @@
 //! A standard failure detector of a group, with processes that stop sending heartbeats.
 
-use folkmoot_e2e::{Cli, Cluster, Process, Signal};
+use folkmoot_e2e::{Cli, Cluster, Process, Signal, guest};
 
-use crate::support::{cli_without, idle_member, wait_for_member};
+use crate::support::{cli_without, idle_member, wait_for_member, words};
 
 /// Joins a member whose session does not expire during this test.
 fn member(cli: &Cli, id: &str) -> Process {
@@ -30,6 +30,9 @@ fn a_silent_member_is_suspected_before_its_session_expires() {
         .failed(1, "bad-configuration", "expected f64");
     assert_eq!(cli.ask(&["detector", "show"]), serde_json::json!([]));
     cli.run_ok(&[choice.as_slice(), &[&*configuration]].concat());
+    cli.run_ok(&words("detector set workers fixed-timeout@0.1.0"));
+    assert_eq!(cli.ask(&["detector", "show"])[0]["configuration"], "");
+    cli.run_ok(&[choice.as_slice(), &[&*configuration]].concat());
     let _lives = member(&cli, "w1");
     let mut silent = member(&cli, "w2");
     silent.signal(Signal::STOP);
@@ -52,4 +55,30 @@ fn a_silent_member_is_suspected_before_its_session_expires() {
     wait_for_state(&cli, "w2", "suspect");
     silent.signal(Signal::CONT);
     wait_for_state(&cli, "w2", "alive");
+}
+
+#[test]
+fn a_component_is_simulated_beside_the_standard_detectors() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let recording = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../cli/trials/recordings/one-busy-machine.txt"
+    );
+    let simulate = |policy: &str| {
+        let policy = guest(policy);
+        let options = [
+            "--recording",
+            recording,
+            "--policy",
+            policy.to_str().unwrap(),
+        ];
+        cli.run(&[&words("detector simulate --traces none"), &options[..]].concat())
+    };
+    let ran = simulate("policies/fixed-timeout").succeeded();
+    let outcomes: serde_json::Value = serde_json::from_str(&ran.stdout).unwrap();
+    assert_eq!(outcomes[0]["own"]["expiry"], outcomes[0]["fixed"]["expiry"]);
+    assert!(outcomes[0]["own"].is_object(), "{ran}");
+    let ran = simulate("examples/local-health").succeeded();
+    assert!(ran.stdout.contains("\"own\""), "{ran}");
 }

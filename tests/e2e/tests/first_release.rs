@@ -9,7 +9,7 @@ use folkmoot_e2e::{Address, Cli, Process, Signal, guest, server, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::runtime;
+use crate::support::{runtime, words};
 
 const ARCHIVE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -124,6 +124,27 @@ fn the_data_opens_whole_and_its_components_run() {
         server.stderr()
     });
     assert_eq!(detector["faults"], 0, "{detector}");
+
+    // Only a named version upgrades the policy, which keeps its configuration.
+    for (options, version) in [
+        (r#"sticky-balanced --policy-config {"slack":0.3}"#, "0.1.0"),
+        ("sticky-balanced@0.2.0", "0.2.0"),
+        ("sticky-balanced", "0.2.0"),
+    ] {
+        cli.run_ok(&words(&format!(
+            "partition configure shards --policy {options}"
+        )));
+        let map = cli.ask(&words("partition map shards"));
+        assert_eq!(map["policy_version"], version, "{map}");
+        assert_eq!(map["config"]["policy"]["configuration"], r#"{"slack":0.3}"#);
+    }
+    let text = cli.text(&words("partition map shards"));
+    assert!(text.contains("sticky-balanced@0.2.0"), "{text}");
+    // Unlike this policy, the kernel gives its own plan no scores.
+    for (policy, has_scores) in [("sticky-balanced", true), ("none", false)] {
+        let plan = cli.ask(&["partition", "plan", "shards", "--policy", policy]);
+        assert_eq!(plan["scores"][0].is_object(), has_scores, "{plan}");
+    }
 
     let _ = server.kill();
     let _server = released.start();

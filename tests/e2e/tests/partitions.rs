@@ -177,6 +177,13 @@ fn operators_freeze_pin_and_configure_partitions() {
     assert_eq!(map(&cli)["frozen"], true);
     cli.run_ok(&["partition", "unfreeze", "workers"]);
 
+    for (command, is_cordoned) in [("cordon", true), ("uncordon", false)] {
+        cli.run_ok(&["member", command, "workers", "w1"]);
+        let text = cli.text(&words("partition map workers"));
+        assert_eq!(text.contains("w1 is cordoned"), is_cordoned, "{text}");
+        assert_eq!(owners(&map(&cli))["w1"].len(), 6);
+    }
+
     let pinned = owner_of(&cli, 2);
     cli.run_ok(&["partition", "pin", "workers", "2", "--to", &pinned]);
     assert_eq!(row(2)["pin"], pinned.as_str());
@@ -267,6 +274,14 @@ fn an_authors_component_is_judged_without_a_cluster() {
         "component-refused",
         "bad-configuration",
     );
+
+    let newest = guest("examples/newest-first").display().to_string();
+    let deploy = "partition simulate --members 4 --partitions 24 --churn surge-deploy";
+    let policies = vec!["--policy", "sticky-balanced", "--policy", newest.as_str()];
+    let rows = cli.ask(&[words(deploy), policies].concat());
+    assert_eq!(rows[1]["refused_plans"], 0, "{rows}");
+    assert_eq!(rows[1]["moves"], 24, "each partition moves once: {rows}");
+    assert!(rows[0]["moves"].as_u64() > Some(24), "{rows}");
 
     let hostile = guest("for-tests/hostile-policy").display().to_string();
     let hostile = [&hostile, "--policy", "rendezvous", "--config", "reject"];

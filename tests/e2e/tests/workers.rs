@@ -107,6 +107,59 @@ fn partitions_move_between_commands() {
     assert_eq!(echo.end().succeeded().stdout, "through\n");
 }
 
+/// Prints its events, and passes its standard input on as replies.
+const DIRECTED: &str = r#"
+while read -r event partition token key last; do
+    case $event in
+    prepare) echo "ready $partition $token" >&4 ;;
+    revoked | lost) echo "released $partition $token" >&4 ;;
+    esac
+    [ $event = split ] && echo "split $partition $last" || echo "$event $partition"
+done <&3 &
+exec cat >&4"#;
+
+#[test]
+fn a_command_follows_the_life_of_its_replica() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let directed = |id: &str| {
+        let join = format!("member join g --id {id} --partitions -- sh -c");
+        let arguments = [words(&join), vec![DIRECTED]].concat();
+        Process::start_waiting(&mut cli.command(&arguments))
+    };
+    let hears = |worker: &Process, event: &str, times: usize| {
+        let count = || worker.stdout().lines().filter(|it| *it == event).count();
+        let has_heard = || (count() >= times).then_some(());
+        wait_until(event, has_heard, || worker.stdout());
+    };
+    run(&cli, "partition create g --ranges 1 --replicas 2");
+    let mut a = directed("a");
+    hears(&a, "assigned 0", 1);
+    let mut b = directed("b");
+    hears(&b, "follow 0", 1);
+
+    b.enter("unready 0");
+    hears(&b, "prepare 0", 2);
+    hears(&b, "follow 0", 2);
+
+    let c = directed("c");
+    b.enter("give-back 0");
+    hears(&c, "follow 0", 1);
+    hears(&b, "dropped 0", 1);
+
+    a.enter("failed 0");
+    hears(&a, "lost 0", 1);
+    hears(&a, "dropped 0", 1);
+    hears(&c, "assigned 0", 1);
+    let map = Process::start(&mut cli.command(&words("partition map g"))).end();
+    assert!(map.stdout.contains("a has reported a failure"), "{map}");
+
+    // The partition lacks a replica, so the member that gave it back gets it again.
+    hears(&b, "follow 0", 3);
+    run(&cli, "partition split g 0");
+    hears(&b, "split 0 1,2", 1);
+}
+
 #[test]
 fn work_has_ended_before_the_next_owner_begins() {
     let mut cluster = Cluster::start(1);

@@ -26,6 +26,8 @@ mod sharing;
 mod sick_members;
 mod watches;
 
+use self::sick_members::{copies, replicas};
+
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
     /// The rule that the scenario checks.
@@ -120,6 +122,29 @@ pub const ALL: &[Scenario] = scenarios! {
     "R53" => outages::sessions_survive_a_slow_return,
     "R53" => outages::sessions_survive_a_slow_move,
     "R61" => plugins::a_new_cluster_grants_nothing_during_former_leases,
+    "R41" => replicas::no_partition_waits_an_hour_for_a_member_that_never_gets_ready,
+    "R41" => replicas::a_late_member_can_still_be_first,
+    "R37" => replicas::moves_that_wait_for_one_member_delay_no_others,
+    "R41" => replicas::a_partition_that_is_given_back_stays_away,
+    "R35" => replicas::an_owner_fails_only_with_its_token,
+    "R40" => replicas::a_lagging_follower_catches_up_before_it_owns,
+    "R41" => replicas::a_cordoned_member_keeps_what_it_has_and_gets_no_more,
+    "R37" => replicas::a_policy_sees_metadata_times_and_failures,
+    "R40" => replicas::a_follower_that_lags_during_a_move_keeps_its_data,
+    "R34" => replicas::a_failure_after_a_takeover_waits_for_the_former_lease,
+    "R41" => replicas::a_replica_that_nobody_can_take_is_not_given_back,
+    "R38" => replicas::an_owner_that_crashes_during_a_revoke_keeps_its_replica,
+    "R38" => replicas::a_follower_that_restarts_during_a_move_keeps_the_last_copy,
+    "R40" => replicas::a_follower_that_lags_during_a_revoke_catches_up,
+    "R41" => replicas::a_member_that_gave_a_partition_back_rescues_it,
+    "R37" => replicas::recoveries_do_not_wait_for_the_followers_of_earlier_ones,
+    "R41" => replicas::partitions_that_fail_everywhere_circle_slowly,
+    "R41" => replicas::a_replica_that_is_given_back_blocks_no_drain,
+    "R40" => replicas::a_follower_that_keeps_lagging_hides_no_sick_member,
+    "R37" => replicas::a_policy_sees_names_and_the_follower_of_a_failed_repair,
+    "R38" => copies::members_that_restart_together_keep_their_replicas,
+    "R38" => copies::no_restart_or_lag_costs_the_last_copy,
+    "R41" => copies::owners_that_cannot_serve_lose_no_copy,
     "R61" => auto::recoveries_lose_no_write_token_or_lease,
     "R53" => outages::sessions_survive_being_sent_away,
     "R53" => outages::a_few_late_clients_do_not_hold_the_dead,

@@ -218,9 +218,10 @@ fn consensus_and_log_alone_keep_the_promises_of_raft() {
 
 #[test]
 fn scenarios_hold() {
-    for scenario in folkmoot_sim::scenarios::ALL {
-        assert_eq!((scenario.run)(), Ok(()), "{}", scenario.name);
-    }
+    let all = folkmoot_sim::scenarios::ALL.iter();
+    let failures = all.filter_map(|it| Some(format!("{}: {}", it.name, (it.run)().err()?)));
+    let failures = Vec::from_iter(failures);
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// Only a rule that lives in code with I/O can name a test in place of a mutant.

@@ -5,22 +5,27 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use folkmoot_client::{DetectorInfo, DetectorStatus, PolicyConfig, Session};
+use folkmoot_core::policy::PolicyWorld;
 use folkmoot_io::text;
+use folkmoot_sdk::detector::{Assessment, Verdict};
+use folkmoot_test_kernel::tables::{from_sdk, to_sdk};
 use folkmoot_trials::detection::report::Detectors;
-use folkmoot_trials::detection::worlds::Set;
-use folkmoot_trials::detection::{plot, recorded, report};
+use folkmoot_trials::detection::trace::Trace;
+use folkmoot_trials::detection::worlds::{Set, worlds};
+use folkmoot_trials::detection::{Quality, judge_calls, plot, recorded, report};
 use serde::Serialize;
 
 use crate::args::{Global, json_error, plugin_text, whole_hours};
 use crate::commands::cluster;
 use crate::components;
+use crate::components::policy::Policy;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::ui::{Changed, Output, note};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Detector {
-    /// Compare the standard failure detectors on generated and recorded traces, without a cluster.
+    /// Compare the standard failure detectors, and your own, on generated and recorded traces, without a cluster.
     Simulate(Simulate),
     /// Set the failure detector of a group, or the default one.
     #[command(allow_missing_positional = true, alias = "use")]
@@ -68,6 +73,12 @@ pub(crate) struct Simulate {
     /// File with a recorded trace to compare on as well. Can be repeated.
     #[arg(long, value_name = "FILE")]
     recording: Vec<PathBuf>,
+    /// File with the component of your own detector. It appears as `yours`.
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
+    /// Configuration of your own detector.
+    #[arg(long, value_name = "JSON", value_parser = plugin_text, requires = "policy")]
+    config: Option<String>,
     /// Configuration of phi-accrual.
     #[arg(long, value_name = "JSON", value_parser = plugin_text, default_value = "")]
     phi: String,
@@ -100,14 +111,22 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
             default: _,
             configure,
         } => {
-            let configuration = configure.as_deref().map(read_configuration);
-            let configuration = configuration.transpose()?.unwrap_or_default();
+            let given = configure.as_deref().map(read_configuration).transpose()?;
             let digest = components::find_or_install(session, &component).await?;
+            let group = &group.unwrap_or_default();
+            let configuration = match given {
+                Some(given) => given,
+                None => {
+                    // Scripts set the same detector again to return to its defaults.
+                    let before = present(session, group).await?;
+                    let before = before.filter(|it| it.digest != digest);
+                    components::kept_configuration(session, before, digest).await?
+                }
+            };
             let choice = PolicyConfig {
                 digest,
                 configuration,
             };
-            let group = &group.unwrap_or_default();
             let zxid = session.set_detector(group, Some(choice)).await?;
             let text = format!("{}: failure detector set to {component}", name(group));
             out.print_at(&text, zxid, Changed::Detector { group, digest })
@@ -122,6 +141,16 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
         Detector::Simulate(_) => unreachable!("it needs no session"),
     };
     with_session(global, Interrupts::End, body).await
+}
+
+/// Returns the detector that is set for the group itself.
+async fn present(session: &Session, group: &str) -> Result<Option<PolicyConfig>, Failure> {
+    let detectors = session.linearizable().detectors().await?;
+    let found = detectors.into_iter().find(|it| it.group == group);
+    Ok(found.map(|it| PolicyConfig {
+        digest: it.digest,
+        configuration: it.configuration,
+    }))
 }
 
 #[derive(Serialize)]
@@ -188,17 +217,32 @@ fn name(group: &str) -> &str {
 fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
     let detectors = Detectors::configured(simulate.fixed.as_bytes(), simulate.phi.as_bytes())
         .map_err(Failure::configuration)?;
-    let mut outcomes = match simulate.traces {
-        Traces::Judged => detectors.run_all(Set::Judged, simulate.seed, simulate.hours),
-        Traces::Tuning => detectors.run_all(Set::Tuning, simulate.seed, simulate.hours),
-        Traces::None => Vec::new(),
+    let configuration = simulate.config.as_deref().unwrap_or_default();
+    let load = |file: &PathBuf| Policy::load(PolicyWorld::FailureDetector, file, configuration);
+    let mut own = simulate.policy.as_ref().map(load).transpose()?;
+    let mut run = |trace: &Trace| {
+        let mut outcome = detectors.run(trace);
+        outcome.own = own
+            .as_mut()
+            .map(|own| judge_component(trace, own))
+            .transpose()?;
+        Ok::<_, Failure>(outcome)
     };
+    let set = match simulate.traces {
+        Traces::Judged => Some(Set::Judged),
+        Traces::Tuning => Some(Set::Tuning),
+        Traces::None => None,
+    };
+    let mut outcomes = Vec::new();
+    for world in set.into_iter().flat_map(worlds) {
+        outcomes.push(run(&world.trace(simulate.seed, simulate.hours))?);
+    }
     for file in &simulate.recording {
         let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
         let name = components::stem(file);
         let trace = recorded::read(&name, &text)
             .map_err(|error| Failure::configuration(format!("{}: {error}", file.display())))?;
-        let outcome = detectors.run(&trace);
+        let outcome = run(&trace)?;
         if outcome.fixed.expiry.crashes == 0 || outcome.phi.expiry.crashes == 0 {
             note(format!(
                 "{}: no session expires after a crash, so times of detection can be missing: \
@@ -214,6 +258,33 @@ fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
         write(&directory.join("expiries.svg"), &plot::expiries(&outcomes))?;
     }
     output.print_lines(report::markdown(&outcomes).lines(), &outcomes)
+}
+
+/// Fails at the component's first fault: the results would otherwise be those of the kernel alone.
+fn judge_component(trace: &Trace, policy: &mut Policy) -> Result<Quality, Failure> {
+    note(format!("running your detector on {}", trace.name));
+    let mut ask = |assessment: &Assessment| {
+        let tables = assessment.to_tables().into_iter().map(from_sdk).collect();
+        let answer = policy
+            .ask(Some(tables))
+            .map_err(|failure| failure.to_string())?;
+        if answer.iter().all(|table| table.name != "verdicts") {
+            return Ok(Vec::new());
+        }
+        let answer = Vec::from_iter(answer.into_iter().map(to_sdk));
+        Verdict::from_tables(&answer).map_err(|error| error.to_string())
+    };
+    let mut fault = None;
+    let quality = judge_calls(trace, |assessment| match fault {
+        None => ask(assessment)
+            .map_err(|reason| fault = Some(reason))
+            .unwrap_or_default(),
+        Some(_) => Vec::new(),
+    });
+    let failed = |reason| {
+        Code::ComponentRefused.because(format!("the detector fails on {}: {reason}", trace.name))
+    };
+    fault.map_or(Ok(quality), |reason| Err(failed(reason)))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {

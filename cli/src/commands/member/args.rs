@@ -15,7 +15,11 @@ With --partitions:
     cancelled       Stop catching up.
     assigned        Work on the partition, and pass GUARD to --guard for its writes.
     revoked, lost   Stop that work, and then reply `released PARTITION TOKEN`.
-  `load PARTITION LOAD` reports a load. A release can take about half of --session-timeout. If it
+    follow          Keep the replica up to date: another member owns the partition.
+    dropped         Free the replica's data.
+    split           Use the replica for the partitions in the last word.
+  At any time, COMMAND can write `failed PARTITION`, `give-back PARTITION`, `unready PARTITION`,
+  `load PARTITION LOAD` or `member-load LOAD`. A release can take about half of --session-timeout. If it
   takes longer, or the lease is not renewed, the job ends before another member owns the partition.";
 
 #[derive(Debug, Subcommand)]
@@ -56,6 +60,10 @@ pub(crate) enum Member {
     Drain(OneMember),
     /// Undo `drain`: allow partitions on the member again.
     Undrain(OneMember),
+    /// Cordon a member: it keeps its partitions, and gets no new ones, even after a restart.
+    Cordon(OneMember),
+    /// Undo `cordon`: allow new partitions on the member again.
+    Uncordon(OneMember),
     /// Remove the record of a member that is gone.
     #[command(alias = "forget")]
     Remove(OneMember),

@@ -15,6 +15,14 @@ pub(super) enum Event<'a> {
     Assigned(&'a Grant),
     Revoked(&'a Grant),
     Lost(&'a Grant),
+    Replica(PartitionId, &'a PartitionKey, &'a Fate),
+}
+
+/// What has become of a replica. These events need no reply.
+pub(super) enum Fate {
+    Follow,
+    Dropped,
+    Split(Vec<PartitionId>),
 }
 
 /// The request to bring a replica up to date.
@@ -33,11 +41,19 @@ impl Display for Event<'_> {
             Self::Assigned(_) => "assigned",
             Self::Revoked(_) => "revoked",
             Self::Lost(_) => "lost",
+            Self::Replica(_, _, Fate::Follow) => "follow",
+            Self::Replica(_, _, Fate::Dropped) => "dropped",
+            Self::Replica(_, _, Fate::Split(_)) => "split",
         };
         let (partition, token, key, guard) = match *self {
             Self::Prepare(it) | Self::Cancelled(it) => {
                 (it.partition, it.number, &it.key, "-".to_owned())
             }
+            Self::Replica(partition, key, Fate::Split(parts)) => {
+                let parts = Vec::from_iter(parts.iter().map(PartitionId::to_string));
+                (partition, 0, key, parts.join(","))
+            }
+            Self::Replica(partition, key, _) => (partition, 0, key, "-".to_owned()),
             Self::Assigned(it) | Self::Revoked(it) | Self::Lost(it) => {
                 let guard = format!("{}={}", it.guard().path, it.token);
                 (it.partition, it.token.0, &it.key, guard)
@@ -57,6 +73,10 @@ pub(super) enum Reply {
     Ready(PartitionId, u64),
     Released(PartitionId, u64),
     Load(PartitionId, u64),
+    MemberLoad(u64),
+    Failed(PartitionId),
+    GiveBack(PartitionId),
+    Unready(PartitionId),
 }
 
 impl Reply {
@@ -76,7 +96,23 @@ impl Reply {
                 Self::Load,
                 "write `load PARTITION LOAD`, with two whole numbers",
             ),
-            _ => return Err("begin each line with `ready`, `released` or `load`"),
+            Some(&"member-load") => {
+                let load = words
+                    .get(1)
+                    .filter(|_| words.len() == 2)
+                    .and_then(|it| it.parse().ok());
+                return load
+                    .map(Self::MemberLoad)
+                    .ok_or("write `member-load LOAD`, with a whole number");
+            }
+            Some(&"failed") => return about_replica(&words).map(Self::Failed),
+            Some(&"give-back") => return about_replica(&words).map(Self::GiveBack),
+            Some(&"unready") => return about_replica(&words).map(Self::Unready),
+            _ => {
+                return Err(
+                    "begin each line with `ready`, `released`, `failed`, `give-back`, `unready`, `load` or `member-load`",
+                );
+            }
         };
         let [_, partition, number] = words[..] else {
             return Err(expected);
@@ -86,6 +122,18 @@ impl Reply {
             _ => Err(expected),
         }
     }
+}
+
+/// Returns the partition of a line about a replica. It applies to the present replica, so a token is
+/// refused: the command would expect it to protect a later one.
+fn about_replica(words: &[&str]) -> Result<PartitionId, &'static str> {
+    let partition = match words {
+        [_, partition] => partition.parse().ok(),
+        _ => None,
+    };
+    partition
+        .map(PartitionId)
+        .ok_or("write only the number of a partition after the first word")
 }
 
 #[cfg(test)]
@@ -139,6 +187,10 @@ mod tests {
             ("ready 3", "`ready PARTITION TOKEN`"),
             ("released orders 57", "`released PARTITION TOKEN`"),
             ("released 3 57 orders", "`released PARTITION TOKEN`"),
+            ("failed", "number of a partition"),
+            ("failed 3 57", "only the number"),
+            ("unready orders", "number of a partition"),
+            ("member-load 1 2", "`member-load LOAD`"),
             ("load 3 0.5", "whole numbers"),
             ("load 4294967296 1", "whole numbers"),
         ] {

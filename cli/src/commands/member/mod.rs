@@ -75,6 +75,14 @@ async fn operate(session: &Session, command: args::Member, out: Output) -> Resul
             let zxid = named(&member.group).undrain(&member.id).await?;
             print_change(&member, "is no longer draining", zxid, out)
         }
+        args::Member::Cordon(member) => {
+            let zxid = named(&member.group).cordon(&member.id, true).await?;
+            print_change(&member, "is cordoned", zxid, out)
+        }
+        args::Member::Uncordon(member) => {
+            let zxid = named(&member.group).cordon(&member.id, false).await?;
+            print_change(&member, "is no longer cordoned", zxid, out)
+        }
         args::Member::Remove(member) => {
             let zxid = named(&member.group).remove_member(&member.id).await?;
             print_change(&member, "was removed", zxid, out)

@@ -12,7 +12,7 @@ use folkmoot_client::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::lines::{Event, Preparation, REPLY_BYTES_MAX, Reply};
+use super::lines::{Event, Fate, Preparation, REPLY_BYTES_MAX, Reply};
 use super::pipes::Pipes;
 use crate::failure::{Code, Failure};
 use crate::supervise::{Limit, note_in_background, now};
@@ -33,6 +33,7 @@ pub(super) enum Call {
     /// The callback `prepare` has returned, or was dropped.
     EndPrepare(PartitionId),
     Assign(Grant),
+    Replica(PartitionId, PartitionKey, Fate),
     Release(PartitionId, Release, Done),
 }
 
@@ -77,6 +78,28 @@ impl PartitionHandler for Handler {
 
     async fn assigned(&self, grant: &Grant) {
         let _ = self.0.send(Call::Assign(grant.clone()));
+    }
+
+    async fn keep_following(&self, partition: PartitionId, key: &PartitionKey) {
+        let _ = self
+            .0
+            .send(Call::Replica(partition, key.clone(), Fate::Follow));
+    }
+
+    async fn replica_dropped(&self, partition: PartitionId, key: &PartitionKey) {
+        let _ = self
+            .0
+            .send(Call::Replica(partition, key.clone(), Fate::Dropped));
+    }
+
+    async fn replica_split(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+        parts: &[(PartitionId, PartitionKey)],
+    ) {
+        let fate = Fate::Split(parts.iter().map(|(part, _)| *part).collect());
+        let _ = self.0.send(Call::Replica(partition, key.clone(), fate));
     }
 
     async fn revoked(&self, partition: PartitionId) {
@@ -214,6 +237,9 @@ impl<'a> Worker<'a> {
                     self.cancelled.insert(partition, preparation.number);
                 }
             }
+            Call::Replica(partition, key, fate) => {
+                self.pipes.push(Event::Replica(partition, &key, &fate));
+            }
             Call::Assign(grant) => {
                 self.offered.insert(grant.partition, grant);
             }
@@ -260,6 +286,10 @@ impl<'a> Worker<'a> {
                 self.released.push(done);
             }
             Reply::Load(partition, load) => self.owner.report_load(partition, load),
+            Reply::MemberLoad(load) => self.owner.report_member_load(load),
+            Reply::Failed(partition) => self.owner.fail(partition),
+            Reply::GiveBack(partition) => self.owner.give_back(partition),
+            Reply::Unready(partition) => self.owner.unready(partition),
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! `folkmoot partition`: which member of a group owns which partition.
 
 pub(crate) mod args;
+mod backlog;
 mod choice;
 mod names;
 mod picture;
@@ -14,8 +15,8 @@ use std::time::Duration;
 
 use folkmoot_admin::inspect::maps::{FullMap, Routed, key};
 use folkmoot_client::{
-    Digest, Explanation, Group, Layout, MapConfig, MapError, PartitionChange, PartitionMap,
-    PartitionView, PolicyConfig, Session, Zxid,
+    Explanation, Group, Layout, MapConfig, MapError, PartitionChange, PartitionMap, PartitionView,
+    PolicyConfig, Session, Zxid,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -27,6 +28,7 @@ use crate::failure::{Code, Failure};
 use crate::renamed::with_former_key;
 use crate::ui::{Changed, Output};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
+use backlog::Backlog;
 use choice::Choice;
 pub(crate) use show::maps;
 use waits::Wait;
@@ -243,26 +245,6 @@ async fn chosen(
         Some("none") => None,
         Some(name) => Some(components::find_or_install(session, name).await?),
     };
-    // Another version of the same policy keeps the configuration too.
-    let is_changed = before.as_ref().is_some_and(|it| Some(it.digest) != digest);
-    let plugins = match is_changed {
-        true => session.plugins().await?,
-        false => Vec::new(),
-    };
-    let names = |digest: Digest| {
-        plugins
-            .iter()
-            .filter(move |it| it.digest == digest)
-            .map(|it| &it.name)
-    };
-    let kept = |digest: Digest| {
-        let is_same = |former| {
-            former == digest || names(former).any(|name| names(digest).any(|it| it == name))
-        };
-        before
-            .filter(|choice| is_same(choice.digest))
-            .map(|choice| choice.configuration)
-    };
     match (digest, options.policy_config) {
         (None, Some(_)) => Err(Failure::configuration(
             "--policy-config needs a policy: name one with --policy",
@@ -270,7 +252,10 @@ async fn chosen(
         (None, None) => Ok(None),
         (Some(digest), given) => Ok(Some(PolicyConfig {
             digest,
-            configuration: given.or_else(|| kept(digest)).unwrap_or_default(),
+            configuration: match given {
+                Some(given) => given,
+                None => components::kept_configuration(session, before, digest).await?,
+            },
         })),
     }
 }
@@ -318,12 +303,17 @@ async fn set(session: &Session, arguments: Set, out: Output) -> Result<(), Failu
 
 async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Result<(), Failure> {
     let map = PartitionMap::new(session, group);
+    let is_none = policy.policy.as_deref() == Some("none");
     let choice = if policy.policy.is_some() || policy.policy_config.is_some() {
         chosen(session, map.view().await?.config.policy, policy).await?
     } else {
         None
     };
-    let text = map.plan(choice).await?;
+    let has_policy = async || Ok::<_, Failure>(map.view().await?.config.policy.is_some());
+    let text = match is_none && has_policy().await? {
+        true => map.plan_without_policy().await?,
+        false => map.plan(choice).await?,
+    };
     let plan: Value = serde_json::from_str(&text).map_err(|error| {
         let text = format!("the plan is not JSON ({error}): {text}");
         Code::BadPlan.because(text)
@@ -362,8 +352,21 @@ fn plan_text(plan: &Value) -> Vec<String> {
         lines.push(format!("partition {partition} from {from} to {to} ({why})"));
     }
     let (moves, cost, unplaced) = (lines.len(), text(plan, "cost"), text(plan, "unplaced"));
+    let reasons = list("unplaced_because").filter_map(Value::as_str);
+    lines.extend(
+        reasons
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("not placed: {it}")),
+    );
     for score in list("scores") {
-        let [name, before, after] = ["name", "before", "after"].map(|field| text(score, field));
+        let [before, after] = ["before", "after"].map(|field| {
+            let number = score.get(field).and_then(Value::as_f64);
+            number.map_or_else(
+                || text(score, field),
+                |it| format!("{:?}", (it * 1e4).round() / 1e4),
+            )
+        });
+        let name = text(score, "name");
         lines.push(format!("{name}: {before} before, {after} after"));
     }
     lines.push(format!(
@@ -389,14 +392,36 @@ async fn explain(
     let view = PartitionMap::new(session, group).view().await?;
     let partition = choice::id(&view, chosen)?;
     let members = Group::new(session, group).members().await?;
-    let explanation = view.explain(partition, &members).ok_or_else(|| {
+    let backlog = Backlog::read(session, group).await?;
+    let mut explanation = view.explain(partition, &members).ok_or_else(|| {
         let group = group.to_owned();
         MapError::NoPartition { group, partition }
     })?;
-    let waits = match Wait::find(&explanation.partition, &waits::absent(&members)) {
+    for entry in backlog
+        .declined
+        .iter()
+        .filter(|it| it.partition == partition)
+    {
+        let reason = if entry.failed {
+            "it has just failed at it"
+        } else {
+            "it has given it back"
+        };
+        let mut candidates = explanation.members.iter_mut();
+        if let Some(candidate) = candidates.find(|it| it.member == entry.member) {
+            candidate.reasons_against.push(reason.to_owned());
+        }
+    }
+    let waits = match Wait::find(&explanation.partition, &waits::absent(&view, &members)) {
         Some(wait) => vec![format!("for {}", wait.text()), wait.limit(&view)],
         None if explanation.partition.live_owner().is_some() => Vec::new(),
-        None => Vec::from_iter(waits::reached_limit(&view)),
+        None => Some(backlog.for_recovery().waits(&view))
+            .filter(|it| !it.is_empty())
+            .unwrap_or_else(|| {
+                vec![format!(
+                    "for a plan that places it: see `folkmoot partition plan {group}`"
+                )]
+            }),
     };
     let explained = Explained { explanation, waits };
     let document = with_former_key(&explained, "reasons_against", "not");
@@ -425,7 +450,9 @@ fn explanation_text(group: &str, Explained { explanation, waits }: &Explained) -
             false => format!("moving    to {to}: {status}"),
         });
     }
-    let headings = ["waits", ""].into_iter().zip(waits);
+    let headings = std::iter::once("waits")
+        .chain(std::iter::repeat(""))
+        .zip(waits);
     lines.extend(headings.map(|(heading, wait)| format!("{heading:10}{wait}")));
     let weights: Vec<String> = partition.weights.iter().map(u64::to_string).collect();
     let (weights, cost) = (weights.join(","), partition.move_cost);
@@ -501,7 +528,7 @@ mod tests {
             ],
             "cost": 7,
             "unplaced": 1,
-            "scores": [{ "name": "spread", "before": 1.25, "after": 1.0 }],
+            "scores": [{ "name": "spread", "before": 1.250_000_000_1, "after": 1.0 }],
         });
         let expected = "\
 partition 3 from w1 to w2, w3 (balance: w1 has more)

@@ -128,7 +128,7 @@ impl Picture {
             notes: [
                 notes(view),
                 waits::avoided(members),
-                waits::notes(view, &waits::absent(members)),
+                waits::notes(view, &waits::absent(view, members)),
             ]
             .concat(),
             names: names(view),
@@ -225,6 +225,25 @@ fn notes(view: &MapView) -> Vec<String> {
             "partitions without an owner: {} ({})",
             without.len(),
             spans(&without)
+        ));
+    }
+    let lacks_replicas = |partition: &&PartitionView| {
+        let live = partition.replicas.iter().filter(|replica| replica.lives);
+        partition.live_owner().is_some()
+            && !partition.is_dropping()
+            && live.count() < view.config.replicas as usize
+    };
+    let short = Vec::from_iter(
+        view.partitions
+            .iter()
+            .filter(lacks_replicas)
+            .map(|it| it.partition),
+    );
+    if !short.is_empty() {
+        notes.push(format!(
+            "partitions with too few replicas: {} ({})",
+            short.len(),
+            spans(&short)
         ));
     }
     notes
@@ -451,19 +470,26 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
         view.partitions[2].movement.as_mut().unwrap().phase = MovePhase::Preparing;
         members[1]
             .record
-            .end("session-expired", LogTime(9), WallTime(4));
+            .end("session-expired", LogTime(9), WallTime(u64::MAX));
         let mut options = |change: fn(&mut MapConfig)| {
             change(&mut view.config);
-            let notes = waits::notes(&view, &waits::absent(&members)).join(" ");
+            let mut notes = waits::notes(&view, &waits::absent(&view, &members));
+            notes.extend(waits::reached_limit(&view));
+            let notes = notes.join(" ");
             let words = notes.split([' ', '(', ')']);
             Vec::from_iter(words.filter(|word| word.starts_with("--"))).join(" ")
         };
-        let waits = "--prepare-timeout --readiness --offline-delay";
+        let waits = "--prepare-timeout --offline-delay";
         assert_eq!(options(|_| ()), waits);
         let of_member = options(|config| config.member_moves_in_flight_max = 1);
         assert_eq!(of_member, format!("{waits} --max-moves-per-member"));
         let of_map = options(|config| config.moves_in_flight_max = 1);
         assert_eq!(of_map, format!("{waits} --max-moves"));
+        members[1].record.since = WallTime(4);
+        assert!(
+            waits::absent(&view, &members).is_empty(),
+            "its delay is over"
+        );
     }
 
     #[test]

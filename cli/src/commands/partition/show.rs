@@ -6,16 +6,18 @@ use folkmoot_admin::files;
 use folkmoot_admin::inspect::maps::{policy_name, summary};
 use folkmoot_client::{
     Group, MapChanges, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap,
-    ReadError, ReadRefusal, Session,
+    PluginInfo, ReadError, ReadRefusal, Session,
 };
 use folkmoot_proto::group::GROUPS;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::args::Map;
+use super::backlog::Backlog;
 use super::picture::Picture;
 use super::{svg, terminal};
 use crate::args::Format;
+use crate::components::with_digest;
 use crate::failure::Failure;
 use crate::renamed::with_former_key;
 use crate::ui::Output;
@@ -83,16 +85,24 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
     let mut members = Group::new(session, &arguments.group).discover().await?;
     let mut seen = 0;
     let mut again = false;
+    let (mut plugins, mut backlog) = (Vec::new(), Backlog::default());
     loop {
         let view = changes.view()?;
-        let plugins = match view.config.policy {
-            Some(_) => session.plugins().await?,
-            None => Vec::new(),
-        };
+        // While the cluster is unreachable, the last answers stay.
+        if !again || changes.age().is_zero() {
+            backlog = Backlog::read(session, &arguments.group).await?;
+            if view.config.policy.is_some() {
+                plugins = session.plugins().await?;
+            }
+        }
+        let choice = view.config.policy.as_ref();
+        let plugin = choice.and_then(|choice| with_digest(&plugins, choice.digest));
         let known = members.view().members;
         let drawing = Drawing {
             members: &known,
             policy: policy_name(&view.config, &plugins),
+            version: plugin.and_then(PluginInfo::version),
+            backlog: &backlog,
             age: changes.age(),
             view,
         };
@@ -121,6 +131,8 @@ struct Drawing<'a> {
     view: MapView,
     members: &'a [MemberInfo],
     policy: String,
+    version: Option<String>,
+    backlog: &'a Backlog,
     age: Duration,
 }
 
@@ -141,7 +153,13 @@ impl Drawing<'_> {
     }
 
     fn picture(&self, columns: usize) -> Picture {
-        Picture::lay_out(&self.view, self.members, &self.policy, self.age, columns)
+        let policy = match &self.version {
+            Some(version) => format!("{}@{version}", self.policy),
+            None => self.policy.clone(),
+        };
+        let mut picture = Picture::lay_out(&self.view, self.members, &policy, self.age, columns);
+        picture.notes.extend(self.backlog.notes(&self.view));
+        picture
     }
 
     fn document(&self) -> impl Serialize {
@@ -155,6 +173,8 @@ impl Drawing<'_> {
             members: members.collect(),
             age_ms: u64::try_from(self.age.as_millis()).unwrap_or(u64::MAX),
             policy_name: &self.policy,
+            policy_version: self.version.as_deref(),
+            backlog: self.backlog,
         };
         with_former_key(&map, "min_residence_ms", "residence_ms")
     }
@@ -168,6 +188,9 @@ struct ShownMap<'a> {
     members: Vec<ShownMember<'a>>,
     age_ms: u64,
     policy_name: &'a str,
+    policy_version: Option<&'a str>,
+    #[serde(flatten)]
+    backlog: &'a Backlog,
 }
 
 #[derive(Serialize)]

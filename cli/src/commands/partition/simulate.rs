@@ -2,22 +2,18 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use folkmoot_client::Digest;
 use folkmoot_core::policy::PolicyWorld;
-use folkmoot_host::{Components, Sandbox};
-use folkmoot_proto::limits::{Limits, MAP_PARTITIONS_MAX};
+use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 use folkmoot_trials::rebalancing::{
     HEADINGS, Measures, Options, POLICIES, Policy, TRACES, Trace, component, draw, run,
 };
 use serde::Serialize;
 
 use super::args::Simulate;
-use crate::components;
 use crate::components::policy;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::ui::{Output, note};
 
 pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure> {
@@ -152,24 +148,8 @@ type Own = (String, policy::Policy);
 
 /// Compiles the components, and checks that they accept the configuration.
 fn load(files: &[PathBuf], configuration: &str) -> Result<Vec<Own>, Failure> {
-    if files.is_empty() {
-        return Ok(Vec::new());
-    }
-    let sandbox = Sandbox::new().map_err(|error| Code::Sandbox.because(error))?;
-    let components = Arc::new(Components::in_memory(sandbox));
     let load = |file: &PathBuf| {
-        let refused = |reason: String| {
-            let text = format!("{}: {reason}", file.display());
-            Code::ComponentRefused.because(text)
-        };
-        let bytes = components::read(file)?;
-        let digest = Digest::sha256(&bytes);
-        let bytes_max = Limits::default().component_bytes_max as usize;
-        components
-            .examine(digest, &bytes, bytes_max, &|| false)
-            .map_err(|error| refused(error.to_string()))?;
-        let mut own = policy::Policy::new(PolicyWorld::Rebalancer, &bytes, &components);
-        own.configure(configuration).map_err(refused)?;
+        let own = policy::Policy::load(PolicyWorld::Rebalancer, file, configuration)?;
         let name = file.file_name().unwrap_or_default();
         Ok((name.display().to_string(), own))
     };

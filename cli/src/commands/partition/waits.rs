@@ -1,6 +1,7 @@
 //! What partitions wait for, and the options that limit each wait.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::UNIX_EPOCH;
 
 use folkmoot_client::{MapView, MemberInfo, MemberState, MovePhase, MoveReason, PartitionView};
 
@@ -62,6 +63,11 @@ impl<'a> Wait<'a> {
         let (config, group) = (&view.config, &view.group);
         let seconds = |millis: u64| millis as f64 / 1000.0;
         match self {
+            // Without reports, the members that are sick would count as ready.
+            Self::Ready(_) if has_ready_replica(view) => format!(
+                "a move waits up to {} s for reports of readiness (--prepare-timeout)",
+                seconds(config.prepare_timeout_ms)
+            ),
             Self::Ready(_) => format!(
                 "a move waits up to {} s for reports of readiness (--prepare-timeout); if the \
                  members send none, run `folkmoot partition configure {group} --readiness false`",
@@ -84,20 +90,39 @@ impl<'a> Wait<'a> {
     }
 }
 
-/// Returns the members that have gone without leaving.
-pub(super) fn absent(members: &[MemberInfo]) -> BTreeSet<&str> {
-    let is_absent =
-        |it: &&MemberInfo| it.record.state == MemberState::Gone && it.record.why != "left";
+fn has_ready_replica(view: &MapView) -> bool {
+    let mut replicas = view.partitions.iter().flat_map(|it| &it.replicas);
+    replicas.any(|replica| replica.ready && replica.lives)
+}
+
+/// Returns the members for which partitions may still wait. Only servers have the clock that decides it,
+/// so this is an estimate by the wall clock.
+pub(super) fn absent<'a>(view: &MapView, members: &'a [MemberInfo]) -> BTreeSet<&'a str> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    let is_absent = |MemberInfo { record, .. }: &&MemberInfo| {
+        let delay_ms = record
+            .restart_delay_ms
+            .unwrap_or(view.config.offline_delay_ms);
+        let until = u128::from(record.since.0) + u128::from(delay_ms);
+        record.state == MemberState::Gone && record.why != "left" && now <= until
+    };
     let absent = members.iter().filter(is_absent);
     absent.map(|member| member.id.as_str()).collect()
 }
 
-/// Describes the members that get no partitions for a while, because of their failures.
+/// Describes the members that get no partitions, because of their failures or an operator's word.
 pub(super) fn avoided(members: &[MemberInfo]) -> Vec<String> {
     let note = |member: &MemberInfo| {
+        if member.record.why == "cordoned" {
+            let id = &member.id;
+            return Some(format!(
+                "{id} is cordoned: it gets no new partitions until `folkmoot member uncordon`"
+            ));
+        }
         let failure = match member.record.why.strip_prefix("avoided-")? {
             "not-ready" => "did not get ready in time",
             "no-release" => "did not release a partition in time",
+            "failed" => "has reported a failure",
             "flapping" => "keeps restarting",
             later => later,
         };
@@ -109,7 +134,7 @@ pub(super) fn avoided(members: &[MemberInfo]) -> Vec<String> {
     members.iter().filter_map(note).collect()
 }
 
-/// Describes each kind of wait in a map once, and the limits that keep further moves from beginning.
+/// Describes each kind of wait in a map once.
 pub(super) fn notes(view: &MapView, absent: &BTreeSet<&str>) -> Vec<String> {
     let waits = view
         .partitions
@@ -118,8 +143,7 @@ pub(super) fn notes(view: &MapView, absent: &BTreeSet<&str>) -> Vec<String> {
     let mut waits: Vec<Wait<'_>> = waits.collect();
     waits.sort();
     waits.dedup_by_key(|wait| std::mem::discriminant(wait));
-    let limits = waits.iter().map(|wait| wait.limit(view));
-    limits.chain(reached_limit(view)).collect()
+    waits.iter().map(|wait| wait.limit(view)).collect()
 }
 
 /// Describes the limit of moves in progress that the map has reached, as it applies to moves for balance.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use folkmoot_client::Digest;
 
 use crate::args::plugin_text;
 
@@ -28,6 +29,10 @@ pub(crate) enum Plugin {
         /// Name of the plugin. [default: the file name without its extension]
         #[arg(long)]
         name: Option<String>,
+        /// Install nothing unless the component has this SHA-256 digest, in 64 hexadecimal digits. For a
+        /// component, that is the output of `sha256sum`.
+        #[arg(long, conflicts_with = "standard", value_parser = digest)]
+        digest: Option<Digest>,
     },
     /// List the installed plugins.
     List,
@@ -74,4 +79,13 @@ pub(crate) enum Plugin {
         /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,
     },
+}
+
+/// Parses a digest, also as registries write it.
+fn digest(text: &str) -> Result<Digest, &'static str> {
+    let digits = text
+        .trim()
+        .trim_start_matches("sha256:")
+        .to_ascii_lowercase();
+    digits.parse().or(Err("expected 64 hexadecimal digits"))
 }

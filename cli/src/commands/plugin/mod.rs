@@ -17,7 +17,7 @@ use crate::components::{
     find, find_or_install, read, remove, standard, standard_instead_of, stem, with_digest,
 };
 use crate::connect::{self, Interrupts, with_session};
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::ui::{Changed, Output, note, progress};
 use args::Plugin;
 
@@ -44,9 +44,10 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
         Plugin::Install {
             file: Some(file),
             name,
+            digest,
             standard: _,
         } => {
-            let (name, digest) = install(session, &file, name).await?;
+            let (name, digest) = install(session, &file, name, digest).await?;
             out.print(&digest.to_string(), &Done::Installed { name, digest })
         }
         Plugin::Remove { plugin } => {
@@ -99,10 +100,20 @@ async fn install(
     session: &Session,
     file: &Path,
     name: Option<String>,
+    expected: Option<Digest>,
 ) -> Result<(String, Digest), Failure> {
+    let check = |found: Digest| match expected.filter(|expected| *expected != found) {
+        None => Ok(()),
+        Some(expected) => Err(Code::ComponentRefused.because(format!(
+            "{} has the digest {found}, and not {expected}: check where it comes from",
+            file.display()
+        ))),
+    };
     if let (Some(plugin), None) = (standard_instead_of(file), &name) {
         let name = plugin.name;
+        check(Digest::sha256(plugin.component))?;
         let digest = find_or_install(session, &file.to_string_lossy()).await?;
+        check(digest)?;
         if digest != Digest::sha256(plugin.component) {
             note(format!(
                 "the cluster keeps its own plugin {name}: add --name NAME to install the one of \
@@ -112,7 +123,9 @@ async fn install(
         return Ok((name.to_owned(), digest));
     }
     let name = name.unwrap_or_else(|| stem(file));
-    let digest = progress::install(session, &read(file)?, &name).await?;
+    let component = read(file)?;
+    check(Digest::sha256(&component))?;
+    let digest = progress::install(session, &component, &name).await?;
     let plugins = session.plugins().await.unwrap_or_default();
     if let Some(first) = with_digest(&plugins, digest).filter(|first| first.name != name) {
         let first = &first.name;

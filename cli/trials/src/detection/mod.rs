@@ -40,15 +40,32 @@ pub fn judge<D: FailureDetector + Sync>(trace: &Trace, policy: &D, range: (f64, 
     Quality { suspicion, expiry }
 }
 
+/// Evaluates a policy that `assess` calls, such as a component. The range of its suspicion is unknown, so
+/// the result has no curve.
+pub fn judge_calls(trace: &Trace, mut assess: impl FnMut(&Assessment) -> Vec<Verdict>) -> Quality {
+    let mut suspicion = curve(trace, &mut assess, (1.0, 2.0));
+    suspicion.points.clear();
+    let expiry = Expiries::measure(trace, &leader::run(trace, false, assess, |_, _, _| {}));
+    Quality { suspicion, expiry }
+}
+
 /// Evaluates the suspicion of a policy. In this run, every session is held up to the kernel's
 /// ceiling, so that thresholds beyond the timeout are measured too.
 pub fn suspicion<D: FailureDetector>(trace: &Trace, policy: &D, range: (f64, f64)) -> Curve {
+    curve(trace, |assessment| policy.assess(assessment), range)
+}
+
+fn curve(
+    trace: &Trace,
+    mut policy: impl FnMut(&Assessment) -> Vec<Verdict>,
+    range: (f64, f64),
+) -> Curve {
     let assess = |assessment: &Assessment| {
         let hold = |verdict| Verdict {
             hold_ms: u64::MAX,
             ..verdict
         };
-        policy.assess(assessment).into_iter().map(hold).collect()
+        policy(assessment).into_iter().map(hold).collect()
     };
     let mut watcher = SuspicionWatcher::new(trace, range);
     leader::run(trace, true, assess, |session, at_ms, verdict| {

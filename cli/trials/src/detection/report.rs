@@ -6,7 +6,6 @@ use folkmoot_sdk::detector::FailureDetector;
 use folkmoot_sdk::rejection::Rejection;
 
 use crate::detection::trace::Trace;
-use crate::detection::worlds::{Set, worlds};
 use crate::detection::{Quality, both, judge};
 
 /// The range of thresholds: in timeouts for `fixed-timeout`, and in φ for `phi-accrual`.
@@ -34,6 +33,9 @@ pub struct Outcome {
     pub timeout_ms: f64,
     pub fixed: Quality,
     pub phi: Quality,
+    /// The result of the author's own detector.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own: Option<Quality>,
 }
 
 impl Outcome {
@@ -61,13 +63,6 @@ impl Detectors {
         Ok(detectors)
     }
 
-    /// Runs both detectors on every generated trace of the set. Each trace is `hours` long.
-    #[must_use]
-    pub fn run_all(&self, set: Set, seed: u64, hours: u64) -> Vec<Outcome> {
-        let run = |world: crate::detection::worlds::World| self.run(&world.trace(seed, hours));
-        worlds(set).map(run).into()
-    }
-
     #[must_use]
     pub fn run(&self, trace: &Trace) -> Outcome {
         let timeouts = trace.sessions.iter().map(|session| session.timeout_ms);
@@ -81,6 +76,7 @@ impl Detectors {
             timeout_ms: timeouts.max().unwrap_or(1) as f64,
             fixed,
             phi,
+            own: None,
         }
     }
 }
@@ -94,7 +90,29 @@ pub fn markdown(outcomes: &[Outcome]) -> String {
         as_configured(outcomes),
         expiries(outcomes),
     ]
+    .into_iter()
+    .chain(own_expiries(outcomes))
+    .collect::<Vec<_>>()
     .join("\n")
+}
+
+fn own_expiries(outcomes: &[Outcome]) -> Option<String> {
+    let mut text = heading(&[
+        "trace",
+        "mistaken expiries, yours",
+        "crash to expiry, timeouts, p50 and p99, yours",
+    ]);
+    outcomes.first()?;
+    for outcome in outcomes {
+        let own = &outcome.own.as_ref()?.expiry;
+        let times = [own.p50_timeouts, own.p99_timeouts].map(|time| measured(time, 2));
+        text += &row(&[
+            outcome.trace.clone(),
+            own.mistaken.to_string(),
+            times.join(" "),
+        ]);
+    }
+    Some(text)
 }
 
 fn equal_mistakes(outcomes: &[Outcome]) -> String {
@@ -133,7 +151,11 @@ fn as_configured(outcomes: &[Outcome]) -> String {
         "p99, s",
     ]);
     for outcome in outcomes {
-        for (name, quality) in [("fixed", &outcome.fixed), ("phi", &outcome.phi)] {
+        let own = outcome.own.iter().map(|own| ("yours", own));
+        for (name, quality) in [("fixed", &outcome.fixed), ("phi", &outcome.phi)]
+            .into_iter()
+            .chain(own)
+        {
             let point = &quality.suspicion.configured;
             text += &row(&[
                 outcome.trace.clone(),

@@ -15,7 +15,7 @@ use folkmoot_proto::partition::{
     PartitionChange, PartitionId, PartitionLoad, PartitionReport,
 };
 use folkmoot_sdk::rebalancer::prelude::*;
-use folkmoot_sdk::table::{Data, Table};
+use folkmoot_sdk::table::{Column, Data, Table};
 use folkmoot_test_kernel::{Client, Server};
 
 use super::bound::{judge, target, zone_violations};
@@ -84,8 +84,12 @@ struct Cluster<'a, 'p> {
     /// The load of each partition: its weight, unless the trace contains loads.
     loads: &'a [u64],
     now_s: u64,
-    /// No timer of the kernel or of a member ends after this time.
+    /// No timer ends after this time, except those for `again` and for sick members.
     busy_until_s: u64,
+    /// Whether the last plan has returned `again`.
+    asks_again: bool,
+    /// The members that never get a replica ready.
+    sick: BTreeSet<usize>,
     /// The time at which the new replicas of each move have caught up.
     ready_s: BTreeMap<(PartitionId, Zxid), u64>,
     /// The partitions that members have given up.
@@ -113,6 +117,8 @@ impl<'a, 'p> Cluster<'a, 'p> {
             },
             now_s: 0,
             busy_until_s: 0,
+            asks_again: false,
+            sick: BTreeSet::new(),
             ready_s: BTreeMap::new(),
             left: BTreeSet::new(),
             unowned: (0, Zxid::ZERO),
@@ -203,6 +209,9 @@ impl<'a, 'p> Cluster<'a, 'p> {
                 self.bring_down(*member);
             }
             Event::Loads(loads) => self.loads = loads,
+            Event::Sick(member) => {
+                self.sick.insert(*member);
+            }
         }
     }
 
@@ -219,7 +228,9 @@ impl<'a, 'p> Cluster<'a, 'p> {
 
     fn bring_up(&mut self, member: usize) {
         self.member(member).client = Some(self.server.open());
-        let (spec, predecessor) = (MemberSpec::at(""), None);
+        let (mut spec, predecessor) = (MemberSpec::at(""), None);
+        spec.meta
+            .insert("version".to_owned(), self.trace.version(member).to_owned());
         self.act(member, GroupOperation::Join { spec, predecessor });
     }
 
@@ -230,7 +241,9 @@ impl<'a, 'p> Cluster<'a, 'p> {
 
     /// Reports the loads, and has the kernel ask for one plan for all changes of this moment.
     fn replan(&mut self) {
-        let mut loads: BTreeMap<usize, Vec<PartitionLoad>> = BTreeMap::new();
+        // A member without partitions reports its own load too.
+        let members = (0..self.members.len()).map(|member| (member, Vec::new()));
+        let mut loads: BTreeMap<usize, Vec<PartitionLoad>> = members.collect();
         for (partition, &load) in (0..).map(PartitionId).zip(self.loads) {
             if let Some(owner) = self.assignment(partition).owner {
                 let token = owner.token;
@@ -242,7 +255,13 @@ impl<'a, 'p> Cluster<'a, 'p> {
                 });
             }
         }
-        for (member, loads) in loads {
+        for (member, mut loads) in loads {
+            let incarnation = self
+                .server
+                .state()
+                .incarnation(&self.group, &self.name(member));
+            let sum = loads.iter().map(|it| it.load).sum();
+            loads.extend(incarnation.map(|it| PartitionLoad::for_member(it, sum)));
             let client = self.members.get(member).and_then(|it| it.client.as_ref());
             for (client, loads) in client.iter().cycle().zip(loads.chunks(MAP_NAMED_MAX)) {
                 let (group, loads) = (self.group.clone(), loads.to_vec());
@@ -262,7 +281,8 @@ impl<'a, 'p> Cluster<'a, 'p> {
     /// Lets time pass: second by second while something can happen, and otherwise at once.
     fn run_until(&mut self, until_s: u64) {
         while self.now_s < until_s {
-            let is_busy = self.now_s <= self.busy_until_s;
+            let is_busy =
+                self.now_s <= self.busy_until_s || self.asks_again || !self.sick.is_empty();
             let seconds = if is_busy { 1 } else { until_s - self.now_s };
             self.measures.unowned_s += self.count_unowned() * seconds;
             self.now_s += seconds;
@@ -286,6 +306,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
         let Some((id, mut tables)) = self.server.take_question() else {
             return false;
         };
+        name_partitions(&mut tables);
         let zones = self.members.iter().map(|member| member.zone.clone());
         let mut input = input_with(&mut tables, "topology", Data::Strings(zones.collect()));
         self.measures.plans += 1;
@@ -293,6 +314,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
             self.refuse(rejection.message);
             Plan::new()
         });
+        self.asks_again = plan.again_ms.is_some();
         if self.trace.measured {
             input = input_with(&mut tables, "weight", Data::U64s(self.loads.to_vec()));
         }
@@ -378,6 +400,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
         let ready_s = self.ready_s.get(&(partition, movement));
         let ready = new.filter(|_| ready_s.is_none_or(|ready_s| *ready_s <= self.now_s));
         ready
+            .filter(|member| !self.sick.contains(&(member.0 as usize)))
             .map(|member| {
                 (
                     member,
@@ -493,6 +516,17 @@ impl<'a, 'p> Cluster<'a, 'p> {
         client
             .map(|client| execute(&mut self.server, client, operation))
             .is_some()
+    }
+}
+
+/// Adds names for the policy. The map itself has ranges, which one request can create in any number.
+fn name_partitions(tables: &mut [Table]) {
+    if let Some(table) = tables.iter_mut().find(|table| table.name == "partitions") {
+        let names = (0..table.rows).map(|row| format!("partition-{row}"));
+        table.columns.push(Column {
+            name: "name".to_owned(),
+            data: Data::Strings(names.collect()),
+        });
     }
 }
 

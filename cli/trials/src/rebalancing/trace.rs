@@ -46,13 +46,15 @@ pub enum Event {
     Leave(usize),
     /// The load of each partition changes.
     Loads(Vec<u64>),
+    /// A member stops reporting new replicas as ready.
+    Sick(usize),
 }
 
 /// Adds the events to a trace, and changes its initial cluster if necessary.
 pub type Churn = fn(&mut Trace, &Options);
 
 /// The churn of each trace, by name.
-pub const TRACES: [(&str, Churn); 9] = [
+pub const TRACES: [(&str, Churn); 10] = [
     ("rolling-restart", rolling_restart),
     ("surge-deploy", surge_deploy),
     ("autoscale-sawtooth", sawtooth),
@@ -62,6 +64,7 @@ pub const TRACES: [(&str, Churn); 9] = [
     ("slow-growth", slow_growth),
     ("flapping", flapping),
     ("hot-partitions", hot_partitions),
+    ("sick-member", sick_member),
 ];
 
 impl Trace {
@@ -82,6 +85,14 @@ impl Trace {
         let last = trace.events.last().map_or(0, |(at, _)| *at);
         trace.end_s = last + 20 * 60;
         trace
+    }
+
+    /// Returns the version in a member's metadata. Only a deployment brings a new one.
+    pub(super) fn version(&self, member: usize) -> &'static str {
+        match self.name == "surge-deploy" && member >= self.zones.len() {
+            true => "2",
+            false => "1",
+        }
     }
 }
 
@@ -201,6 +212,12 @@ fn hot_partitions(trace: &mut Trace, options: &Options) {
         }
         trace.events.push((60 * minute, Event::Loads(loads)));
     }
+}
+
+/// A member joins, and never gets a replica ready.
+fn sick_member(trace: &mut Trace, options: &Options) {
+    trace.events.push((60, Event::Join(String::new())));
+    trace.events.push((60, Event::Sick(options.members)));
 }
 
 fn deal(members: usize, zones: &[&str]) -> Vec<String> {

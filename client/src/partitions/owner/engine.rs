@@ -1,15 +1,16 @@
 //! Calls the handler of an owner, and reports the results to the cluster.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_client_core::{Grant, HolderEnd, OwnerEvent, SharedTable};
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{KernelOperation, Operation};
+use folkmoot_proto::group_call::{DeclineKind, DeclinePartitions};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
-use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey, PartitionReport};
-use tokio::sync::{mpsc, watch};
+use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use super::{PartitionHandler, PrepareError, State};
@@ -17,10 +18,15 @@ use crate::error::{MapError, WriteError};
 use crate::groups::group::Member;
 use crate::session::Session;
 use crate::session::clock;
+use crate::session::driver::Command;
 
-/// The pause before a failed preparation is repeated. It doubles up to the last value.
-const PREPARE_PAUSE_FIRST: Duration = Duration::from_millis(100);
-const PREPARE_PAUSE_LAST: Duration = Duration::from_secs(10);
+/// The pause before a failed `prepare` or `assigned` is repeated. It doubles up to the last value.
+const PAUSE_FIRST: Duration = Duration::from_millis(100);
+const PAUSE_LAST: Duration = Duration::from_secs(10);
+/// The number of failures of `assigned` from which the partition is reported as unserved.
+const UNSERVED_AFTER: u32 = 3;
+/// The pause after a cluster has refused to take declines, before failed partitions are assigned again.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
 /// A callback to run.
 #[derive(Clone, Debug)]
@@ -30,7 +36,15 @@ enum Call {
         movement: Zxid,
         pause: Duration,
     },
-    Assign(Grant),
+    /// With the number of attempts that have failed.
+    Assign(Grant, u32),
+    Follow(PartitionKey),
+    Dropped(PartitionKey),
+    Split(PartitionKey, Vec<(PartitionId, PartitionKey)>),
+    /// Ends the work that a failed attempt has begun. Like `Lost`, it is never aborted.
+    Undo,
+    /// Waits, without a callback, and then becomes the next `Assign`.
+    Pause(Grant, u32),
     Revoke {
         token: Zxid,
         gains: u64,
@@ -69,9 +83,15 @@ pub(super) struct Engine<H> {
     member: String,
     table: SharedTable,
     queues: HashMap<PartitionId, CallbackQueue>,
+    /// The partitions whose `assigned` has begun, and whose work no callback has ended since.
+    working: HashSet<PartitionId>,
     calls: JoinSet<Result<(), PrepareError>>,
     called: HashMap<tokio::task::Id, PartitionId>,
     state: watch::Sender<State>,
+    /// Whether the cluster may have executed a decline.
+    has_declined: bool,
+    /// Whether the last request had declines. Reports then come first, so that neither starves.
+    reports_first: bool,
 }
 
 impl<H: PartitionHandler> Engine<H> {
@@ -89,13 +109,20 @@ impl<H: PartitionHandler> Engine<H> {
             member: member.id().to_owned(),
             table,
             queues: HashMap::new(),
+            working: HashSet::new(),
             calls: JoinSet::new(),
             called: HashMap::new(),
             state,
+            has_declined: false,
+            reports_first: false,
         }
     }
 
-    pub(super) async fn run(mut self, mut events: mpsc::UnboundedReceiver<OwnerEvent>) {
+    pub(super) async fn run(
+        mut self,
+        mut events: mpsc::UnboundedReceiver<OwnerEvent>,
+        declined: Arc<Notify>,
+    ) {
         let mut reporting = None;
         let mut end = None;
         while end.is_none() || !self.calls.is_empty() {
@@ -113,10 +140,9 @@ impl<H: PartitionHandler> Engine<H> {
                 Some(called) = self.calls.join_next_with_id() => self.finish(called),
                 result = answered(&mut reporting) => {
                     reporting = None;
-                    if let Err(error) = result {
-                        tracing::debug!(%error, "the cluster did not accept a report");
-                    }
+                    self.reported(result);
                 }
+                () = declined.notified() => {}
                 () = clock::sleep_until(wake.flatten()) => {}
             }
         }
@@ -163,12 +189,24 @@ impl<H: PartitionHandler> Engine<H> {
                 self.advance(partition);
                 return;
             }
-            OwnerEvent::Assign(grant) => (grant.partition, Call::Assign(grant)),
+            OwnerEvent::Follow { partition, key } => (partition, Call::Follow(key)),
+            OwnerEvent::Dropped { partition, key } => (partition, Call::Dropped(key)),
+            OwnerEvent::Split {
+                partition,
+                key,
+                parts,
+            } => (partition, Call::Split(key, parts)),
+            OwnerEvent::Assign(grant) => (grant.partition, Call::Assign(grant, 0)),
             OwnerEvent::Revoke {
                 partition,
                 token,
                 gains,
-            } => (partition, Call::Revoke { token, gains }),
+            } => {
+                self.table.write().end_unserved(partition);
+                let queue = self.queues.entry(partition).or_default();
+                queue.stop(|call| matches!(call, Call::Pause(..)));
+                (partition, Call::Revoke { token, gains })
+            }
             OwnerEvent::Release {
                 partition,
                 token,
@@ -179,8 +217,10 @@ impl<H: PartitionHandler> Engine<H> {
                 token,
                 gains,
             } => {
+                self.table.write().end_unserved(partition);
                 let queue = self.queues.entry(partition).or_default();
-                (partition, queue.lose(token, gains))
+                queue.stop(Call::ends_with_loss);
+                (partition, Call::Lost { token, gains })
             }
         };
         self.queues
@@ -201,9 +241,15 @@ impl<H: PartitionHandler> Engine<H> {
                 self.queues.remove(&partition);
                 return;
             };
-            if let Call::Release { token, gains } = call {
-                self.table.write().release(partition, token, gains);
-                continue;
+            let is_working = self.working.contains(&partition);
+            match (&call, is_working) {
+                (Call::Release { token, gains }, _)
+                | (Call::Revoke { token, gains } | Call::Lost { token, gains }, false) => {
+                    self.table.write().release(partition, *token, *gains);
+                    continue;
+                }
+                (Call::Assign(..), _) => _ = self.working.insert(partition),
+                _ => {}
             }
             let handler = Arc::clone(&self.handler);
             let task = self.calls.spawn(run(handler, partition, call.clone()));
@@ -244,7 +290,7 @@ impl<H: PartitionHandler> Engine<H> {
                     movement,
                     pause,
                 } => {
-                    let pause = (pause * 2).clamp(PREPARE_PAUSE_FIRST, PREPARE_PAUSE_LAST);
+                    let pause = (pause * 2).clamp(PAUSE_FIRST, PAUSE_LAST);
                     queue.waiting.push_front(Call::Prepare {
                         key,
                         movement,
@@ -253,49 +299,109 @@ impl<H: PartitionHandler> Engine<H> {
                 }
                 // A callback that panicked no longer serves the partition either.
                 Call::Revoke { token, gains } | Call::Lost { token, gains } => {
+                    self.working.remove(&partition);
                     self.table.write().release(partition, token, gains);
                 }
-                Call::Assign(_) | Call::Release { .. } => {}
+                Call::Undo => _ = self.working.remove(&partition),
+                Call::Assign(..) if result.is_ok() => self.table.write().end_unserved(partition),
+                Call::Assign(..) if queue.is_revoked() => queue.waiting.push_front(Call::Undo),
+                Call::Assign(grant, failed) => {
+                    // The work on the whole can be in the way of a part, which is not its fault.
+                    let counts = !self.table.read().is_splitting(partition);
+                    let failed = failed.saturating_add(u32::from(counts));
+                    if failed >= UNSERVED_AFTER {
+                        self.table.write().decline(partition, DeclineKind::Unserved);
+                    }
+                    queue.waiting.push_front(Call::Pause(grant, failed));
+                    queue.waiting.push_front(Call::Undo);
+                }
+                Call::Pause(grant, failed) => queue.waiting.push_front(Call::Assign(grant, failed)),
+                Call::Split(..) => self.table.write().end_split(partition),
+                _ => {}
+            }
+            if self.table.read().is_changed() {
+                // This fails only if the session has ended.
+                let _ = self.session.command(Command::Wake);
             }
         }
         self.advance(partition);
     }
 
-    /// Sends the reports that are due, if there are any.
+    /// Sends either the declines or the reports that are due, if there are any. The wait has no time limit,
+    /// so that at most one request is in flight.
     fn report(&self) -> Option<Reporting> {
-        let reports = self.table.write().take_reports(clock::now(), MAP_NAMED_MAX);
-        if reports.is_empty() {
-            return None;
+        let (mut table, now) = (self.table.write(), clock::now());
+        let (group, member) = (self.group.clone(), self.member.clone());
+        let mut reports = Vec::new();
+        if self.reports_first {
+            reports = table.take_reports(now, MAP_NAMED_MAX);
         }
-        Some(Box::pin(report(
-            self.session.clone(),
-            self.group.clone(),
-            self.member.clone(),
-            reports,
-        )))
+        let declines = match reports.is_empty() {
+            true => table.take_declines(now),
+            false => Vec::new(),
+        };
+        let is_decline = !declines.is_empty();
+        let operation = if is_decline {
+            KernelOperation::DeclinePartitions(DeclinePartitions {
+                group,
+                member,
+                declines,
+            })
+            .into()
+        } else {
+            if reports.is_empty() {
+                reports =
+                    Some(table.take_reports(now, MAP_NAMED_MAX)).filter(|it| !it.is_empty())?;
+            }
+            let operation = MapOperation::Report { member, reports };
+            Operation::Map { group, operation }
+        };
+        let session = self.session.clone();
+        Some(Box::pin(async move {
+            let result = request(session, operation).await;
+            if is_decline && matches!(result, Err(WriteError::Refused(_))) {
+                tokio::time::sleep(REFUSED_PAUSE).await;
+            }
+            (is_decline, result)
+        }))
+    }
+
+    fn reported(&mut self, (is_decline, result): Reported) {
+        self.reports_first = is_decline;
+        match result {
+            Err(error @ WriteError::Refused(_)) if error.is_retryable() || is_bug(&error) => {
+                return tracing::debug!(%error, "the cluster did not accept a report");
+            }
+            Err(WriteError::Refused(refusal)) if is_decline && !self.has_declined => {
+                tracing::warn!(%refusal, "the cluster does not let this member decline partitions");
+                self.table.write().withdraw_declines();
+                // This fails only if the session has ended.
+                let _ = self.session.command(Command::Wake);
+                return;
+            }
+            Err(error) => tracing::debug!(%error, "the cluster did not accept a report"),
+            Ok(()) => {}
+        }
+        self.has_declined |= is_decline;
     }
 }
 
-type Reporting = std::pin::Pin<Box<dyn Future<Output = Result<(), WriteError>> + Send>>;
+/// Returns whether the leader has panicked. That can depend on the state, or end with the leader.
+fn is_bug(error: &WriteError) -> bool {
+    error.kind().code() == "internal-error"
+}
 
-/// Sends the reports, and waits for the reply. The wait has no time limit, so that at most one
-/// request is in flight.
-async fn report(
-    session: Session,
-    group: String,
-    member: String,
-    reports: Vec<PartitionReport>,
-) -> Result<(), WriteError> {
-    let operation = Operation::Map {
-        group,
-        operation: MapOperation::Report { member, reports },
-    };
+/// Whether a request had declines, and its result.
+type Reported = (bool, Result<(), WriteError>);
+type Reporting = std::pin::Pin<Box<dyn Future<Output = Reported> + Send>>;
+
+async fn request(session: Session, operation: Operation) -> Result<(), WriteError> {
     let mut handle = session.submit(operation, Vec::new())?;
     handle.reply(None).await?;
     Ok(())
 }
 
-async fn answered(reporting: &mut Option<Reporting>) -> Result<(), WriteError> {
+async fn answered(reporting: &mut Option<Reporting>) -> Reported {
     match reporting {
         Some(reporting) => reporting.await,
         None => std::future::pending().await,
@@ -312,21 +418,39 @@ async fn run<H: PartitionHandler>(
             tokio::time::sleep(pause).await;
             handler.prepare(partition, &key).await?;
         }
-        Call::Assign(grant) => handler.assigned(&grant).await,
+        Call::Assign(grant, _) => handler.try_assigned(&grant).await?,
+        Call::Pause(_, failed) => {
+            let factor = 2_u32.saturating_pow(failed.saturating_sub(1));
+            tokio::time::sleep(PAUSE_LAST.min(PAUSE_FIRST * factor)).await;
+        }
+        Call::Follow(key) => handler.keep_following(partition, &key).await,
+        Call::Dropped(key) => handler.replica_dropped(partition, &key).await,
+        Call::Split(key, parts) => handler.replica_split(partition, &key, &parts).await,
         Call::Revoke { .. } => handler.revoked(partition).await,
-        Call::Lost { .. } => handler.lost(partition).await,
+        Call::Lost { .. } | Call::Undo => handler.lost(partition).await,
         Call::Release { .. } => {}
     }
     Ok(())
 }
 
 impl Call {
+    fn ends_with_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::Prepare { .. } | Self::Assign(..) | Self::Pause(..) | Self::Revoke { .. }
+        )
+    }
+
     fn name(&self) -> &'static str {
         match self {
             Self::Prepare { .. } => "prepare",
-            Self::Assign(_) => "assigned",
+            Self::Assign(..) => "assigned",
+            Self::Pause(..) => "pause",
+            Self::Follow(_) => "keep_following",
+            Self::Dropped(_) => "replica_dropped",
+            Self::Split(..) => "replica_split",
             Self::Revoke { .. } => "revoked",
-            Self::Lost { .. } => "lost",
+            Self::Lost { .. } | Self::Undo => "lost",
             Self::Release { .. } => "release",
         }
     }
@@ -345,16 +469,9 @@ impl CallbackQueue {
         }
     }
 
-    /// Stops the callbacks of a lost partition. Returns the next one: `lost`, or none if `assigned`
-    /// was not called yet.
-    fn lose(&mut self, token: Zxid, gains: u64) -> Call {
-        let is_assign = |call: &Call| matches!(call, Call::Assign(grant) if grant.token == token);
-        let never_assigned = self.waiting.iter().any(is_assign);
-        self.stop(|call| !matches!(call, Call::Lost { .. } | Call::Release { .. }));
-        if never_assigned {
-            Call::Release { token, gains }
-        } else {
-            Call::Lost { token, gains }
-        }
+    fn is_revoked(&self) -> bool {
+        self.waiting
+            .iter()
+            .any(|call| matches!(call, Call::Revoke { .. }))
     }
 }

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use folkmoot_client_core::{Grant, LeaseView, SessionState, SharedTable};
 use folkmoot_proto::client::Guard;
+use folkmoot_proto::group_call::DeclineKind;
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
 use folkmoot_proto::{Tick, Zxid};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 
 use self::engine::Engine;
@@ -28,10 +29,10 @@ pub type PrepareError = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// The callbacks of one partition run one after the other. Those of different partitions run
 /// concurrently, each in its own task. If a callback panics, other partitions are not affected:
-/// `prepare` is called again, and any other callback counts as finished.
+/// `prepare` and `assigned` count as failed, and any other callback as finished.
 ///
-/// A replica is prepared first, if the map requires that. Then the partition is assigned, and later
-/// revoked or lost. After either, it can be assigned again.
+/// A replica is prepared first, if the map requires that. Then it follows the owner, or the partition is
+/// assigned, and later revoked or lost. After either, it follows, is assigned again, or is dropped.
 pub trait PartitionHandler: Send + Sync + 'static {
     /// Brings a replica up to date. After `Ok`, the member can be promoted to owner. After an
     /// error, this is called again, with pauses from 100 ms to 10 s. If the replica is no longer
@@ -54,6 +55,17 @@ pub trait PartitionHandler: Send + Sync + 'static {
         self.gain(grant)
     }
 
+    /// Implement this in place of [`assigned`](Self::assigned) if taking over can fail. After an error,
+    /// `lost` is called, and then this again, with pauses from 100 ms to 10 s. After the third error, the
+    /// cluster moves the partition if another member can take it. `revoked` is not called then, and no data
+    /// is given up.
+    fn try_assigned(&self, grant: &Grant) -> impl Future<Output = Result<(), PrepareError>> + Send {
+        async {
+            self.assigned(grant).await;
+            Ok(())
+        }
+    }
+
     /// The partition will move to another member. Finish or reject the requests in progress, and
     /// hand over the data. The partition is released when this returns, and
     /// [`PartitionOwner::owns`] is false from then on. The time for this is limited by the map's
@@ -68,6 +80,40 @@ pub trait PartitionHandler: Send + Sync + 'static {
     /// The lease has expired, or another member owns the partition. Stop serving it immediately. A
     /// running `assigned` or `revoked` is aborted before this is called.
     fn lost(&self, partition: PartitionId) -> impl Future<Output = ()> + Send;
+
+    /// The member has a ready replica that it does not own. Begin to keep it up to date, and return. This
+    /// also follows `revoked` or `lost` if the member keeps its replica.
+    fn keep_following(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+    ) -> impl Future<Output = ()> + Send {
+        let _ = (partition, key);
+        async {}
+    }
+
+    /// The member no longer has a replica: stop following, and free its data. The end of the member
+    /// drops nothing, because its next incarnation can use the data.
+    fn replica_dropped(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+    ) -> impl Future<Output = ()> + Send {
+        let _ = (partition, key);
+        async {}
+    }
+
+    /// The partition was split, and the member's replica now counts for these parts. Their callbacks can
+    /// run before this one.
+    fn replica_split(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+        parts: &[(PartitionId, PartitionKey)],
+    ) -> impl Future<Output = ()> + Send {
+        let _ = (partition, key, parts);
+        async {}
+    }
 
     #[doc(hidden)]
     #[deprecated(note = "implement `assigned`")]
@@ -129,6 +175,8 @@ struct Inner {
     lease: watch::Receiver<LeaseView>,
     state: watch::Receiver<State>,
     engine: AbortHandle,
+    /// Tells the engine of a decline.
+    declined: Arc<Notify>,
 }
 
 /// The state of the engine.
@@ -169,7 +217,8 @@ impl Member {
         })?;
         let (published, mut state) = watch::channel(State::default());
         let engine = Engine::new(handler, self, table.clone(), published);
-        let engine = tokio::spawn(engine.run(events)).abort_handle();
+        let declined = Arc::new(Notify::new());
+        let engine = tokio::spawn(engine.run(events, Arc::clone(&declined))).abort_handle();
         let lease = session.lease();
         let owner = PartitionOwner {
             inner: Arc::new(Inner {
@@ -179,6 +228,7 @@ impl Member {
                 lease,
                 state: state.clone(),
                 engine,
+                declined,
             }),
         };
         let began = state.wait_for(|state| state.began || state.end.is_some());
@@ -284,6 +334,45 @@ impl PartitionOwner {
             // This fails only if the session has ended.
             let _ = self.inner.session.command(Command::Wake);
         }
+    }
+
+    /// Reports the load of this member as a whole, such as its use of the processor, for policies that
+    /// need `members.load`. It is sent like [the loads of partitions](Self::report_load).
+    pub fn report_member_load(&self, load: u64) {
+        if self.inner.table.write().member_load.replace(load).is_none() {
+            // This fails only if the session has ended.
+            let _ = self.inner.session.command(Command::Wake);
+        }
+    }
+
+    /// Reports that this member's replica is useless, as after an error of its disk. The member no longer
+    /// owns the partition from now on. Once `lost` has returned, the cluster removes the replica, **even if
+    /// it is the last one**, and avoids this member for a while.
+    ///
+    /// This and the next two methods return at once, and do nothing if the member has no such replica, or
+    /// while a server has an earlier release. A failed partition is then assigned again. For a range that
+    /// was split, they apply to its parts until `replica_split` has returned.
+    pub fn fail(&self, partition: PartitionId) {
+        self.decline(partition, DeclineKind::Failed);
+    }
+
+    /// Asks for this member's replica to move to another member, as in a drain. The member keeps it until
+    /// one can take it, and then does not get it back for ten minutes, unless the partition lacks a replica.
+    pub fn give_back(&self, partition: PartitionId) {
+        self.decline(partition, DeclineKind::GiveBack);
+    }
+
+    /// Withdraws the readiness of a follower that lags, so that it is not promoted. `prepare` is then called
+    /// again, and has the map's prepare timeout to catch up. This does nothing while `prepare` runs.
+    pub fn unready(&self, partition: PartitionId) {
+        self.decline(partition, DeclineKind::Unready);
+    }
+
+    fn decline(&self, partition: PartitionId, kind: DeclineKind) {
+        self.inner.table.write().decline(partition, kind);
+        self.inner.declined.notify_one();
+        // This fails only if the session has ended.
+        let _ = self.inner.session.command(Command::Wake);
     }
 
     /// Returns the zxid of the map's layout, or zero if the group has no map. Reject requests that

@@ -1,11 +1,12 @@
 //! An owner, in a cluster that the test simulates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use folkmoot_client_core::{MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore};
-use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, KernelOperation, Operation, ServerFrame};
 use folkmoot_proto::codec::Compact as _;
+use folkmoot_proto::group_call::{Decline, DeclinePartitions};
 use folkmoot_proto::partition::{
     Assignment, FullBody, MapDetail, MapOperation, MapUpdate, MemberIndex, Move, MovePhase,
     MoveReason, Owner, PartitionLoad, PartitionRecord, PartitionReport, PartitionSpec, Replica,
@@ -26,7 +27,7 @@ const TIMEOUT_MS: u32 = 3_600_000;
 struct Handler {
     calls: mpsc::UnboundedSender<String>,
     gates: BTreeMap<String, Semaphore>,
-    panics: Mutex<BTreeSet<String>>,
+    panics: Mutex<Vec<String>>,
 }
 
 impl Handler {
@@ -37,7 +38,11 @@ impl Handler {
             calls: self.calls.clone(),
         };
         let _ = self.calls.send(call.clone());
-        let panics = self.panics.lock().unwrap().remove(&call);
+        let panics = {
+            let mut panics = self.panics.lock().unwrap();
+            let place = panics.iter().position(|it| *it == call);
+            place.map(|place| panics.remove(place)).is_some()
+        };
         assert!(!panics, "the test requested a panic");
         if let Some(gate) = self.gates.get(&call) {
             gate.acquire().await.unwrap().forget();
@@ -88,7 +93,7 @@ struct World {
 }
 
 impl World {
-    /// Callbacks in `gates` block until the test opens them. Those in `panics` panic once.
+    /// Callbacks in `gates` block until the test opens them. Each entry of `panics` causes one panic.
     async fn new(gates: &[&str], panics: &[&str]) -> Self {
         let (sender, calls) = mpsc::unbounded_channel();
         let gate = |name: &&str| ((*name).to_owned(), Semaphore::new(0));
@@ -128,14 +133,7 @@ impl World {
         let holder =
             OwnershipTracker::new(holding.group, holding.member, INCARNATION, holding.table);
         world.core.hold(clock::now(), KEY, holder);
-        let me = RoutedMember {
-            member: MemberIndex(1),
-            id: "me".to_owned(),
-            incarnation: Some(INCARNATION),
-            address: String::new(),
-            zone: String::new(),
-        };
-        world.update(None, vec![me], Vec::new());
+        world.update(None, vec![me()], Vec::new());
         let now = clock::now();
         world.core.handle_heartbeat_ack(now, now, Some(Zxid(1)));
         world.pass_on();
@@ -191,6 +189,18 @@ impl World {
         self.calls.recv().await.unwrap()
     }
 
+    async fn failed_attempt(&mut self) {
+        for call in ["assigned 1", "dropped assigned 1", "lost 1"] {
+            assert_eq!(self.call().await, call);
+        }
+    }
+
+    /// Returns when the engine has handled all earlier events. No callback may come meanwhile.
+    async fn settle(&mut self) {
+        self.change(2, owned(22));
+        assert_eq!(self.call().await, "assigned 2");
+    }
+
     /// Accepts the next reports, and returns them.
     async fn reported(&mut self) -> Vec<PartitionReport> {
         loop {
@@ -209,6 +219,16 @@ impl World {
                 return reports;
             }
         }
+    }
+}
+
+fn me() -> RoutedMember {
+    RoutedMember {
+        member: MemberIndex(1),
+        id: "me".to_owned(),
+        incarnation: Some(INCARNATION),
+        address: String::new(),
+        zone: String::new(),
     }
 }
 
@@ -346,6 +366,8 @@ async fn a_panic_ends_only_its_own_callback() {
     world.change(1, owned(21));
     assert_eq!(world.call().await, "assigned 1");
     assert_eq!(world.call().await, "dropped assigned 1");
+    assert_eq!(world.call().await, "lost 1");
+    assert_eq!(world.call().await, "assigned 1", "it is repeated");
     world.change(1, revoked(21));
     assert_eq!(world.call().await, "revoked 1");
     assert_eq!(world.reported().await, [released(1, 21)]);
@@ -366,6 +388,86 @@ async fn a_panic_ends_only_its_own_callback() {
             break;
         }
     }
+}
+
+#[tokio::test]
+async fn the_clean_up_after_a_failed_callback_is_neither_aborted_nor_repeated() {
+    let mut world = World::new(&["lost 1"], &["assigned 1"]).await;
+    world.change(1, owned(21));
+    world.failed_attempt().await;
+    world.change(1, record(None, Some((60, MovePhase::Preparing))));
+    world.settle().await;
+    world.open("lost 1");
+    assert_eq!(world.call().await, "prepare 1");
+}
+
+#[tokio::test]
+async fn a_partition_is_unserved_from_the_third_failure_until_an_attempt_succeeds() {
+    let mut world = World::new(&["lost 1"], &["assigned 1"; 3]).await;
+    let table = world.owner.inner.table.clone();
+    world.change(1, owned(21));
+    for failed in 1..=3 {
+        world.failed_attempt().await;
+        assert_eq!(table.read().reports_at().is_some(), failed == 3);
+        world.open("lost 1");
+    }
+    let Some(Command::Request { operation, .. }) = world.inbox.recv().await else {
+        panic!("no decline was sent");
+    };
+    let unserved = KernelOperation::DeclinePartitions(DeclinePartitions {
+        group: "g".to_owned(),
+        member: "me".to_owned(),
+        declines: vec![Decline {
+            partition: PartitionId(1),
+            kind: DeclineKind::Unserved,
+            token: None,
+        }],
+    });
+    assert_eq!(operation, Operation::from(unserved));
+    assert_eq!(world.call().await, "assigned 1");
+    world.settle().await;
+    assert!(world.owner.owns(PartitionId(1)));
+    assert_eq!(table.read().reports_at(), None);
+}
+
+#[tokio::test]
+async fn a_revoke_ends_the_attempts_and_needs_no_callback() {
+    for is_during_attempt in [true, false] {
+        let mut world = World::new(&["lost 1"], &["assigned 1"]).await;
+        world.change(1, owned(21));
+        if is_during_attempt {
+            world.change(1, revoked(21));
+        }
+        world.failed_attempt().await;
+        world.change(1, revoked(21));
+        world.settle().await;
+        assert!(world.owner.owns(PartitionId(1)), "until `lost` returns");
+        world.open("lost 1");
+        assert_eq!(world.reported().await, [released(1, 21)]);
+        assert_eq!(world.calls.try_recv().ok(), None);
+    }
+}
+
+#[tokio::test]
+async fn parts_inherit_a_failure_and_report_it_after_the_work_on_the_whole() {
+    let mut world = World::new(&["lost 1"], &[]).await;
+    let range = |token, first, last| PartitionRecord {
+        key: PartitionKey::Range { first, last },
+        ..owned(token)
+    };
+    world.change(1, range(21, 0, u64::MAX));
+    assert_eq!(world.call().await, "assigned 1");
+    world.owner.fail(PartitionId(1));
+    let parts = [(2, range(22, 0, 9)), (3, range(22, 10, u64::MAX))];
+    let parts = parts.map(|(id, record)| (PartitionId(id), record));
+    world.through = Zxid(22);
+    world.update(None, vec![me()], parts.to_vec());
+    assert_eq!(world.call().await, "lost 1");
+    assert!(!world.owner.owns(PartitionId(2)));
+    let has_declined = |command: &Command| matches!(command, Command::Request { .. });
+    assert!(!std::iter::from_fn(|| world.inbox.try_recv().ok()).any(|it| has_declined(&it)));
+    world.open("lost 1");
+    while !has_declined(&world.inbox.recv().await.unwrap()) {}
 }
 
 #[tokio::test]

@@ -194,13 +194,37 @@ impl MapView {
     #[must_use]
     pub fn explain(&self, partition: PartitionId, members: &[MemberInfo]) -> Option<Explanation> {
         let partition = self.partition(partition)?.clone();
+        let explained = |member| {
+            let mut candidate = candidate(&partition, member);
+            if candidate.has.is_none() {
+                candidate
+                    .reasons_against
+                    .extend(self.lack_of_room(&partition, member));
+            }
+            candidate
+        };
         Some(Explanation {
             layout: self.layout,
-            members: members
-                .iter()
-                .map(|member| candidate(&partition, member))
-                .collect(),
+            members: members.iter().map(explained).collect(),
             partition,
+        })
+    }
+
+    /// Describes the first capacity of a member that one more replica would exceed.
+    fn lack_of_room(&self, partition: &PartitionView, member: &MemberInfo) -> Option<String> {
+        let holds = |it: &&PartitionView| it.replicas.iter().any(|it| it.member == member.id);
+        let mut limits = member
+            .record
+            .capacity
+            .iter()
+            .zip(&partition.weights)
+            .enumerate();
+        limits.find_map(|(dimension, (capacity, weight))| {
+            let held = self.partitions.iter().filter(holds);
+            let weights = held.filter_map(|it| it.weights.get(dimension));
+            let used = weights.fold(0, |sum: u64, weight| sum.saturating_add(*weight));
+            (used.saturating_add(*weight) > *capacity)
+                .then(|| format!("it lacks room: it holds {used} of its capacity of {capacity}"))
         })
     }
 }
@@ -318,6 +342,14 @@ fn candidate(partition: &PartitionView, member: &MemberInfo) -> Candidate {
     }
     if !record.healthy && record.state != MemberState::Gone {
         reasons_against.push("it reports that it is unhealthy".to_owned());
+    }
+    if record.why == "cordoned" && !owns {
+        reasons_against.push("an operator has cordoned it".to_owned());
+    }
+    if let Some(failure) = record.why.strip_prefix("avoided-").filter(|_| !owns) {
+        reasons_against.push(format!(
+            "it is avoided while a healthy member exists: {failure}"
+        ));
     }
     if partition.is_dropping() && !owns {
         reasons_against.push("the partition is being dropped".to_owned());
@@ -451,6 +483,7 @@ mod tests {
         gone.record.end("session-expired", LogTime(9), WallTime(4));
         let mut unwell = info("w3");
         unwell.record.healthy = false;
+        unwell.record.capacity = vec![0];
         let view = MapView::new(&full()).expect("a map");
         let members = [gone, info("w2"), unwell];
         let explained = view.explain(PartitionId(4), &members).expect("it exists");

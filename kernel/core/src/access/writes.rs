@@ -336,6 +336,10 @@ impl<V: View> Writer<'_, V> {
             | KernelOperation::ConfigureGroup(ConfigureGroup { group, config: _ }) => {
                 manage(Target::Group(group))
             }
+            KernelOperation::CordonMember(cordon) => manage(Target::Group(&cordon.group)),
+            KernelOperation::DeclinePartitions(call) => {
+                self.needs(Right::Write, Target::Group(&call.group))
+            }
             KernelOperation::SkipEvent(SkipEvent { mount, event: _ }) => on(Right::Manage, mount),
             KernelOperation::ImportAdvance(_) => manage(Target::Cluster(ClusterPart::Servers)),
             KernelOperation::ImportCopy(nodes) => nodes

@@ -119,6 +119,13 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         KernelOperation::DropPartitions(drop) => {
             set("partitions", "drop", Some(&group_target(&drop.group)))
         }
+        KernelOperation::DeclinePartitions(call) => {
+            set("partitions", "decline", Some(&group_target(&call.group)))
+        }
+        KernelOperation::CordonMember(it) => {
+            let operation = if it.cordoned { "cordon" } else { "uncordon" };
+            set(operation, &it.member, Some(&group_target(&it.group)))
+        }
         KernelOperation::ConfigureGroup(configure) => {
             set(call, "", Some(&group_target(&configure.group)))
         }

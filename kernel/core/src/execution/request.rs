@@ -49,6 +49,8 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
             | KernelOperation::SkipEvent(_)
             | KernelOperation::SetAccess { .. }
             | KernelOperation::DropPartitions(_)
+            | KernelOperation::DeclinePartitions(_)
+            | KernelOperation::CordonMember(_)
             | KernelOperation::ImportAdvance(_)
             | KernelOperation::ImportRemove(_)
             | KernelOperation::ImportCompare(_)

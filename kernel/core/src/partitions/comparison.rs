@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 
 use super::assignment::owner_first;
 use super::plan::{Plan, Planned};
-use super::plan_check::{same_members, scores};
+use super::plan_check::same_members;
 use super::plan_input::Rows;
-use super::preview::Preview;
+use super::preview::{Preview, scores};
 use super::roster::MemberCache;
+use super::standing::Members;
 use super::{Maps, fallback, plan_check};
 use crate::policy::{PolicyAnswer, Table};
 use crate::state::{State, View};
@@ -58,8 +59,7 @@ impl Maps {
     ) -> Option<(PlanQuestion, Vec<Table>)> {
         let (Preview { map, rows }, tables) = self.preview(turn, group, trigger)?;
         let record = turn.view().map(map)?;
-        let mut roster = MemberCache::default();
-        roster.all(turn.view(), record);
+        let roster = MemberCache::for_plan(turn.view(), (map, record), turn.log_time());
         let question = PlanQuestion {
             map,
             trigger,
@@ -131,8 +131,12 @@ impl PlanQuestion {
     fn check(&mut self, answer: PolicyAnswer) -> Result<Accepted, String> {
         let answer = answer.map_err(|failure| failure.to_string())?;
         let record = self.record().clone();
-        let (map, roster) = ((self.map, &record), &mut self.roster);
-        let read = plan_check::read(&answer, &self.rows, &self.state, map, roster, self.now);
+        let members = Members {
+            view: &self.state,
+            record: &record,
+            roster: &mut self.roster,
+        };
+        let read = plan_check::read(&answer, &self.rows, self.map, members, self.now);
         let read = read.map_err(|reason| format!("the kernel refuses the plan: {reason}"))?;
         Ok(Accepted::new(read.plan, &answer))
     }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::partition::{
-    MapRecord, MemberIndex, PartitionId, PartitionRecord, PartitionSpec,
+    Assignment, MapRecord, MemberIndex, PartitionId, PartitionRecord, PartitionSpec,
 };
 use folkmoot_proto::{LogTime, MapId};
 
@@ -46,7 +46,9 @@ pub(super) fn plan(
     let mut plan = Plan::new();
     let partitions = view.partitions(map).into_iter();
     let partitions = partitions.filter_map(|id| Some((id, view.partition(map, id)?)));
-    let settled = Vec::from_iter(partitions.filter(|(_, it)| it.assignment.movement.is_none()));
+    let can_move =
+        |it: &Assignment| it.movement.is_none() || members.roster.stalled(it, now).is_some();
+    let settled = Vec::from_iter(partitions.filter(|(_, it)| can_move(&it.assignment)));
     // Partitions without an owner come first, because the room may not suffice for all.
     for owned in [false, true]
         .into_iter()
@@ -54,7 +56,7 @@ pub(super) fn plan(
     {
         for &(partition, stored) in &settled {
             if members.owner(&stored.assignment).is_some() == owned {
-                let standing = members.standing(&stored.assignment, now);
+                let standing = members.standing((partition, &stored.assignment), now);
                 let target = target(&mut members, (stored, &standing), &facts, &mut counts);
                 plan.extend(target.map(|target| planned(partition, target)));
             }
@@ -95,7 +97,7 @@ fn target(
     }
     members.truncate(wanted);
     while members.len() < wanted {
-        let Some(member) = fewest(facts, partition, &members, counts) else {
+        let Some(member) = fewest(facts, (partition, standing), &members, counts) else {
             break;
         };
         members.push(member);
@@ -111,6 +113,7 @@ fn target(
         members,
         owner: assignment.owner,
         class,
+        stalled: standing.stalled,
     })
 }
 
@@ -161,7 +164,7 @@ impl Counts<'_> {
 /// replica if there is one.
 fn fewest(
     facts: &BTreeMap<MemberIndex, MemberView>,
-    partition: &PartitionRecord,
+    (partition, standing): (&PartitionRecord, &Standing),
     members: &[MemberIndex],
     counts: &Counts<'_>,
 ) -> Option<MemberIndex> {
@@ -174,6 +177,7 @@ fn fewest(
     for (_, member) in &counts.by_count {
         if !allowed(member)
             || members.contains(member)
+            || standing.decliners.contains(member)
             || !counts.has_room(*member, &partition.spec)
         {
             continue;

@@ -8,7 +8,7 @@
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
 
-use folkmoot_proto::group::live_path;
+use folkmoot_proto::group::{live_path, member_of_live_path};
 use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, PartitionLoad};
 use folkmoot_proto::{Digest, SessionId, Tick, Zxid};
 
@@ -23,13 +23,15 @@ const ASK_MS: u64 = 10_000;
 /// Range of delays after which a policy can ask to be called again, in milliseconds.
 const AGAIN_MS: RangeInclusive<u64> = 1_000..=600_000;
 
-/// The column that a policy declares if it plans by loads.
-const LOADS: &str = "partitions.load";
+/// The columns that a policy declares if it plans by loads.
+const LOADS: [&str; 2] = ["partitions.load", "members.load"];
 
 /// The loads of one map.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loads {
     known: BTreeMap<PartitionId, Load>,
+    /// The loads of members as a whole, by their names, with the incarnations that have reported them.
+    members: BTreeMap<String, (Zxid, Load)>,
     /// Whether there are loads that no question has included.
     new: bool,
     /// No question because of loads is asked before this time.
@@ -61,13 +63,24 @@ impl Loads {
         self.known.retain(|partition, _| exists(*partition));
     }
 
+    /// Forgets the load of a member unless it lives in the same incarnation.
+    pub(super) fn member_changed(&mut self, name: &str, incarnation: Option<Zxid>) {
+        if self
+            .members
+            .get(name)
+            .is_some_and(|(it, _)| Some(*it) != incarnation)
+        {
+            self.members.remove(name);
+        }
+    }
+
     pub(super) fn are_new(&self) -> bool {
         self.new
     }
 
-    /// Returns whether the policy's last answer has asked for another call.
-    pub(super) fn is_called_again(&self) -> bool {
-        self.again_at.is_some()
+    /// Returns the time of the call for which the policy's last answer has asked.
+    pub(super) fn again_at(&self) -> Option<Tick> {
+        self.again_at
     }
 
     /// Sets the policy that plans for the map. It is asked because of loads only if it declares
@@ -78,7 +91,8 @@ impl Loads {
         }
         self.needed_by = policy.map(|digest| {
             let component = view.component(digest);
-            let needs = component.is_some_and(|component| component.needs_column(LOADS));
+            let needs = component
+                .is_some_and(|component| LOADS.iter().any(|it| component.needs_column(it)));
             (digest, needs)
         });
     }
@@ -108,34 +122,46 @@ impl Loads {
         self.again_at = after.map(|after| now.plus_millis(clamped(after)));
     }
 
-    /// Adds the loads to the table `partitions`, if there are any.
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "53 bits are more than any measurement has"
-    )]
+    /// Adds the loads to the tables `partitions` and `members`, as far as there are any.
     pub(super) fn add_to(&self, tables: &mut [Table], rows: &Rows, active: Tick) {
-        let mut tables = tables.iter_mut();
-        let table = tables.find(|table| table.name == "partitions");
-        let Some(table) = table.filter(|_| !self.known.is_empty()) else {
-            return;
-        };
-        // Both are in ascending order of ids.
-        let mut known = self.known.iter().peekable();
-        let mut load_and_age = |partition| {
-            while known.next_if(|(other, _)| *other < partition).is_some() {}
-            match known.next_if(|(other, _)| *other == partition) {
-                Some((_, last)) => (last.load as f64, active.millis_since(last.at)),
-                None => (0.0, u64::MAX),
+        for table in tables {
+            if table.name == "partitions" && !self.known.is_empty() {
+                // Both are in ascending order of ids.
+                let mut known = self.known.iter().peekable();
+                let loads = rows.partitions.iter().map(|(partition, _)| {
+                    while known.next_if(|(other, _)| *other < partition).is_some() {}
+                    known
+                        .next_if(|(other, _)| *other == partition)
+                        .map(|it| *it.1)
+                });
+                add_columns(table, loads.collect(), active);
+            } else if let Some(Cells::Strings(names)) = table.column("name")
+                && table.name == "members"
+                && !self.members.is_empty()
+            {
+                let loads = names
+                    .iter()
+                    .map(|name| self.members.get(name).map(|it| it.1));
+                let loads = loads.collect();
+                add_columns(table, loads, active);
             }
-        };
-        let (loads, ages) = rows
-            .partitions
-            .iter()
-            .map(|(id, _)| load_and_age(id))
-            .unzip();
-        table.add("load", Cells::F64s(loads));
-        table.add("load-age", Cells::U64s(ages));
+        }
     }
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "53 bits are more than any measurement has"
+)]
+fn add_columns(table: &mut Table, loads: Vec<Option<Load>>, active: Tick) {
+    let cells = |it: Option<Load>| {
+        it.map_or((0.0, u64::MAX), |it| {
+            (it.load as f64, active.millis_since(it.at))
+        })
+    };
+    let (loads, ages) = loads.into_iter().map(cells).unzip();
+    table.add("load", Cells::F64s(loads));
+    table.add("load-age", Cells::U64s(ages));
 }
 
 impl Maps {
@@ -152,6 +178,22 @@ impl Maps {
         let Some((map, record)) = view.map_of(group) else {
             return;
         };
+        let own = loads.iter().find_map(|it| Some((it.member()?, it.load)));
+        if let Some((incarnation, load)) = own
+            && let Some(controller) = self.controllers.get_mut(&map)
+        {
+            for path in view.memberships(session) {
+                let member = member_of_live_path(&path).filter(|(it, _)| *it == group);
+                let is_same =
+                    |(_, name): &(_, &str)| view.incarnation(group, name) == Some(incarnation);
+                if let Some((_, name)) = member.filter(is_same) {
+                    let load = (incarnation, Load { load, at: active });
+                    controller.loads.members.insert(name.to_owned(), load);
+                    controller.loads.new = true;
+                    controller.planner.measured();
+                }
+            }
+        }
         let mut lives_as = BTreeMap::new();
         loads.retain(|load| {
             let partition = view.partition(map, load.partition);

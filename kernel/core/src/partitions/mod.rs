@@ -2,7 +2,8 @@
 //! only plans where partitions should be (rules R33–R42).
 //!
 //! - `steps`: the next step of one partition.
-//! - `run`: a transaction of steps, within the budget.
+//! - `run`: a transaction of steps, within the budget. `targets`: the planned moves that wait for it.
+//!   `outcomes`: the moves that have failed. `stalls`: those that a partition cannot wait for.
 //! - `plan`: the questions to a policy, and what happens to its answers.
 //! - `preview`: a plan that an operator asks for, and that is not carried out. `comparison`: two plans
 //!   for the same question.
@@ -13,6 +14,7 @@
 //! - `fallback`: the kernel's own plan, which finds owners for partitions that have none.
 //! - `operations`: requests of clients; `settings`: those that describe partitions; `permits`:
 //!   permission to stop members; [`names`]: named partitions that are added and dropped.
+//! - `declines`: members that fail at a replica, give it back, or lag.
 //! - `retention`: the removal of members that are gone, in groups with and without a map.
 //!
 //! All of it is in the memory of one leader, and only determines when something is done.
@@ -20,11 +22,13 @@
 
 mod assignment;
 mod comparison;
+pub(crate) mod declines;
 mod fallback;
 pub mod invariants;
 mod loads;
 pub(crate) mod names;
 mod operations;
+mod outcomes;
 mod permits;
 mod plan;
 mod plan_check;
@@ -34,25 +38,31 @@ mod retention;
 mod roster;
 mod run;
 mod settings;
+mod stalls;
 mod standing;
 mod steps;
+mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::group::{member_of_live_path, member_of_record_path};
-use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId};
+use folkmoot_proto::group::{GROUPS, member_of_live_path, member_of_record_path};
+use folkmoot_proto::partition::{
+    Assignment, Declined, MapRecord, MemberIndex, PartitionId, declined_path,
+};
 use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 
 pub(crate) use self::comparison::PlanQuestion;
 use self::loads::Loads;
 pub(crate) use self::operations::execute;
-use self::plan::{Planned, Planner, Target};
+use self::outcomes::{FailedMoves, UnderWay};
+use self::plan::{Planner, Target};
 pub(crate) use self::preview::Preview;
 pub(crate) use self::retention::Retention;
 use self::roster::avoided_until;
-use self::standing::Class;
+use self::targets::Targets;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
+use crate::transaction::maps::read_note;
 use crate::turn::{Turn, Work};
 
 /// Maximum number of partitions that one transaction examines, and of moves that it begins, so that
@@ -83,10 +93,14 @@ struct Controller {
     /// The move that revokes each partition from its owner, and when this leader applied the
     /// revoke, on its active clock (rule R35).
     revoked: BTreeMap<PartitionId, (Zxid, Tick)>,
-    /// Targets of the last plan whose moves have not begun, by class and then by priority.
-    targets: BTreeMap<(Class, core::cmp::Reverse<u32>, PartitionId), Planned>,
-    /// The targets of the moves in progress, until their ends have been examined.
-    under_way: BTreeMap<PartitionId, Vec<MemberIndex>>,
+    targets: Targets,
+    /// When to note what the targets wait for.
+    note_at: Option<Tick>,
+    /// The moves in progress, until their ends have been examined.
+    under_way: BTreeMap<PartitionId, UnderWay>,
+    failed_moves: FailedMoves,
+    /// A copy of the group's note.
+    declined: Vec<Declined>,
     /// The members that are avoided, by the ends of their pauses.
     pauses: BTreeSet<(LogTime, String)>,
     /// Partitions that a plan gave fewer replicas than configured: the planner's generation when
@@ -107,13 +121,16 @@ impl Controller {
         let names = record.members.iter().filter(|name| !name.is_empty());
         Self {
             pauses: names.filter_map(pause).collect(),
+            declined: read_note(view, &declined_path(&record.group)),
+            note_at: None,
             under_way: BTreeMap::new(),
+            failed_moves: FailedMoves::new(),
             record,
             changed: false,
             examine: view.partitions(map).into_iter().collect(),
             later: BTreeSet::new(),
             revoked: BTreeMap::new(),
-            targets: BTreeMap::new(),
+            targets: Targets::default(),
             short: BTreeMap::new(),
             planned: false,
             poll_at: None,
@@ -140,13 +157,25 @@ impl Controller {
         self.loads.retain(exists);
         self.short.retain(|partition, _| exists(*partition));
         self.under_way.retain(|partition, _| exists(*partition));
+        // The number of a removed member is used again.
+        let is_same = |member: &MemberIndex| {
+            before.members.get(member.0 as usize) == record.members.get(member.0 as usize)
+        };
+        self.failed_moves.retain(|partition, (it, _)| {
+            exists(*partition) && it.target.iter().chain(&it.from).all(is_same)
+        });
         self.examine.extend(partitions);
     }
 
-    /// Records that a planned move has begun. `wanted` is the configured number of replicas.
-    fn began(&mut self, partition: PartitionId, target: Target, wanted: u32) {
-        self.under_way.insert(partition, target.members.clone());
-        if target.replicas < wanted as usize {
+    /// Records that a planned move has begun, and has led to this assignment.
+    fn began(&mut self, (partition, after): (PartitionId, &Assignment), target: Target) {
+        let moving = UnderWay {
+            target: target.members.clone(),
+            is_redirected: target.stalled.is_some(),
+            ..UnderWay::new(after).unwrap_or_default()
+        };
+        self.under_way.insert(partition, moving);
+        if target.replicas < self.record.config.replicas as usize {
             let generation = self.planner.generation();
             self.short.insert(partition, (generation, target.members));
         } else {
@@ -257,6 +286,7 @@ impl Maps {
             }
             for change in &txn.changes {
                 self.member_changed(view, txn.zxid, &change.path);
+                self.declines_changed(view, txn.zxid, &change.path);
             }
         }
     }
@@ -288,6 +318,19 @@ impl Maps {
         }
     }
 
+    fn declines_changed(&mut self, view: &impl View, zxid: Zxid, path: &str) {
+        let group = path
+            .strip_prefix(GROUPS)
+            .and_then(|below| below.split('/').nth(1));
+        let group = group.filter(|group| path == declined_path(group));
+        if let Some((map, _)) = group.and_then(|group| view.map_of(group))
+            && let Some(controller) = self.controllers.get_mut(&map)
+        {
+            controller.declined = read_note(view, path);
+            controller.planner.changed_by(zxid, "member");
+        }
+    }
+
     /// Marks the partitions of a changed member for examination.
     fn member_changed(&mut self, view: &impl View, zxid: Zxid, path: &str) {
         let Some((group, member)) = member_of_path(path) else {
@@ -303,6 +346,9 @@ impl Maps {
         let number = number.and_then(|number| u32::try_from(number).ok());
         let held = number.map(|number| view.held_by(map, MemberIndex(number)));
         controller.examine.extend(held.into_iter().flatten());
+        controller
+            .loads
+            .member_changed(member, view.incarnation(group, member));
         let pause = avoided_until(view, group, member);
         controller
             .pauses
@@ -320,9 +366,12 @@ impl Maps {
             let later = controller.later.first().and_then(|(due, _)| tick_of(*due));
             let plan = controller.planner.due();
             let pause = controller.pauses.first().and_then(|(due, _)| tick_of(*due));
+            let declined = controller.declined.iter().map(|it| it.until).min();
             let times = [
                 later,
                 pause,
+                declined.and_then(&tick_of),
+                controller.note_at,
                 controller.poll_at,
                 plan,
                 controller.loads.due(),

@@ -6,6 +6,7 @@ use folkmoot_proto::limits::{MAP_NAMED_MAX, MAP_PARTITIONS_MAX, MAP_REPLICAS_MAX
 use folkmoot_proto::partition::{
     Assignment, Breaker, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase,
     MoveReason, Owner, PartitionId, PartitionKey, PartitionRecord, PartitionReport, PolicyConfig,
+    declined_path, waiting_path,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
@@ -17,14 +18,13 @@ use super::roster::{MemberCache, MemberView};
 use super::run::Run;
 use super::settings;
 use super::standing::InFlight;
-use super::steps::Next;
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
 use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::components;
 use crate::transaction::groups::{change_offline_delay, make_group, shifted};
-use crate::transaction::maps::{number, put_map};
+use crate::transaction::maps::{number, put_map, put_note};
 use crate::transaction::policies;
 use crate::transaction::tree::{check_count, check_limit};
 
@@ -245,6 +245,9 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
             facts.name
         )));
     }
+    for path in [declined_path(&record.group), waiting_path(&record.group)] {
+        put_note::<()>(draft, &path, &[])?;
+    }
     draft.effect(Effect::RemoveMap { map })
 }
 
@@ -426,7 +429,8 @@ fn preview(
     policy: Option<PolicyConfig>,
 ) -> Result<Outcome, Refusal> {
     let choice = policy.or_else(|| record.config.policy.clone());
-    let Some(choice) = choice.filter(|_| record.partitions > 0) else {
+    let Some(choice) = choice.filter(|it| record.partitions > 0 && *it != PolicyConfig::kernel())
+    else {
         let what = "partitions of a map without a policy in a preview";
         check_count(what, record.partitions as usize, OWN_PLAN_PARTITIONS_MAX)?;
         // Planning a partition and describing the plan cost more than reading it.
@@ -450,16 +454,7 @@ fn report(
     reports: &[PartitionReport],
 ) -> Result<Outcome, Refusal> {
     check_count("partitions of a report", reports.len(), MAP_NAMED_MAX)?;
-    let number = number(record, member)?;
-    let live = format!("{}/{member}", live_path(&record.group));
-    let live = draft.view().node(&live).map(|node| node.stat);
-    let own = live.filter(|stat| stat.ephemeral_owner == Some(session));
-    let Some(incarnation) = own.map(|stat| stat.czxid) else {
-        return Err(Refusal::UnknownMember {
-            group: record.group.clone(),
-            member: member.to_owned(),
-        });
-    };
+    let (number, incarnation) = reporter(draft, session, record, member)?;
     let mut run = run(draft, map);
     let mut current = 0;
     for report in reports {
@@ -487,6 +482,24 @@ fn report(
     Ok(Outcome::Reported { current })
 }
 
+/// Returns the number and the incarnation of a member that lives with this session.
+pub(super) fn reporter(
+    draft: &TransactionBuilder,
+    session: SessionId,
+    record: &MapRecord,
+    member: &str,
+) -> Result<(MemberIndex, Zxid), Refusal> {
+    let number = number(record, member)?;
+    let live = format!("{}/{member}", live_path(&record.group));
+    let live = draft.view().node(&live).map(|node| node.stat);
+    let own = live.filter(|stat| stat.ephemeral_owner == Some(session));
+    let own = own.ok_or_else(|| Refusal::UnknownMember {
+        group: record.group.clone(),
+        member: member.to_owned(),
+    })?;
+    Ok((number, own.czxid))
+}
+
 fn ready(
     draft: &mut TransactionBuilder,
     run: &mut Run,
@@ -507,11 +520,8 @@ fn ready(
         return Ok(false);
     };
     replica.ready = true;
-    // The step that has become possible is taken in the same transaction.
-    if let Next::Assign(after) = run.steps(draft).next(&changed, false) {
-        changed = after;
-    }
-    run.assign(draft, partition, &before, changed)?;
+    let after = run.steps(draft).stepped(changed);
+    run.assign(draft, partition, &before, after)?;
     Ok(true)
 }
 

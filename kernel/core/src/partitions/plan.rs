@@ -5,7 +5,6 @@
 //! that keeps failing, or never stops moving partitions, is not asked again until an operator
 //! approves it. Meanwhile, the kernel's own plan finds owners for partitions that have none.
 
-use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use folkmoot_proto::partition::{
@@ -13,10 +12,12 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{MapId, Tick, Zxid};
 
+use super::outcomes::FAILED_MOVE_MS;
 use super::plan_check::CheckedPlan;
 use super::plan_input::{PlanInput, Rows};
 use super::roster::MemberCache;
-use super::standing::Class;
+use super::standing::{Class, Members};
+use super::targets::Targets;
 use super::{Controller, STEPS_PER_TXN, fallback, plan_check};
 use crate::policy::client::{Asker, BackOff};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld};
@@ -52,6 +53,8 @@ pub(super) struct Target {
     /// The owner that the plan was based on.
     pub(super) owner: Option<Owner>,
     pub(super) class: Class,
+    /// The id of the stalled move that is to get these members.
+    pub(super) stalled: Option<Zxid>,
     /// Number of planned replicas, including those on offline members that may return.
     pub(super) replicas: usize,
 }
@@ -166,8 +169,12 @@ impl Planner {
         map: MapId,
         plan: &Plan,
     ) -> Option<PartitionId> {
-        let balanced = plan.iter().filter(|it| it.target.class == Class::Balance);
-        for partition in balanced.map(|it| it.partition) {
+        if plan.iter().any(|it| it.target.class != Class::Balance) {
+            // The end of an offline delay and each completed repair change what is balanced.
+            self.reason = view.zxid();
+            self.moved_on.clear();
+        }
+        for partition in plan.iter().map(|it| it.partition) {
             let stored = view.partition(map, partition);
             let stored = stored.filter(|stored| stored.assignment.why == MoveReason::Balance);
             let token = stored.and_then(|stored| Some(stored.assignment.owner?.token));
@@ -270,8 +277,13 @@ impl Controller {
         }
         let policy = record.config.policy.as_ref().map(|choice| choice.digest);
         self.loads.planned_by(turn.view(), policy);
-        let asks = record.config.policy.is_some() && record.breaker.is_none() && !record.frozen;
-        let is_due = self.loads.due().is_some_and(|due| due <= turn.tick());
+        let asks = record.config.policy.is_some() && record.breaker.is_none();
+        // A frozen map still repairs and drains, which a policy can do a little at a time.
+        let due = match record.frozen {
+            true => self.loads.again_at(),
+            false => self.loads.due(),
+        };
+        let is_due = due.is_some_and(|due| due <= turn.tick());
         // A question that is being gathered will include the new loads.
         if asks && is_due && !self.planner.gathers() {
             self.planner.wanted.get_or_insert("load");
@@ -296,9 +308,9 @@ impl Controller {
                 self.planner.trigger = self.planner.wanted.take().or(Some("request"));
                 self.fall_back(turn, (map, &record), false);
                 // Partitions that are moving were left out, and a repair can be the first part of a move.
-                let mut classes = self.targets.keys().map(|(class, ..)| class);
                 let has_rest = !turn.view().moving(map).is_empty()
-                    || classes.any(|class| matches!(class, Class::Repair | Class::Drain));
+                    || self.targets.has(Class::Repair)
+                    || self.targets.has(Class::Drain);
                 self.planner.final_replan = has_rest.then_some(FinalReplan {
                     generation: self.planner.generation,
                     is_whole: false,
@@ -346,8 +358,11 @@ impl Controller {
                 if trigger != "load" || verifies {
                     planner.final_replan = None;
                 }
+                let now = turn.log_time();
+                self.failed_moves
+                    .retain(|_, (_, at)| now < at.plus_millis(FAILED_MOVE_MS));
                 PlanInputBuilder {
-                    question: PlanInput::new(turn.view(), (map, record)),
+                    question: PlanInput::new(turn.view(), (map, record), now, &self.failed_moves),
                     choice,
                     trigger,
                     generation: planner.generation,
@@ -366,10 +381,9 @@ impl Controller {
             planner.gathering = Some(gathering);
             return false;
         }
-        let (mut tables, rows) =
-            gathering
-                .question
-                .finish(record.config.replicas, gathering.trigger, turn.log_time());
+        let (mut tables, rows) = gathering
+            .question
+            .finish(record.config.replicas, gathering.trigger);
         if rows.partitions.is_empty() {
             // Policies need not handle a map whose partitions were all dropped.
             self.loads.asked(turn.tick());
@@ -418,16 +432,14 @@ impl Controller {
             }
         };
         self.loads.answered(turn.tick(), &tables);
-        let mut roster = MemberCache::default();
-        let (view, log_time) = (turn.view(), turn.log_time());
-        let plan = plan_check::read(
-            &tables,
-            &asked.rows,
+        let (view, now) = (turn.view(), turn.log_time());
+        let roster = &mut MemberCache::for_plan(view, (map, record), now);
+        let members = Members {
             view,
-            (map, record),
-            &mut roster,
-            log_time,
-        );
+            record,
+            roster,
+        };
+        let plan = plan_check::read(&tables, &asked.rows, map, members, now);
         let is_current = asked.generation == self.planner.generation;
         let CheckedPlan {
             plan,
@@ -447,8 +459,10 @@ impl Controller {
         };
         self.planner.back_off.succeeded();
         // A policy that asks to be called again moves a little at a time.
-        let continues = self.loads.is_called_again();
-        if asked.verifies && !continues && is_current && !plan.is_empty() && !left_out {
+        let continues = self.loads.again_at().is_some();
+        // Completed moves can have made room for a missing replica, and repairs and drains come to an end.
+        let balances = plan.iter().any(|it| it.target.class == Class::Balance);
+        if asked.verifies && !continues && is_current && balances && !left_out {
             let reason = format!(
                 "it keeps moving partitions: {} of {} after its plan was completed",
                 plan.len(),
@@ -478,6 +492,8 @@ impl Controller {
             });
         }
         self.adopt(plan);
+        self.targets.unplaced = plan_check::unplaced(&tables);
+        self.waits_changed(turn);
     }
 
     /// Handles a failure of the policy. The kernel finds owners for partitions that have none.
@@ -507,8 +523,8 @@ impl Controller {
         (map, record): (MapId, &MapRecord),
         unowned_only: bool,
     ) {
-        let mut roster = MemberCache::default();
         let (view, now) = (turn.view(), turn.log_time());
+        let mut roster = MemberCache::for_plan(view, (map, record), now);
         let plan = fallback::plan(view, (map, record), &mut roster, now, unowned_only);
         let plan = held_back(record, plan);
         if unowned_only {
@@ -516,19 +532,23 @@ impl Controller {
         } else {
             self.adopt(plan);
         }
+        self.waits_changed(turn);
     }
 
     /// Replaces the targets of the previous plan.
     fn adopt(&mut self, plan: Plan) {
-        self.targets.clear();
+        self.targets = Targets::default();
         self.add(plan);
     }
 
     /// Adds targets to the existing ones.
-    fn add(&mut self, plan: Plan) {
-        let target = |it: Planned| ((it.target.class, Reverse(it.priority), it.partition), it);
+    fn add(&mut self, mut plan: Plan) {
+        // A stalled move needs no place, so it must not wait behind one that does.
+        for planned in plan.iter_mut().filter(|it| it.target.stalled.is_some()) {
+            planned.priority = u32::MAX;
+        }
         self.planned |= !plan.is_empty();
-        self.targets.extend(plan.into_iter().map(target));
+        self.targets.add(plan);
     }
 }
 

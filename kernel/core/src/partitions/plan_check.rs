@@ -1,6 +1,7 @@
 //! Reads a rebalancer's answer (`docs/extend/policies.md`), and finds out what it changes.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::partition::{
     MapRecord, MemberIndex, Owner, PartitionId, PartitionRecord, PartitionSpec,
@@ -16,9 +17,7 @@ use crate::mutation::{self, Mutation};
 use crate::policy::{Cells, Table};
 use crate::state::View;
 
-/// Scores that a preview shows.
-const SCORES_MAX: usize = 32;
-const SCORE_NAME_MAX: usize = 64;
+const UNPLACED_REASONS_MAX: usize = 8;
 
 /// The result of reading a rebalancer's answer.
 #[derive(Debug, Default)]
@@ -37,14 +36,13 @@ pub(super) struct CheckedPlan {
 pub(super) fn read(
     answer: &[Table],
     rows: &Rows,
-    view: &impl View,
-    (map, record): (MapId, &MapRecord),
-    roster: &mut MemberCache,
+    map: MapId,
+    members: Members<'_, impl View>,
     now: LogTime,
 ) -> Result<CheckedPlan, String> {
-    read_rows(answer, rows, view, (map, record), roster, now).or_else(|problem| {
-        // The policy could not know that a member would be cordoned, or be tried again.
-        let left_out = refusing(roster.all(view, record)) != rows.refusing;
+    // The policy could not know that a member would be cordoned, or be tried again.
+    let left_out = refusing(members.roster.known()) != rows.refusing;
+    read_rows(answer, rows, Checks::new(map, members, now)).or_else(|problem| {
         left_out
             .then_some(CheckedPlan {
                 left_out,
@@ -57,16 +55,12 @@ pub(super) fn read(
 fn read_rows(
     answer: &[Table],
     rows: &Rows,
-    view: &impl View,
-    (map, record): (MapId, &MapRecord),
-    roster: &mut MemberCache,
-    now: LogTime,
+    mut checks: Checks<'_, impl View>,
 ) -> Result<CheckedPlan, String> {
     let Some(assign) = answer.iter().find(|table| table.name == "assign") else {
         return Ok(CheckedPlan::default());
     };
     let assigned = read_assign(assign, answer)?;
-    let mut checks = Checks::new(view, (map, record), roster, now);
     let mut seen = BTreeSet::new();
     let mut plan = Plan::new();
     for row in assigned {
@@ -130,12 +124,6 @@ fn read_assign(table: &Table, answer: &[Table]) -> Result<Vec<Assigned>, String>
     {
         return Err("the columns of assign differ in length".to_owned());
     }
-    let reasons = answer.iter().find(|table| table.name == "reasons");
-    let texts = reasons.and_then(|table| table.column("text"));
-    let text = |row: u32| match texts {
-        Some(Cells::Strings(texts)) => texts.get(row as usize),
-        _ => None,
-    };
     let mut assigned = Vec::with_capacity(rows);
     for (row, (partition, ends)) in partition.iter().zip(offsets.windows(2)).enumerate() {
         let range = match *ends {
@@ -146,7 +134,6 @@ fn read_assign(table: &Table, answer: &[Table]) -> Result<Vec<Assigned>, String>
             .get(range)
             .ok_or("assign.members.offsets are out of range")?;
         let reason = reason.and_then(|cells| cells.get(row)).copied();
-        let explanation = reason.and_then(text);
         assigned.push(Assigned {
             partition: *partition,
             members: members.to_vec(),
@@ -154,9 +141,7 @@ fn read_assign(table: &Table, answer: &[Table]) -> Result<Vec<Assigned>, String>
                 .and_then(|cells| cells.get(row))
                 .copied()
                 .unwrap_or_default(),
-            explanation: explanation
-                .map(|explanation| explanation.chars().take(200).collect())
-                .unwrap_or_default(),
+            explanation: reason_text(answer, reason),
         });
     }
     Ok(assigned)
@@ -228,13 +213,15 @@ impl<'a, V: View> InState<'a, V> {
 
 impl<'a, V: View> Checks<'a, V> {
     fn new(
-        view: &'a V,
-        (map, record): (MapId, &'a MapRecord),
-        roster: &'a mut MemberCache,
+        map: MapId,
+        Members {
+            view,
+            record,
+            roster,
+        }: Members<'a, V>,
         now: LogTime,
     ) -> Self {
-        let members = roster.all(view, record).values();
-        let invariants = Invariants::new(members.map(MemberFacts::from));
+        let invariants = Invariants::new(roster.known().values().map(MemberFacts::from));
         Self {
             state: InState {
                 view,
@@ -280,10 +267,15 @@ impl<'a, V: View> Checks<'a, V> {
             .iter()
             .map(|replica| replica.member)
             .collect();
+        let mut spec = Cow::Borrowed(&record.spec);
+        if spec.allowed.is_empty() && !state.roster.decliners(partition).is_empty() {
+            // The policy has seen a list of allowed members, which frees it from the rule for zones.
+            spec.to_mut().allowed = state.roster.known().keys().copied().collect();
+        }
         let members: Vec<MemberIndex> = seen.into_iter().map(|(member, _)| member).collect();
         let facts = PartitionFacts {
             partition,
-            spec: &record.spec,
+            spec: &spec,
             members: &kept,
             owner: owner.filter(|_| owns),
         };
@@ -299,8 +291,12 @@ impl<'a, V: View> Checks<'a, V> {
             record,
             roster,
         };
-        let standing = all.standing(assignment, self.now);
-        if let Some(movement) = &assignment.movement {
+        let standing = all.standing((partition, assignment), self.now);
+        if let Some(movement) = assignment
+            .movement
+            .as_ref()
+            .filter(|_| standing.stalled.is_none())
+        {
             self.left_out |= !same_members(&movement.target, &lives);
             return Ok(None);
         }
@@ -320,6 +316,7 @@ impl<'a, V: View> Checks<'a, V> {
             members: admitted,
             owner: assignment.owner,
             class,
+            stalled: standing.stalled,
             replicas: members.len(),
         }))
     }
@@ -335,63 +332,31 @@ pub(super) fn same_members(a: &[MemberIndex], b: &[MemberIndex]) -> bool {
     a.first() == b.first() && rest(a) == rest(b)
 }
 
-/// Describes a plan in JSON, for an operator.
-pub(super) fn describe(
-    plan: &Plan,
-    answer: &[Table],
-    view: &impl View,
-    (map, record): (MapId, &MapRecord),
-) -> serde_json::Value {
-    let name = |member: &MemberIndex| record.members.get(member.0 as usize).cloned();
-    let mut cost = 0_u64;
-    let moves: Vec<serde_json::Value> = plan
-        .iter()
-        .map(|it| {
-            let partition = view.partition(map, it.partition);
-            let has = partition
-                .map(|record| record.assignment.replicas.as_slice())
-                .unwrap_or_default();
-            let new = it
-                .target
-                .members
-                .iter()
-                .filter(|to| has.iter().all(|replica| replica.member != **to));
-            let of_one = partition.map_or(0, |record| record.spec.move_cost);
-            cost += of_one * u64::try_from(new.count()).unwrap_or(u64::MAX);
-            serde_json::json!({
-                "partition": it.partition,
-                "from": it.target.owner.and_then(|owner| name(&owner.member)),
-                "to": it.target.members.iter().filter_map(name).collect::<Vec<_>>(),
-                "reason": it.target.class.reason(),
-                "says": it.explanation,
-            })
-        })
-        .collect();
-    let unplaced = answer.iter().find(|table| table.name == "unplaced");
-    serde_json::json!({
-        "moves": moves,
-        "cost": cost,
-        "unplaced": unplaced.map_or(0, |table| table.rows),
-        "scores": scores(answer),
-    })
+/// Returns the number of partitions that the policy has not placed, for its most frequent reasons.
+pub(super) fn unplaced(answer: &[Table]) -> Vec<(String, u64)> {
+    let Some(table) = answer.iter().find(|table| table.name == "unplaced") else {
+        return Vec::new();
+    };
+    let reasons = u32s(table, "reason").ok().flatten().unwrap_or_default();
+    let mut counts = BTreeMap::<Option<u32>, u64>::new();
+    for row in 0..table.rows as usize {
+        *counts.entry(reasons.get(row).copied()).or_default() += 1;
+    }
+    let mut counts = Vec::from_iter(counts);
+    counts.sort_by_key(|(_, count)| core::cmp::Reverse(*count));
+    let counts = counts.into_iter().take(UNPLACED_REASONS_MAX);
+    counts
+        .map(|(row, count)| (reason_text(answer, row), count))
+        .collect()
 }
 
-/// Returns the scores that the policy optimises, before and after its plan; smaller is better.
-pub(super) fn scores(answer: &[Table]) -> Vec<serde_json::Value> {
-    let Some(table) = answer.iter().find(|table| table.name == "scores") else {
-        return Vec::new();
+/// Returns the beginning of a row of `reasons`.
+fn reason_text(answer: &[Table], row: Option<u32>) -> String {
+    let reasons = answer.iter().find(|table| table.name == "reasons");
+    let text = match (reasons.and_then(|table| table.column("text")), row) {
+        (Some(Cells::Strings(texts)), Some(row)) => texts.get(row as usize),
+        _ => None,
     };
-    let numbers = |column| match table.column(column) {
-        Some(Cells::F64s(numbers)) => numbers.as_slice(),
-        _ => &[],
-    };
-    let Some(Cells::Strings(names)) = table.column("name") else {
-        return Vec::new();
-    };
-    let rows = names.iter().zip(numbers("before")).zip(numbers("after"));
-    let score = |((name, before), after): ((&String, &f64), &f64)| {
-        let name: String = name.chars().take(SCORE_NAME_MAX).collect();
-        serde_json::json!({ "name": name, "before": before, "after": after })
-    };
-    rows.take(SCORES_MAX).map(score).collect()
+    text.map(|text| text.chars().take(200).collect())
+        .unwrap_or_default()
 }

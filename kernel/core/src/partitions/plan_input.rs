@@ -4,12 +4,14 @@
 use core::ops::ControlFlow;
 use std::collections::BTreeMap;
 
+use folkmoot_proto::group::{MemberSpec, live_path};
 use folkmoot_proto::partition::{
-    MapRecord, MemberIndex, Owner, PartitionId, PartitionRecord, Replica, key_hash,
+    MapRecord, MemberIndex, Owner, PartitionId, PartitionKey, PartitionRecord, Replica, key_hash,
 };
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::assignment::replica_on;
+use super::outcomes::{FAILED_MOVE_MS, FailedMoves, UnderWay};
 use super::roster::{MemberCache, MemberView};
 use crate::policy::{Cells, Table};
 use crate::state::{Key, Value, View};
@@ -38,7 +40,10 @@ pub(super) struct PlanInput {
     group: String,
     /// The next partition to gather; none once all are gathered.
     next: Option<PartitionId>,
-    members: BTreeMap<MemberIndex, MemberView>,
+    now: LogTime,
+    roster: MemberCache,
+    meta: Table,
+    failed: FailedMoves,
     row_of: BTreeMap<MemberIndex, u32>,
     partitions: Partitions,
     replicas: Replicas,
@@ -55,6 +60,8 @@ struct Partitions {
     pin: Vec<u32>,
     flags: Vec<u32>,
     label: Vec<String>,
+    name: Vec<String>,
+    since: Vec<u64>,
     weights: [Vec<u64>; DIMENSIONS],
 }
 
@@ -81,18 +88,27 @@ struct Moves {
     partition: Vec<u32>,
     from: Vec<u32>,
     to: Vec<u32>,
+    state: Vec<u32>,
 }
 
 impl PlanInput {
     /// Begins the tables of a map, with its members.
-    pub(super) fn new(view: &impl View, (map, record): (MapId, &MapRecord)) -> Self {
-        let members = MemberCache::default().into_all(view, record);
-        let row_of = members.keys().copied().zip(0..).collect();
+    pub(super) fn new(
+        view: &impl View,
+        (map, record): (MapId, &MapRecord),
+        now: LogTime,
+        failed: &FailedMoves,
+    ) -> Self {
+        let roster = MemberCache::for_plan(view, (map, record), now);
+        let row_of = roster.known().keys().copied().zip(0..).collect();
         Self {
             map,
             group: record.group.clone(),
             next: Some(PartitionId(0)),
-            members,
+            now,
+            meta: meta_table(view, &record.group, roster.known()),
+            roster,
+            failed: failed.clone(),
             row_of,
             partitions: Partitions::default(),
             replicas: Replicas::default(),
@@ -131,34 +147,65 @@ impl PlanInput {
     fn add(&mut self, id: PartitionId, record: &PartitionRecord) {
         let row = u32::try_from(self.partitions.rows.len()).unwrap_or(NONE);
         self.partitions.add(&self.group, id, record, &self.row_of);
-        let members = (&self.members, &self.row_of);
-        self.replicas.add(row, record, members);
-        let allowed = record.spec.allowed.iter();
-        for member in allowed.filter_map(|member| self.row_of.get(member)) {
+        for member in self.allowed_members(id, record) {
             self.allowed.partition.push(row);
-            self.allowed.member.push(*member);
+            self.allowed.member.push(member);
         }
-        self.moves.add(row, record, &self.row_of);
+        let is_recent = |(_, at): &(_, LogTime)| self.now < at.plus_millis(FAILED_MOVE_MS);
+        if let Some((failed, _)) = self.failed.remove(&id).filter(is_recent) {
+            self.moves.add(row, &failed, true, &self.row_of);
+        }
+        // A stalled partition is planned like one that nobody has.
+        if self.roster.stalled(&record.assignment, self.now).is_none() {
+            self.replicas
+                .add(row, record, (self.roster.known(), &self.row_of));
+            if let Some(moving) = UnderWay::new(&record.assignment) {
+                self.moves.add(row, &moving, false, &self.row_of);
+            }
+        }
+    }
+
+    /// Returns the rows of the members that may have a partition; none stands for all. Members that have
+    /// declined it are left out, unless a policy could then not obey.
+    fn allowed_members(&self, id: PartitionId, record: &PartitionRecord) -> Vec<u32> {
+        let (spec, decliners) = (&record.spec, self.roster.decliners(id));
+        let mut members = spec.allowed.clone();
+        if !decliners.is_empty() {
+            let mut others = match members.is_empty() {
+                true => self.row_of.keys().copied().collect(),
+                false => members.clone(),
+            };
+            others.retain(|it| !decliners.contains(it) || spec.pin == Some(*it));
+            if !others.is_empty() {
+                members = others;
+            }
+        }
+        members
+            .iter()
+            .filter_map(|it| self.row_of.get(it).copied())
+            .collect()
     }
 
     /// Returns the tables, and what their rows stand for. `replicas` is the configured number of
     /// replicas, and `trigger` the reason for the question.
-    pub(super) fn finish(self, replicas: u32, trigger: &str, now: LogTime) -> (Vec<Table>, Rows) {
-        let members = self.members.iter();
+    pub(super) fn finish(self, replicas: u32, trigger: &str) -> (Vec<Table>, Rows) {
+        let (known, now) = (self.roster.known(), self.now);
+        let members = known.iter();
         let rows = Rows {
             members: members
                 .map(|(member, facts)| (*member, facts.incarnation))
                 .collect(),
-            refusing: refusing(&self.members),
+            refusing: refusing(known),
             partitions: self.partitions.rows.clone(),
         };
         let tables = vec![
             self.partitions.table(replicas),
             self.replicas.table(),
-            member_table(&self.members, now),
+            member_table(known, now),
             self.allowed.table(),
             self.moves.table(),
             request_table(self.map, trigger, now),
+            self.meta,
         ];
         (tables, rows)
     }
@@ -180,6 +227,10 @@ impl Partitions {
         self.pin.push(pin.unwrap_or(NONE));
         self.flags.push(u32::from(spec.frozen));
         self.label.push(spec.label.clone());
+        self.since.push(record.assignment.since.0);
+        if let PartitionKey::Name(name) = &record.key {
+            self.name.push(name.clone());
+        }
         for (dimension, weights) in self.weights.iter_mut().enumerate() {
             weights.push(spec.weights.get(dimension).copied().unwrap_or_default());
         }
@@ -193,7 +244,12 @@ impl Partitions {
             .with("replicas", Cells::U32s(vec![replicas; self.rows.len()]))
             .with("move-cost", Cells::U64s(self.move_cost))
             .with("pin", Cells::U32s(self.pin))
+            .with("since", Cells::U64s(self.since))
             .with("flags", Cells::U32s(self.flags));
+        // A map has only names, or only ranges.
+        if !self.name.is_empty() {
+            table = table.with("name", Cells::Strings(self.name));
+        }
         if self.label.iter().any(|label| !label.is_empty()) {
             table = table.with("label", Cells::Strings(self.label));
         }
@@ -260,29 +316,30 @@ impl Allowed {
 }
 
 impl Moves {
-    fn add(&mut self, row: u32, record: &PartitionRecord, row_of: &BTreeMap<MemberIndex, u32>) {
-        let assignment = &record.assignment;
-        let Some(movement) = &assignment.movement else {
-            return;
-        };
-        let first = movement.target.first();
-        if let Some(first) = first.and_then(|member| row_of.get(member)) {
-            let owner = assignment.owner.and_then(|owner| row_of.get(&owner.member));
-            self.id.push(movement.id.0);
+    fn add(
+        &mut self,
+        row: u32,
+        moving: &UnderWay,
+        has_failed: bool,
+        row_of: &BTreeMap<MemberIndex, u32>,
+    ) {
+        if let Some(first) = moving.target.first().and_then(|member| row_of.get(member)) {
+            let from = moving.from.and_then(|owner| row_of.get(&owner));
+            self.id.push(moving.id.0);
             self.partition.push(row);
-            self.from.push(owner.copied().unwrap_or(NONE));
+            self.from.push(from.copied().unwrap_or(NONE));
             self.to.push(*first);
+            self.state.push(u32::from(has_failed));
         }
     }
 
     fn table(self) -> Table {
-        let state = vec![0; self.id.len()];
         Table::new("moves", self.id.len())
             .with("id", Cells::U64s(self.id))
             .with("partition", Cells::U32s(self.partition))
             .with("from", Cells::U32s(self.from))
             .with("to", Cells::U32s(self.to))
-            .with("state", Cells::U32s(state))
+            .with("state", Cells::U32s(self.state))
     }
 }
 
@@ -304,6 +361,11 @@ fn member_table(facts: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Tabl
         (false, false) => 0,
     };
     let since = |it: &MemberView| it.conduct.changed.unwrap_or_default().0;
+    let failures = |it: &MemberView| it.conduct.recent_failures(now);
+    let failed_at = |it: &MemberView| {
+        let recent = it.conduct.failed.filter(|_| failures(it) > 0);
+        recent.map_or(0, |failed| failed.at.0)
+    };
     let key = |it: &MemberView| key_hash(it.name.as_bytes());
     let mut table = Table::new("members", facts.len())
         .with(
@@ -317,6 +379,8 @@ fn member_table(facts: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Tabl
             Cells::Strings(all().map(|it| it.zone.clone()).collect()),
         )
         .with("since", Cells::U64s(all().map(since).collect()))
+        .with("failures", Cells::U32s(all().map(failures).collect()))
+        .with("failed-at", Cells::U64s(all().map(failed_at).collect()))
         .with("intent", Cells::U32s(all().map(intent).collect()));
     for (dimension, name) in CAPACITIES.iter().enumerate() {
         let capacities: Vec<u64> = all().map(|it| capacity(it, dimension)).collect();
@@ -325,6 +389,24 @@ fn member_table(facts: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Tabl
         }
     }
     table
+}
+
+/// Returns the metadata of the live members.
+fn meta_table(view: &impl View, group: &str, members: &BTreeMap<MemberIndex, MemberView>) -> Table {
+    let (mut rows, mut names, mut values) = (Vec::new(), Vec::new(), Vec::new());
+    for (row, member) in (0..).zip(members.values()) {
+        let live = view.node(&format!("{}/{}", live_path(group), member.name));
+        let spec = live.and_then(|node| serde_json::from_slice::<MemberSpec>(node.data).ok());
+        for (name, value) in spec.into_iter().flat_map(|spec| spec.meta) {
+            rows.push(row);
+            names.push(name);
+            values.push(value);
+        }
+    }
+    Table::new("meta", rows.len())
+        .with("member", Cells::U32s(rows))
+        .with("name", Cells::Strings(names))
+        .with("value", Cells::Strings(values))
 }
 
 /// Returns a member's capacity in a dimension.

@@ -1,17 +1,25 @@
 //! Previews: plans that an operator asks for, and that are not carried out.
 
-use folkmoot_proto::partition::MapRecord;
+use std::collections::BTreeMap;
+
+use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId};
 use folkmoot_proto::{LogTime, MapId};
 
+use super::outcomes::FailedMoves;
+use super::plan::Plan;
 use super::plan_input::{PlanInput, Rows};
 use super::roster::MemberCache;
+use super::standing::Members;
 use super::{Maps, fallback, plan, plan_check};
-use crate::policy::{PolicyAnswer, Table};
+use crate::policy::{Cells, PolicyAnswer, Table};
 use crate::state::View;
 use crate::turn::Turn;
 
 /// Maximum size of a preview, in bytes.
 const PREVIEW_BYTES_MAX: usize = 256 * 1024;
+/// Scores that a preview shows.
+const SCORES_MAX: usize = 32;
+const SCORE_NAME_MAX: usize = 64;
 
 /// A preview that a policy was asked for.
 #[derive(Debug)]
@@ -31,11 +39,12 @@ impl Maps {
     ) -> Option<(Preview, Vec<Table>)> {
         let view = turn.view();
         let (map, record) = view.map_of(group)?;
-        let mut question = PlanInput::new(view, (map, record));
+        let (controller, none) = (self.controllers.get(&map), FailedMoves::new());
+        let failed = controller.map_or(&none, |it| &it.failed_moves);
+        let mut question = PlanInput::new(view, (map, record), turn.log_time(), failed);
         question.gather(view, usize::MAX);
-        let replicas = record.config.replicas;
-        let (mut tables, rows) = question.finish(replicas, trigger, turn.log_time());
-        if let Some(controller) = self.controllers.get(&map) {
+        let (mut tables, rows) = question.finish(record.config.replicas, trigger);
+        if let Some(controller) = controller {
             controller.loads.add_to(&mut tables, &rows, turn.active());
         }
         Some((Preview { map, rows }, tables))
@@ -50,10 +59,32 @@ impl Preview {
             (None, _) => Err("the partition map was removed".to_owned()),
             (_, Err(failure)) => Err(failure.to_string()),
             (Some(record), Ok(answer)) => {
-                let mut roster = MemberCache::default();
-                let map = (self.map, record);
-                plan_check::read(&answer, &self.rows, view, map, &mut roster, turn.log_time())
-                    .map(|read| plan_check::describe(&read.plan, &answer, view, map))
+                let (map, now) = (self.map, turn.log_time());
+                let roster = &mut MemberCache::for_plan(view, (map, record), now);
+                let read = plan_check::read(
+                    &answer,
+                    &self.rows,
+                    map,
+                    Members {
+                        view,
+                        record,
+                        roster,
+                    },
+                    now,
+                );
+                read.map(|read| {
+                    describe(
+                        &read.plan,
+                        &answer,
+                        map,
+                        Members {
+                            view,
+                            record,
+                            roster,
+                        },
+                        now,
+                    )
+                })
             }
         };
         let described =
@@ -68,10 +99,20 @@ pub(super) fn kernel_plan(
     (map, record): (MapId, &MapRecord),
     now: LogTime,
 ) -> String {
-    let mut roster = MemberCache::default();
-    let plan = fallback::plan(view, (map, record), &mut roster, now, false);
+    let roster = &mut MemberCache::for_plan(view, (map, record), now);
+    let plan = fallback::plan(view, (map, record), roster, now, false);
     let plan = plan::held_back(record, plan);
-    bounded(&plan_check::describe(&plan, &[], view, (map, record)))
+    bounded(&describe(
+        &plan,
+        &[],
+        map,
+        Members {
+            view,
+            record,
+            roster,
+        },
+        now,
+    ))
 }
 
 fn bounded(text: &serde_json::Value) -> String {
@@ -80,4 +121,84 @@ fn bounded(text: &serde_json::Value) -> String {
         return text;
     }
     serde_json::json!({ "problem": "the plan is too large to be shown" }).to_string()
+}
+
+/// Describes a plan in JSON, for an operator.
+fn describe(
+    plan: &Plan,
+    answer: &[Table],
+    map: MapId,
+    mut members: Members<'_, impl View>,
+    now: LogTime,
+) -> serde_json::Value {
+    let Members { view, record, .. } = members;
+    let name = |member: &MemberIndex| record.members.get(member.0 as usize).cloned();
+    let mut cost = 0_u64;
+    let moves: Vec<serde_json::Value> = plan
+        .iter()
+        .map(|it| {
+            let partition = view.partition(map, it.partition);
+            let has = partition
+                .map(|record| record.assignment.replicas.as_slice())
+                .unwrap_or_default();
+            let new = it
+                .target
+                .members
+                .iter()
+                .filter(|to| has.iter().all(|replica| replica.member != **to));
+            let of_one = partition.map_or(0, |record| record.spec.move_cost);
+            cost += of_one * u64::try_from(new.count()).unwrap_or(u64::MAX);
+            serde_json::json!({
+                "partition": it.partition,
+                "from": it.target.owner.and_then(|owner| name(&owner.member)),
+                "to": it.target.members.iter().filter_map(name).collect::<Vec<_>>(),
+                "reason": it.target.class.reason(),
+                "says": it.explanation,
+            })
+        })
+        .collect();
+    let planned = BTreeMap::from_iter(plan.iter().map(|it| (it.partition, it.target.replicas)));
+    // A policy need not report these, and one that is wrong does not.
+    let lacks_replicas = |partition: &PartitionId| {
+        let stored = view.partition(map, *partition).map(|it| &it.assignment);
+        let stored = stored.filter(|it| it.movement.is_none());
+        let mut present = |it| members.standing((*partition, it), now).places();
+        let has = planned
+            .get(partition)
+            .copied()
+            .or_else(|| stored.map(&mut present));
+        has.is_some_and(|has| has < record.config.replicas as usize)
+    };
+    let unplaced = view
+        .partitions(map)
+        .into_iter()
+        .filter(lacks_replicas)
+        .count();
+    serde_json::json!({
+        "moves": moves,
+        "cost": cost,
+        "unplaced": unplaced,
+        "unplaced_because": Vec::from_iter(plan_check::unplaced(answer).into_iter().map(|it| it.0)),
+        "scores": scores(answer),
+    })
+}
+
+/// Returns the scores that the policy optimises, before and after its plan; smaller is better.
+pub(super) fn scores(answer: &[Table]) -> Vec<serde_json::Value> {
+    let Some(table) = answer.iter().find(|table| table.name == "scores") else {
+        return Vec::new();
+    };
+    let numbers = |column| match table.column(column) {
+        Some(Cells::F64s(numbers)) => numbers.as_slice(),
+        _ => &[],
+    };
+    let Some(Cells::Strings(names)) = table.column("name") else {
+        return Vec::new();
+    };
+    let rows = names.iter().zip(numbers("before")).zip(numbers("after"));
+    let score = |((name, before), after): ((&String, &f64), &f64)| {
+        let name: String = name.chars().take(SCORE_NAME_MAX).collect();
+        serde_json::json!({ "name": name, "before": before, "after": after })
+    };
+    rows.take(SCORES_MAX).map(score).collect()
 }

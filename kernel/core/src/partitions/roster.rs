@@ -1,16 +1,20 @@
 //! The state of a map's members, on which steps and plans are based.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::{live_path, members_path};
-use folkmoot_proto::partition::{MapRecord, MemberIndex};
-use folkmoot_proto::{LogTime, Zxid};
+use folkmoot_proto::partition::{
+    Assignment, Declined, MapRecord, MemberIndex, PartitionId, Replica, declined_path,
+};
+use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::invariants::MemberFacts;
+use super::stalls;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::failures::Conduct;
 use crate::transaction::groups::StoredMember;
+use crate::transaction::maps::read_note;
 
 /// The state of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,8 +25,8 @@ pub(super) struct MemberView {
     /// Whether it must give up its partitions. This is an operator's decision, and does not depend
     /// on whether it is alive (rule R38).
     pub(super) draining: bool,
-    /// Whether it gets no new partitions, because it is suspect, reports itself unhealthy, or is
-    /// avoided after a failure (rule R41).
+    /// Whether it gets no new partitions, because it is suspect, reports itself unhealthy, is avoided
+    /// after a failure, or an operator has cordoned it (rule R41).
     pub(super) cordoned: bool,
     /// Whether it restarts so often that nothing waits for it.
     pub(super) flaps: bool,
@@ -82,9 +86,78 @@ pub(super) struct MemberCache {
     facts: BTreeMap<MemberIndex, MemberView>,
     /// Whether a member without recent failures accepts partitions.
     has_healthy: Option<bool>,
+    /// Only plans know these two: the members that must not have a partition, and those that are late.
+    decliners: BTreeMap<PartitionId, Vec<MemberIndex>>,
+    late: BTreeSet<MemberIndex>,
 }
 
 impl MemberCache {
+    /// Looks up all members, as each plan sees them.
+    pub(super) fn for_plan(
+        view: &impl View,
+        (map, record): (MapId, &MapRecord),
+        now: LogTime,
+    ) -> Self {
+        let mut roster = Self::default();
+        roster.late = stalls::late_members(view, (map, record), roster.all(view, record), now);
+        for (member, facts) in &mut roster.facts {
+            facts.cordoned |= roster.late.contains(member);
+        }
+        let note: Vec<Declined> = read_note(view, &declined_path(&record.group));
+        if note.is_empty() || mutation::is_on(Mutation::ForgetDeclines) {
+            return roster;
+        }
+        let numbers = BTreeMap::from_iter(roster.facts.iter().map(|(at, it)| (&it.name, *at)));
+        let mut entries = BTreeMap::<PartitionId, Vec<(MemberIndex, bool)>>::new();
+        for entry in &note {
+            let member = numbers.get(&entry.member).map(|it| (*it, entry.failed));
+            entries.entry(entry.partition).or_default().extend(member);
+        }
+        for (partition, mut members) in entries {
+            let Some(stored) = view.partition(map, partition) else {
+                continue;
+            };
+            let (spec, replicas) = (&stored.spec, &stored.assignment.replicas);
+            let has = |member: &MemberIndex| replicas.iter().any(|it| it.member == *member);
+            let can_take = |(member, facts): (&MemberIndex, &MemberView)| {
+                facts.accepts_partitions()
+                    && !has(member)
+                    && members.iter().all(|(it, _)| it != member)
+                    && (spec.allowed.is_empty() || spec.allowed.contains(member))
+            };
+            let has_other = !spec.frozen && roster.facts.iter().any(can_take);
+            let lives = |it: &&Replica| roster.facts.get(&it.member).is_some_and(MemberView::lives);
+            let is_complete = replicas.iter().filter(lives).any(|it| it.ready)
+                && replicas.iter().filter(lives).count() >= record.config.replicas as usize;
+            // A member that would rather not have it is better than none.
+            members.retain(|(member, failed)| {
+                let is_spare = if has(member) { has_other } else { is_complete };
+                *failed || (is_spare && spec.pin != Some(*member))
+            });
+            let members = members.into_iter().map(|(member, _)| member);
+            roster.decliners.insert(partition, members.collect());
+        }
+        roster
+    }
+
+    pub(super) fn decliners(&self, partition: PartitionId) -> &[MemberIndex] {
+        self.decliners.get(&partition).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the id of a move that only late members can complete, while its partition has no owner.
+    pub(super) fn stalled(&self, assignment: &Assignment, now: LogTime) -> Option<Zxid> {
+        let movement = assignment.movement.as_ref()?;
+        let is_late = |member| self.late.contains(&member);
+        (stalls::may_stall(movement)
+            && stalls::waits_only_for(assignment, &self.facts, now, is_late))
+        .then_some(movement.id)
+    }
+
+    /// Returns the members that were looked up.
+    pub(super) fn known(&self) -> &BTreeMap<MemberIndex, MemberView> {
+        &self.facts
+    }
+
     /// Returns the state of a member, which is empty for a number that is not in use.
     pub(super) fn member(
         &mut self,
@@ -130,16 +203,6 @@ impl MemberCache {
         }
         &self.facts
     }
-
-    /// Returns the same as `all`, by value.
-    pub(super) fn into_all(
-        mut self,
-        view: &impl View,
-        map: &MapRecord,
-    ) -> BTreeMap<MemberIndex, MemberView> {
-        self.all(view, map);
-        self.facts
-    }
 }
 
 fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
@@ -154,14 +217,17 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
     };
     let stored = StoredMember::at(view, &format!("{}/{name}", members_path(group)));
     let Some(StoredMember {
-        record, conduct, ..
+        record,
+        conduct,
+        cordoned,
+        ..
     }) = stored
     else {
         return facts;
     };
     facts.conduct = conduct;
     facts.draining = record.draining;
-    facts.cordoned = record.suspect || !record.healthy;
+    facts.cordoned = cordoned || record.suspect || !record.healthy;
     facts.offline_until = record.offline_until;
     facts.fenced_until = record.fenced_until;
     facts.zone = record.zone;

@@ -1,32 +1,31 @@
 //! A transaction of steps, within the budget (rules R35–R38).
 
+mod begin;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::limits::MOVES_IN_FLIGHT_MAX;
 use folkmoot_proto::partition::{
-    Assignment, Bucket, MapLedger, MapRecord, MemberIndex, PartitionId,
+    Assignment, MapLedger, MapRecord, MemberIndex, PartitionId, waiting_path,
 };
 use folkmoot_proto::reply::Refusal;
-use folkmoot_proto::{LogTime, MapId, Tick};
+use folkmoot_proto::{MapId, Tick};
 
 use super::assignment::{replica_on, revoking};
-use super::plan::Target;
+use super::outcomes::UnderWay;
 use super::roster::MemberCache;
-use super::standing::{Class, InFlight, Members};
+use super::standing::{Class, InFlight};
 use super::steps::{Next, Steps};
-use super::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN};
-use crate::mutation::{self, Mutation};
-use crate::state::{LEVEL_OF_MOVE_REASONS, View};
+use super::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN, declines};
+use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_MOVE_REASONS, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::failures::Failure;
 use crate::transaction::groups::{end_pause, record_failure};
+use crate::transaction::maps::put_note;
 use crate::turn::Turn;
 
-/// One move: budgets are counted in thousandths.
-const MILLI: u64 = 1_000;
-/// Time in which an empty budget fills up, in milliseconds.
-const FILL_MS: u64 = 60_000;
+/// The interval in which the leader notes what planned moves wait for, in milliseconds.
+const NOTE_MS: u64 = 1_000;
 /// The number of different reasons that a transaction logs. Each has at most 200 characters.
 const REASONS_PER_TXN: usize = 64;
 
@@ -39,6 +38,7 @@ impl Controller {
         self.examine_changed(turn.view().base(), map);
         self.wake(turn.log_time());
         self.end_pauses(turn);
+        self.note_waits(turn);
         if !turn.may_execute() {
             return;
         }
@@ -71,6 +71,7 @@ impl Controller {
         if pending == Pending::Yes {
             self.poll_at = Some(turn.tick().plus_millis(POLL_INTERVAL_MS));
         }
+        self.waits_changed(turn);
     }
 
     /// Lets members whose pauses are over get partitions again (rule R41).
@@ -80,6 +81,38 @@ impl Controller {
             && let Some((_, member)) = self.pauses.pop_first_if(|(until, _)| *until <= now)
         {
             turn.transact(|draft| end_pause(draft, (&self.record.group, &member)));
+        }
+        if turn.may_execute() && self.declined.iter().any(|it| it.until <= now) {
+            turn.transact(|draft| declines::end(draft, &self.record.group));
+            self.declined.retain(|it| it.until > now);
+        }
+    }
+
+    /// Keeps the note of waits up to date. Short waits never get there.
+    fn note_waits(&mut self, turn: &mut impl Turn) {
+        let now = turn.tick();
+        if turn.may_execute()
+            && self.note_at.take_if(|at| *at <= now).is_some()
+            && turn.view().feature_level() >= LEVEL_OF_FAILURES
+        {
+            let (path, waiting) = (
+                waiting_path(&self.record.group),
+                self.targets.waiting(&self.record),
+            );
+            turn.transact(|draft| put_note(draft, &path, &waiting));
+        }
+    }
+
+    /// Schedules the note of waits, if it may differ from them.
+    pub(super) fn waits_changed(&mut self, turn: &impl Turn) {
+        let has_waits = !self.targets.is_empty() || !self.targets.unplaced.is_empty();
+        if has_waits
+            || turn
+                .view()
+                .node(&waiting_path(&self.record.group))
+                .is_some()
+        {
+            self.note_at.get_or_insert(turn.tick().plus_millis(NOTE_MS));
         }
     }
 
@@ -213,6 +246,13 @@ impl Run {
                         controller.planner.under_replicated();
                     }
                 }
+                Next::Stalled(until) => {
+                    controller.later.insert((until, partition));
+                    let moving = controller.under_way.get_mut(&partition);
+                    if moving.is_some_and(|it| !core::mem::replace(&mut it.has_stalled, true)) {
+                        controller.planner.unowned();
+                    }
+                }
                 Next::Unowned => controller.planner.unowned(),
                 Next::Assign(after) => self.assign(draft, partition, &before, after)?,
                 Next::Remove => self.remove(partition),
@@ -234,22 +274,35 @@ impl Run {
         controller: &mut Controller,
         (partition, assignment): (PartitionId, &Assignment),
     ) {
-        if let Some(movement) = &assignment.movement {
+        if let Some(moving) = UnderWay::new(assignment) {
             // Operators, returning members and former leaders begin moves too.
-            let noted = controller.under_way.entry(partition);
-            noted.or_insert_with(|| movement.target.clone());
+            controller.under_way.entry(partition).or_insert(moving);
             return;
         }
-        let Some(target) = controller.under_way.remove(&partition) else {
+        let Some(mut ended) = controller.under_way.remove(&partition) else {
             return;
         };
+        let target = &ended.target;
         let owner = assignment.owner.map(|owner| owner.member);
         let has = |member: &MemberIndex| replica_on(assignment, *member).is_some();
         let is_reached = owner == target.first().copied() && target.iter().all(has);
         let (roster, record) = (&mut self.roster, &self.record);
-        let drains = |member: &MemberIndex| roster.member(draft.view(), record, *member).draining;
-        if !is_reached || target.iter().any(drains) {
+        let drains = assignment.replicas.iter().any(|replica| {
+            let facts = roster.member(draft.view(), record, replica.member);
+            let mut declined = controller.declined.iter();
+            facts.draining
+                || declined.any(|it| it.partition == partition && it.member == facts.name)
+        });
+        // While a move had stalled, plans left its members out.
+        if !is_reached || ended.has_stalled || ended.is_redirected || drains {
             controller.planner.target_outdated();
+        }
+        if !is_reached {
+            // Policies get the first member of the target as the one to which the move has failed.
+            ended.target.sort_by_key(has);
+            controller
+                .failed_moves
+                .insert(partition, (ended, draft.stamp().log_time));
         }
     }
 
@@ -301,158 +354,6 @@ impl Run {
         };
         let facts = self.roster.member(draft.view(), &self.record, owner.member);
         active.millis_since(*since) >= u64::from(facts.timeout_ms)
-    }
-
-    /// Begins planned moves, the most urgent first, as far as the budget allows (rule R37).
-    fn begin_targets(
-        &mut self,
-        draft: &mut TransactionBuilder,
-        controller: &mut Controller,
-    ) -> Result<Pending, Refusal> {
-        let mut later = Vec::new();
-        let mut pending = Pending::No;
-        for _ in 0..STEPS_PER_TXN {
-            let Some((place, planned)) = controller.targets.pop_first() else {
-                break;
-            };
-            let (_, _, partition) = place;
-            match self.begin_target(draft, partition, &planned.target)? {
-                Begun::Yes => {
-                    self.reasons
-                        .entry(planned.explanation)
-                        .or_default()
-                        .push(partition);
-                    controller.began(partition, planned.target, self.record.config.replicas);
-                }
-                Begun::Stale => controller.planner.target_outdated(),
-                Begun::Later => later.push((place, planned)),
-                Begun::Full => {
-                    later.push((place, planned));
-                    break;
-                }
-            }
-        }
-        let begun_all = later.is_empty();
-        controller.targets.extend(later);
-        if !controller.targets.is_empty() {
-            pending = Pending::Yes;
-            // If no target was postponed, the remaining ones follow in the next turn.
-            controller.planned = begun_all;
-        }
-        Ok(pending)
-    }
-
-    fn begin_target(
-        &mut self,
-        draft: &mut TransactionBuilder,
-        partition: PartitionId,
-        target: &Target,
-    ) -> Result<Begun, Refusal> {
-        let Some(before) = self.assignment(draft, partition) else {
-            return Ok(Begun::Stale);
-        };
-        if !self.is_current(draft, &before, target) && !mutation::is_on(Mutation::StalePlan) {
-            return Ok(Begun::Stale);
-        }
-        let (class, now) = (target.class, draft.stamp().log_time);
-        let (view, record, roster) = (draft.view(), &self.record, &mut self.roster);
-        let standing = Members {
-            view,
-            record,
-            roster,
-        }
-        .standing(&before, now);
-        if standing.waits || (class == Class::Balance && self.record.frozen) {
-            return Ok(Begun::Stale);
-        }
-        let settled = before
-            .since
-            .plus_millis(self.record.config.min_residence_ms);
-        if class == Class::Balance && now < settled {
-            return Ok(Begun::Later);
-        }
-        if !self.has_room(class) {
-            return Ok(Begun::Full);
-        }
-        if !self.members_have_room(&before, target) {
-            return Ok(Begun::Later);
-        }
-        if !self.take(class, now) {
-            // Recovery has a budget of its own. If it is used up, other moves can still begin.
-            return Ok(if class == Class::Recovery {
-                Begun::Later
-            } else {
-                Begun::Full
-            });
-        }
-        let members = target.members.clone();
-        let after = self.steps(draft).begin(&before, members, class.reason());
-        self.assign(draft, partition, &before, after)?;
-        Ok(Begun::Yes)
-    }
-
-    /// Returns whether the partition and the planned members are as the plan saw them (rule R37),
-    /// and new members still accept partitions (rule R41).
-    fn is_current(
-        &mut self,
-        draft: &TransactionBuilder,
-        before: &Assignment,
-        target: &Target,
-    ) -> bool {
-        if before.movement.is_some() || before.owner != target.owner {
-            return false;
-        }
-        let mut incarnations = target.members.iter().zip(&target.incarnations);
-        let (roster, record) = (&mut self.roster, &self.record);
-        incarnations.all(|(member, incarnation)| {
-            let has = replica_on(before, *member).is_some();
-            let facts = roster.member(draft.view(), record, *member);
-            facts.incarnation == Some(*incarnation) && (has || facts.accepts_partitions())
-        })
-    }
-
-    fn has_room(&self, class: Class) -> bool {
-        let most = self.record.config.moves_in_flight_max as usize;
-        let cluster = MOVES_IN_FLIGHT_MAX as usize;
-        let own = self.in_flight.before(class);
-        let has_room = own < most && own + self.elsewhere.before(class) < cluster;
-        has_room || mutation::is_on(Mutation::NoBudget)
-    }
-
-    fn members_have_room(&self, before: &Assignment, target: &Target) -> bool {
-        if mutation::is_on(Mutation::NoBudget) {
-            return true;
-        }
-        let config = &self.record.config;
-        let owner = before.owner.map(|owner| owner.member);
-        let gains = |member: &MemberIndex| replica_on(before, *member).is_none();
-        let mut concerned = target.members.iter().copied().filter(gains).chain(owner);
-        let in_progress = |member| self.by_member.get(&member).copied().unwrap_or_default();
-        concerned.all(|member| {
-            in_progress(member).before(target.class) < config.member_moves_in_flight_max as usize
-        })
-    }
-
-    /// Takes one move from its budget. Returns false if the budget is used up.
-    fn take(&mut self, class: Class, now: LogTime) -> bool {
-        if mutation::is_on(Mutation::NoBudget) {
-            return true;
-        }
-        let config = &self.record.config;
-        let (bucket, per_minute) = match class {
-            Class::Recovery => (&mut self.ledger.recovery, config.recovery_per_minute),
-            Class::Repair | Class::Drain => return true,
-            Class::Balance => (&mut self.ledger.balance, config.balance_per_minute),
-        };
-        let filled = filled(*bucket, per_minute, now);
-        if filled < MILLI {
-            return false;
-        }
-        *bucket = Bucket {
-            left: filled - MILLI,
-            at: now,
-        };
-        true
     }
 
     /// Writes a new assignment, and updates the number of moves.
@@ -541,28 +442,6 @@ impl Run {
             failed: &mut self.failed,
         }
     }
-}
-
-/// The result of an attempt to begin a planned move.
-enum Begun {
-    Yes,
-    /// The target no longer matches the current state.
-    Stale,
-    /// The move must wait, and others can begin.
-    Later,
-    /// No further move can begin.
-    Full,
-}
-
-/// Returns the thousandths of moves in a budget at `now`: a minute's worth at most.
-fn filled(bucket: Bucket, per_minute: u32, now: LogTime) -> u64 {
-    let most = u64::from(per_minute) * MILLI;
-    if bucket == Bucket::default() {
-        return most;
-    }
-    let passed = now.0.saturating_sub(bucket.at.0).min(FILL_MS);
-    let more = passed * most / FILL_MS;
-    (bucket.left + more).min(most)
 }
 
 /// Returns the members that a move counts for: the owner, and all that are to get the partition.

@@ -1,8 +1,8 @@
 //! Decides whether a planned move may begin, and how urgent it is. The same rule applies to the plans of
 //! policies and to the kernel's own (rules R37, R38, R41).
 
-use folkmoot_proto::LogTime;
-use folkmoot_proto::partition::{Assignment, MapRecord, MemberIndex, MoveReason};
+use folkmoot_proto::partition::{Assignment, MapRecord, MemberIndex, MoveReason, PartitionId};
+use folkmoot_proto::{LogTime, Zxid};
 
 use super::assignment::owner_first;
 use super::roster::{MemberCache, MemberView};
@@ -22,6 +22,15 @@ pub(super) enum Class {
 }
 
 impl Class {
+    pub(super) const ALL: [Self; 4] = [Self::Recovery, Self::Repair, Self::Drain, Self::Balance];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Repair => "repair",
+            _ => self.reason().name(),
+        }
+    }
+
     /// Released clients know no reason for a repair.
     pub(super) fn reason(self) -> MoveReason {
         match self {
@@ -36,12 +45,13 @@ impl Class {
     pub(super) fn in_progress(assignment: &Assignment) -> Option<Self> {
         let movement = assignment.movement.as_ref();
         let movement = movement.filter(|_| !assignment.is_dropping())?;
-        let keeps_owner = assignment.owner.is_some_and(|owner| {
-            owner.token < movement.id && movement.target.first() == Some(&owner.member)
+        // Once a recovery has found an owner, only followers are missing.
+        let has_owner = assignment.owner.is_some_and(|owner| {
+            owner.token > movement.id || movement.target.first() == Some(&owner.member)
         });
         match movement.reason {
             MoveReason::Rejoin => None,
-            MoveReason::Recovery if keeps_owner => Some(Self::Repair),
+            MoveReason::Recovery if has_owner => Some(Self::Repair),
             MoveReason::Recovery => Some(Self::Recovery),
             MoveReason::Drain => Some(Self::Drain),
             MoveReason::Balance | MoveReason::Request | MoveReason::Split => Some(Self::Balance),
@@ -58,6 +68,11 @@ impl InFlight {
         if let Some(count) = self.0.get_mut(class as usize) {
             *count = count.strict_add_signed(moves);
         }
+    }
+
+    pub(super) fn repairs(self) -> usize {
+        let [_, repairs, ..] = self.0;
+        repairs
     }
 
     /// Returns the moves that take the places of a class. Less urgent ones take none.
@@ -84,6 +99,19 @@ pub(super) struct Standing {
     pub(super) waits: bool,
     /// Whether a replica is on a member that is gone for good.
     has_lost: bool,
+    /// The members that have declined it. Those with a replica count as draining.
+    pub(super) decliners: Vec<MemberIndex>,
+    /// The id of its move, if that has stalled. A plan can then give the move other members.
+    pub(super) stalled: Option<Zxid>,
+    /// The members for which that move waits.
+    late: Vec<MemberIndex>,
+}
+
+impl Standing {
+    /// Returns the number of replicas that exist, or may return.
+    pub(super) fn places(&self) -> usize {
+        self.staying.len() + self.draining.len() + self.awaited
+    }
 }
 
 /// The members of a map as a plan sees them.
@@ -104,19 +132,30 @@ impl<V: View> Members<'_, V> {
         (self.facts(owner.member).incarnation == Some(owner.incarnation)).then_some(owner.member)
     }
 
-    pub(super) fn standing(&mut self, assignment: &Assignment, now: LogTime) -> Standing {
+    pub(super) fn standing(
+        &mut self,
+        (partition, assignment): (PartitionId, &Assignment),
+        now: LogTime,
+    ) -> Standing {
         let (former, valid) = (assignment.owner, self.owner(assignment));
         let mut standing = Standing {
             owner: valid,
+            decliners: self.roster.decliners(partition).to_vec(),
+            stalled: self.roster.stalled(assignment, now),
             ..Standing::default()
         };
+        if standing.stalled.is_some() {
+            standing.late = owner_first(assignment);
+            return standing;
+        }
         for member in owner_first(assignment) {
+            let has_declined = standing.decliners.contains(&member);
             let facts = self.facts(member);
             let is_awaited = facts.is_within_offline_delay(now);
             let counts = former.is_some_and(|it| it.member == member)
                 || !mutation::is_on(Mutation::AwaitOnlyOwner);
             standing.waits |= valid.is_none() && (facts.lives() || is_awaited) && counts;
-            match (facts.lives(), facts.draining) {
+            match (facts.lives(), facts.draining || has_declined) {
                 (true, false) => standing.staying.push(member),
                 (true, true) => standing.draining.push(member),
                 (false, false) if is_awaited => standing.awaited += 1,
@@ -133,7 +172,11 @@ impl<V: View> Members<'_, V> {
         standing: &Standing,
         planned: &[MemberIndex],
     ) -> Option<(Class, Vec<MemberIndex>)> {
-        if standing.waits || planned.is_empty() {
+        let is_declined =
+            |it: &MemberIndex| standing.decliners.contains(it) && !standing.draining.contains(it);
+        // The same late members would only get a later deadline, again and again.
+        let is_futile = planned.iter().all(|it| standing.late.contains(it));
+        if standing.waits || is_futile || planned.iter().any(is_declined) {
             return None;
         }
         let Some(owner) = standing.owner else {
@@ -145,6 +188,12 @@ impl<V: View> Members<'_, V> {
         let had = |member: &MemberIndex| staying.contains(member) || draining.contains(member);
         let new = Vec::from_iter(planned.iter().copied().filter(|member| !had(member)));
         let places = (self.record.config.replicas as usize).saturating_sub(standing.awaited);
+        // A replica that is given back stays until another one takes its place.
+        let kept = draining.iter().filter(|it| !planned.contains(it));
+        let kept = kept.filter(|it| !self.facts(**it).draining);
+        let missing = places.min(staying.len() + draining.len());
+        let kept = kept.take(missing.saturating_sub(planned.len()));
+        let planned = &Vec::from_iter(planned.iter().chain(kept).copied());
         let class = if draining.iter().any(|member| !planned.contains(member))
             || (draining.contains(&owner) && planned.first() != Some(&owner))
         {
@@ -156,7 +205,7 @@ impl<V: View> Members<'_, V> {
         };
         let urgent = class != Class::Balance && !draining.contains(&owner);
         let part = urgent.then(|| self.urgent_part(standing, planned, &new, places));
-        let mut members = part.flatten().unwrap_or_else(|| planned.to_vec());
+        let mut members = part.flatten().unwrap_or_else(|| planned.clone());
         if members.len() > places.max(1) && !members.iter().all(had) {
             // An empty member would take the place of one that may return.
             return None;

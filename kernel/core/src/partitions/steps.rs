@@ -12,11 +12,15 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{LogTime, Zxid};
 
-use super::assignment::{owner_first, replica_on, revoking, timeout_ms};
+use super::assignment::{catches_up, owner_first, replica_on, revoking, timeout_ms};
 use super::roster::{MemberCache, MemberView};
+use super::stalls::overdue_from;
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_GROUP_CHANGES, Stamp, View};
 use crate::transaction::failures::Failure;
+
+mod declined;
+mod ends;
 
 /// The next step of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub(super) enum Next {
     UnderReplicated(Option<LogTime>),
     /// The partition has no owner, and a member must be found.
     Unowned,
+    /// The partition has no owner, and its move is overdue. It ends at this time at the latest.
+    Stalled(LogTime),
     /// The assignment changes to this one.
     Assign(Assignment),
     /// The partition was dropped, and its owner has lost it.
@@ -94,6 +100,48 @@ impl<V: View> Steps<'_, V> {
         after
     }
 
+    /// Gives a stalled move other members. It keeps its id, so that the late ones continue to prepare.
+    pub(super) fn redirected(
+        &mut self,
+        before: &Assignment,
+        target: Vec<MemberIndex>,
+    ) -> Assignment {
+        let mut late = before.clone();
+        late.replicas.retain(|it| self.facts(it.member).lives());
+        let mut after = self.begin(&late, target, MoveReason::Recovery);
+        if let Some((movement, former)) = after.movement.as_mut().zip(late.movement) {
+            movement.id = former.id;
+        }
+        after
+    }
+
+    /// Takes the step that a change has made possible.
+    pub(super) fn stepped(&mut self, changed: Assignment) -> Assignment {
+        match self.next(&changed, false) {
+            Next::Assign(after) => after,
+            _ => changed,
+        }
+    }
+
+    /// Cancels a move whose target has lost members. If the others are catching up with data that they
+    /// already have, it continues with them: an empty member must not take their place (rule R38).
+    fn leave_out(
+        &mut self,
+        after: &mut Assignment,
+        is_lost: impl Fn(&mut Self, MemberIndex) -> bool,
+    ) {
+        let Some(movement) = &mut after.movement else {
+            return;
+        };
+        let mut rest = movement.target.clone();
+        rest.retain(|member| !is_lost(self, *member));
+        if movement.reason == MoveReason::Rejoin && !rest.is_empty() {
+            movement.target = rest;
+        } else if rest != movement.target {
+            self.cancel(after);
+        }
+    }
+
     /// Begins to drop a partition. Returns none if no owner can rely on it, so that it can be
     /// removed immediately (rule R59).
     pub(super) fn dropped(&mut self, before: &Assignment) -> Option<Assignment> {
@@ -138,7 +186,7 @@ impl<V: View> Steps<'_, V> {
 
     /// Returns until when a former owner may still rely on its lease, because another process
     /// closed its session (rule R34).
-    fn fenced_until(&mut self, owner: Option<Owner>) -> Option<LogTime> {
+    pub(super) fn fenced_until(&mut self, owner: Option<Owner>) -> Option<LogTime> {
         let owner = owner.filter(|owner| !self.owns(Some(*owner)))?;
         let now = self.stamp.log_time;
         self.facts(owner.member)
@@ -199,7 +247,7 @@ impl<V: View> Steps<'_, V> {
         for replica in &replicas {
             let facts = self.facts(replica.member);
             match facts.incarnation {
-                Some(incarnation) if incarnation != replica.incarnation => {
+                Some(incarnation) if incarnation != replica.incarnation || !replica.ready => {
                     let target = self.with_owner_first(after);
                     self.begin_in(after, target, MoveReason::Rejoin);
                     return Next::Nothing;
@@ -310,31 +358,29 @@ impl<V: View> Steps<'_, V> {
 
     /// Waits until new replicas have caught up.
     fn prepare(&mut self, after: &mut Assignment) -> Next {
+        let now = self.stamp.log_time;
+        let late = after.movement.as_ref().is_some_and(|it| it.deadline <= now);
+        if !late {
+            self.leave_out(after, |steps, member| !steps.facts(member).lives());
+        }
         let Some(movement) = after.movement.clone() else {
-            return Next::Nothing;
+            return self.settle(after);
         };
-        let lost = movement
-            .target
-            .iter()
-            .any(|member| !self.facts(*member).lives());
-        let late = movement.deadline <= self.stamp.log_time;
         if late {
             for member in &movement.target {
                 if self.facts(*member).lives() && !self.ready_member(after, *member) {
                     self.failed.insert(*member, Failure::NotReady);
                 }
             }
-        }
-        if lost || late {
             let nobody = !self.owns(after.owner) && self.fenced_until(after.owner).is_none();
             self.cancel(after);
-            if late && nobody {
+            if nobody {
                 // The returned members do not catch up: others must be found.
                 after.owner = None;
-                let now = self.stamp.log_time;
                 let mut replicas = core::mem::take(&mut after.replicas);
                 replicas.retain(|replica| {
                     self.is_ready(replica)
+                        || (catches_up(&movement, replica) && self.facts(replica.member).lives())
                         || self.facts(replica.member).is_within_offline_delay(now)
                 });
                 after.replicas = replicas;
@@ -349,6 +395,7 @@ impl<V: View> Steps<'_, V> {
         }
         if !self.owns(after.owner) {
             if self.ready_member(after, first) && !self.is_cordoned(first) {
+                self.outrun(after, &movement);
                 self.promote(after, first, movement.reason);
             } else if let Some(member) = self.best_ready(after) {
                 let is_planned = member == first;
@@ -357,7 +404,16 @@ impl<V: View> Steps<'_, V> {
                 } else {
                     MoveReason::Recovery
                 };
+                if movement.target.contains(&member) {
+                    self.outrun(after, &movement);
+                }
                 self.promote(after, member, reason);
+                if movement.reason == MoveReason::Recovery && !movement.target.contains(&member) {
+                    // A late member was first after all, so the others are not needed.
+                    self.cancel(after);
+                }
+            } else {
+                return self.await_owner(after, &movement);
             }
         }
         if after.movement.is_none() || !self.all_ready(after, &movement.target) {
@@ -380,6 +436,39 @@ impl<V: View> Steps<'_, V> {
             movement.deadline = deadline;
         }
         Next::Wait(deadline)
+    }
+
+    /// Returns the wait of a moving partition that has no owner and no ready replica.
+    fn await_owner(&mut self, assignment: &Assignment, movement: &Move) -> Next {
+        let Some(mut overdue) = overdue_from(assignment, &self.map.config) else {
+            return Next::Wait(movement.deadline);
+        };
+        let now = self.stamp.log_time;
+        for member in owner_first(assignment) {
+            let facts = self.facts(member);
+            if facts.is_within_offline_delay(now) {
+                overdue = facts
+                    .offline_until
+                    .map_or(overdue, |until| until.max(overdue));
+            }
+        }
+        match overdue <= now {
+            true => Next::Stalled(movement.deadline),
+            false => Next::Wait(overdue.min(movement.deadline)),
+        }
+    }
+
+    /// Counts it as a failure of late members that one is ready which began after them.
+    fn outrun(&mut self, assignment: &Assignment, movement: &Move) {
+        for replica in &assignment.replicas {
+            let is_late = movement.reason == MoveReason::Recovery
+                && !replica.ready
+                && !movement.target.contains(&replica.member)
+                && replica.incarnation < movement.id;
+            if is_late && self.facts(replica.member).lives() {
+                self.failed.insert(replica.member, Failure::NotReady);
+            }
+        }
     }
 
     fn all_ready(&mut self, assignment: &Assignment, members: &[MemberIndex]) -> bool {
@@ -409,104 +498,6 @@ impl<V: View> Steps<'_, V> {
             return Next::Nothing;
         }
         Next::Nothing.sooner(deadline)
-    }
-
-    /// Promotes a successor in the transaction in which the former owner loses the partition. If
-    /// the target has failed, the former owner is promoted with a new token, or another ready
-    /// replica.
-    fn promote_successor(&mut self, after: &mut Assignment) {
-        let Some(movement) = after.movement.clone() else {
-            return;
-        };
-        let former = after.owner.map(|owner| owner.member);
-        let mut target = movement.target.iter().copied();
-        let next = target.find(|member| self.ready_member(after, *member));
-        let next = next.or(former.filter(|member| self.ready_member(after, *member)));
-        match next.or_else(|| self.best_ready(after)) {
-            Some(member) => {
-                let reason = match movement.target.contains(&member) {
-                    true => movement.reason,
-                    false => MoveReason::Rejoin,
-                };
-                self.promote(after, member, reason);
-                if after.movement.is_some() {
-                    self.cancel(after);
-                }
-            }
-            None => {
-                self.cancel(after);
-                self.settle(after);
-            }
-        }
-    }
-
-    fn promote(&mut self, after: &mut Assignment, member: MemberIndex, reason: MoveReason) {
-        let Some(incarnation) = self.incarnation(member) else {
-            panic!("the promoted member is not alive: {member:?}");
-        };
-        if mutation::is_on(Mutation::PromoteUnready)
-            && let Some(replica) = after
-                .replicas
-                .iter_mut()
-                .find(|replica| replica.member == member)
-        {
-            replica.ready = true;
-        }
-        let token = match after.owner {
-            Some(former) if mutation::is_on(Mutation::KeepToken) => former.token,
-            _ => self.stamp.zxid,
-        };
-        after.owner = Some(Owner {
-            member,
-            incarnation,
-            token,
-        });
-        after.since = self.stamp.log_time;
-        after.why = reason;
-        let target = after.movement.as_ref().map(|movement| &movement.target);
-        let Some(target) = target.cloned() else {
-            return;
-        };
-        if target.first() == Some(&member) && self.all_ready(after, &target) {
-            self.finish(after, &target);
-        }
-    }
-
-    /// Completes a move. The partition stays with the members of the target and, as far as there is
-    /// room, with members that may return (rule R38).
-    fn finish(&mut self, after: &mut Assignment, target: &[MemberIndex]) {
-        let now = self.stamp.log_time;
-        let had = core::mem::take(&mut after.replicas);
-        let replica_of = |member: &MemberIndex| had.iter().find(|it| it.member == *member);
-        after.replicas = target.iter().filter_map(replica_of).copied().collect();
-        for replica in &had {
-            let has_room = after.replicas.len() < self.map.config.replicas as usize;
-            let is_in = target.contains(&replica.member);
-            if has_room && !is_in && self.facts(replica.member).is_within_offline_delay(now) {
-                after.replicas.push(*replica);
-            }
-        }
-        after.movement = None;
-    }
-
-    /// Cancels a move, and drops the replicas that have not caught up.
-    fn cancel(&mut self, after: &mut Assignment) {
-        after.movement = None;
-        let owner = after.owner.map(|owner| owner.member);
-        let mut replicas = core::mem::take(&mut after.replicas);
-        replicas.retain(|replica| {
-            let lives = self.facts(replica.member).lives();
-            !lives || replica.ready || Some(replica.member) == owner
-        });
-        // The owner comes first. Offline members only keep their places, and come last.
-        replicas.sort_by_key(|replica| {
-            (
-                Some(replica.member) != owner,
-                !self.facts(replica.member).lives(),
-            )
-        });
-        replicas.truncate((self.map.config.replicas as usize).max(1));
-        after.replicas = replicas;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The tables that the kernel and policies exchange. `docs/extend/policies.md` and
 //! `docs/use/failure-detection.md` define the columns. The type of a column never changes.
 
-use super::{Cells, PolicyWorld, Table};
+use super::{Cells, PolicyCall, PolicyWorld, Table};
 
 /// Tables in a policy's result, at most.
 const TABLES_MAX: usize = 16;
@@ -63,7 +63,7 @@ pub struct Schema {
 
 use Kind::{F64, Text, U32, U64};
 
-const REBALANCER_INPUT: [Schema; 6] = [
+const REBALANCER_INPUT: [Schema; 7] = [
     Schema {
         table: "partitions",
         columns: &[
@@ -77,11 +77,11 @@ const REBALANCER_INPUT: [Schema; 6] = [
             ("load", F64),
             ("load-age", U64),
             ("move-cost", U64),
-            ("idle", U64),
+            ("since", U64),
             ("pin", U32),
-            ("affinity", U32),
             ("flags", U32),
             ("label", Text),
+            ("name", Text),
         ],
     },
     Schema {
@@ -106,8 +106,15 @@ const REBALANCER_INPUT: [Schema; 6] = [
             ("capacity-4", U64),
             ("topology", Text),
             ("intent", U32),
-            ("max", U32),
+            ("failures", U32),
+            ("failed-at", U64),
+            ("load", F64),
+            ("load-age", U64),
         ],
+    },
+    Schema {
+        table: "meta",
+        columns: &[("member", U32), ("name", Text), ("value", Text)],
     },
     Schema {
         table: "allowed",
@@ -227,9 +234,38 @@ const DETECTOR_OUTPUT: [Schema; 1] = [Schema {
     ],
 }];
 
+impl PolicyCall {
+    /// Adds the columns that a rebalancer `needs` and that were left out for lack of data, with their
+    /// defaults.
+    pub fn add_needed(&mut self, needs: impl Fn(&str) -> bool) {
+        for table in self.tables.iter_mut().flatten() {
+            let schema = REBALANCER_INPUT.iter().find(|it| it.table == table.name);
+            for (name, kind) in schema.map(|it| it.columns).unwrap_or_default() {
+                // Only its age shows that a load was not reported.
+                let mut askers = [*name].into_iter().chain(name.strip_suffix("-age"));
+                let is_needed = askers.any(|name| needs(&format!("{}.{name}", table.name)));
+                if table.column(name).is_some() || !is_needed {
+                    continue;
+                }
+                let rows = table.rows as usize;
+                let cells = match kind {
+                    U64 if name.starts_with("capacity") || *name == "load-age" => {
+                        Cells::U64s(vec![u64::MAX; rows])
+                    }
+                    U64 => Cells::U64s(vec![0; rows]),
+                    U32 => Cells::U32s(vec![0; rows]),
+                    F64 => Cells::F64s(vec![0.0; rows]),
+                    Text => Cells::Strings(vec![String::new(); rows]),
+                };
+                table.add(name, cells);
+            }
+        }
+    }
+}
+
 impl PolicyWorld {
     /// Returns the tables that a policy of this world is called with. The kernel can leave out
-    /// columns for which it has no data.
+    /// columns for which it has no data, unless the policy needs them.
     #[must_use]
     pub const fn input(self) -> &'static [Schema] {
         match self {
@@ -388,6 +424,22 @@ mod tests {
 
     const WORLD: PolicyWorld = PolicyWorld::Rebalancer;
 
+    #[test]
+    fn a_needed_column_without_data_has_its_default() {
+        let mut call = PolicyCall {
+            world: WORLD,
+            digest: folkmoot_proto::Digest::sha256(b""),
+            configuration: Vec::new(),
+            tables: Some(vec![Table::new("members", 2)]),
+            for_operator: false,
+        };
+        call.add_needed(|column| column == "members.load");
+        let expected = Table::new("members", 2)
+            .with("load", Cells::F64s(vec![0.0; 2]))
+            .with("load-age", Cells::U64s(vec![u64::MAX; 2]));
+        assert_eq!(call.tables, Some(vec![expected]));
+    }
+
     fn assign(offsets: Vec<u32>) -> Table {
         Table::new("assign", 2)
             .with("partition", Cells::U32s(vec![0, 1]))
@@ -488,6 +540,9 @@ mod tests {
             "partitions.",
             "observer.lag-ms",
             "assign.partition",
+            "partitions.idle",
+            "partitions.affinity",
+            "members.max",
         ] {
             assert!(!WORLD.has_column(unknown), "{unknown}");
         }

@@ -23,6 +23,8 @@ pub(crate) enum Failure {
     NotReady,
     NoRelease,
     Flapping,
+    /// The member has reported it.
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,7 @@ impl Conduct {
             Failure::NotReady => "avoided-not-ready",
             Failure::NoRelease => "avoided-no-release",
             Failure::Flapping => "avoided-flapping",
+            Failure::Failed => "avoided-failed",
         })
     }
 

@@ -8,6 +8,7 @@ use folkmoot_proto::group::{
     GROUPS, GroupConfig, GroupOperation, MemberRecord, MemberSpec, MemberState, check_name,
     group_path, live_path, member_of_live_path, members_path,
 };
+use folkmoot_proto::group_call::CordonMember;
 use folkmoot_proto::limits::{
     GROUP_MEMBERS_MAX, GROUPS_MAX, MEMBER_RECORD_BYTES_MAX, RESTART_DELAY_MS_MAX,
     SESSION_MEMBERSHIPS_MAX,
@@ -65,6 +66,22 @@ pub(crate) fn configure(
     put(draft, &group_path(group), json(&config), None)
 }
 
+/// Lets a member keep its partitions and get no new ones, or ends that.
+pub(crate) fn cordon(draft: &mut TransactionBuilder, call: &CordonMember) -> Result<(), Refusal> {
+    check_name("member", &call.member).map_err(bad_member)?;
+    let member = Member::new(&call.group, &call.member);
+    let stored = StoredMember::at(draft.view(), &member.record);
+    let mut stored = stored.ok_or_else(|| member.unknown())?;
+    if core::mem::replace(&mut stored.cordoned, call.cordoned) == call.cordoned {
+        return Ok(());
+    }
+    if stored.record.state == MemberState::Alive {
+        "uncordoned".clone_into(&mut stored.record.why);
+        stored.record.since = draft.stamp().wall_time;
+    }
+    member.store(draft, stored)
+}
+
 /// Applies another offline delay to the members that are within the former one, except those that
 /// have announced their own. If the transaction is full, the remaining ones keep their deadlines.
 pub(crate) fn change_offline_delay(
@@ -101,6 +118,9 @@ pub(crate) struct StoredMember {
     /// Whether the member has drained itself, and no operator has.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(crate) own_drain: bool,
+    /// Whether an operator has cordoned it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) cordoned: bool,
     #[serde(flatten)]
     pub(crate) conduct: Conduct,
 }
@@ -428,12 +448,13 @@ impl<'a> Member<'a> {
         change: impl FnOnce(&mut Conduct, &MapConfig),
     ) -> Result<(), Refusal> {
         let before = StoredMember::at(draft.view(), &self.record);
-        let (own_drain, conduct) = before
-            .map(|it| (it.own_drain, it.conduct))
+        let (own_drain, cordoned, conduct) = before
+            .map(|it| (it.own_drain, it.cordoned, it.conduct))
             .unwrap_or_default();
         let stored = StoredMember {
             record: record.clone(),
             own_drain: own_drain && record.draining,
+            cordoned,
             conduct: self.changed(draft, conduct, change),
         };
         self.store(draft, stored)
@@ -480,7 +501,10 @@ impl<'a> Member<'a> {
         mut stored: StoredMember,
     ) -> Result<(), Refusal> {
         // Clients of all releases show this field.
-        if let Some(why) = stored.conduct.why()
+        if let Some(why) = stored
+            .cordoned
+            .then_some("cordoned")
+            .or(stored.conduct.why())
             && stored.record.state == MemberState::Alive
         {
             why.clone_into(&mut stored.record.why);

@@ -127,3 +127,29 @@ pub(crate) fn visit_partitions<'a>(
         _ => ControlFlow::Break(()),
     });
 }
+
+/// Returns the entries of one of a map's notes.
+pub(crate) fn read_note<T: serde::de::DeserializeOwned>(view: &impl View, path: &str) -> Vec<T> {
+    let entries = view
+        .node(path)
+        .map(|node| serde_json::from_slice(node.data));
+    match entries.transpose() {
+        Ok(entries) => entries.unwrap_or_default(),
+        Err(error) => panic!("cannot decode {path}, which only the kernel writes: {error}"),
+    }
+}
+
+/// Replaces the entries of a note, if they differ. Without entries, its node is deleted.
+pub(crate) fn put_note<T: serde::Serialize>(
+    draft: &mut TransactionBuilder,
+    path: &str,
+    entries: &[T],
+) -> Result<(), Refusal> {
+    let bytes = super::groups::json(&entries);
+    match draft.view().node(path) {
+        None if entries.is_empty() => Ok(()),
+        Some(_) if entries.is_empty() => super::tree::delete_unchecked(draft, path),
+        Some(node) if *node.data == *bytes => Ok(()),
+        _ => super::tree::put(draft, path, bytes, None),
+    }
+}

@@ -140,6 +140,9 @@ fn duty(record: &PartitionRecord, me: (MemberIndex, Zxid)) -> Option<Duty> {
     let replica = replicas.find(|of| (of.member, of.incarnation) == me)?;
     match replica.ready {
         true => Some(Duty::Follow),
-        false => movement.map(|of| Duty::Prepare { movement: of.id }),
+        // A replica can wait for a former lease without a move. Outside the list, it would count as dropped.
+        false => Some(Duty::Prepare {
+            movement: movement.map_or(Zxid::ZERO, |of| of.id),
+        }),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use folkmoot_admin::nodes::{At, Changed, Data, written_path};
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::{RequestId, Zxid};
 use serde::Serialize;
@@ -53,6 +53,11 @@ pub(super) fn respond(
         }
         (Operation::Group { group, member, .. }, Ok(Outcome::GroupChanged)) => {
             at(zxid, Changed::Member { group, member })
+        }
+        (Operation::Kernel(call), Ok(_))
+            if matches!(**call, KernelOperation::DeclinePartitions(_)) =>
+        {
+            at(zxid, Done::Other {})
         }
         (_, Ok(Outcome::Waiting(_))) => {
             let waiting = at(zxid, Done::Waiting { wait: request });

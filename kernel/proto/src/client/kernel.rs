@@ -2,7 +2,9 @@
 
 use super::Operation;
 use crate::Zxid;
-use crate::group_call::{AddPartitions, ConfigureGroup, DropPartitions};
+use crate::group_call::{
+    AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions,
+};
 use crate::import::{CopiedNode, ITEMS_MAX};
 use crate::reply::Refusal;
 use crate::session::{Expire, KERNEL, RemoveName, Revoke, SkipEvent};
@@ -46,6 +48,9 @@ pub enum KernelOperation {
         payload: Vec<u8>,
     },
     SkipEvent(SkipEvent),
+    /// Replies with the [`Partitions`](crate::group_call::Partitions) on which it had an effect.
+    DeclinePartitions(DeclinePartitions),
+    CordonMember(CordonMember),
 }
 
 impl KernelOperation {
@@ -81,6 +86,7 @@ impl KernelOperation {
         let arguments = match self {
             Self::Revoke(_) | Self::Expire(_) | Self::RemoveName(_) => call(),
             Self::ConfigureGroup(_) | Self::ImportAdvance(_) | Self::SkipEvent(_) => call(),
+            Self::DeclinePartitions(_) | Self::CordonMember(_) => call(),
             Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),
             Self::DropPartitions(drop) => call() + text * drop.names.len(),
             Self::ImportRemove(paths) => paths.iter().map(|path| text + path.len()).sum(),

@@ -95,6 +95,18 @@ impl Default for MapConfig {
     }
 }
 
+impl PolicyConfig {
+    /// Returns the choice that stands for the kernel's own plan in a preview. No component is empty.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn kernel() -> Self {
+        Self {
+            digest: Digest::sha256(&[]),
+            configuration: String::new(),
+        }
+    }
+}
+
 impl MapConfig {
     /// Checks the limits.
     ///

@@ -11,6 +11,7 @@
 //! ends with the partition's removal (rule R59).
 
 mod config;
+mod notes;
 mod operation;
 mod record;
 mod update;
@@ -21,6 +22,7 @@ use crate::group::GROUPS;
 pub use self::config::{
     Layout, MapConfig, PartitionKey, PartitionSpec, PolicyConfig, WEIGHT_MAX, key_hash,
 };
+pub use self::notes::{Declined, Waiting, declined_path, waiting_path};
 pub use self::operation::{MapOperation, PartitionChange, PartitionLoad, PartitionReport};
 pub use self::record::{
     Assignment, Breaker, Bucket, MapLedger, MapRecord, Move, MovePhase, MoveReason, Owner,

@@ -86,6 +86,27 @@ pub struct PartitionLoad {
     pub load: u64,
 }
 
+impl PartitionLoad {
+    /// Stands for the whole member. No map has this id, so servers of earlier releases ignore it.
+    const MEMBER: PartitionId = PartitionId(u32::MAX);
+
+    /// Creates the load of a member as a whole.
+    #[must_use]
+    pub const fn for_member(incarnation: Zxid, load: u64) -> Self {
+        Self {
+            partition: Self::MEMBER,
+            token: incarnation,
+            load,
+        }
+    }
+
+    /// Returns the member's incarnation, if this is the load of a member as a whole.
+    #[must_use]
+    pub fn member(&self) -> Option<Zxid> {
+        (self.partition == Self::MEMBER).then_some(self.token)
+    }
+}
+
 /// An operation on the partition map of a group.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum MapOperation {

@@ -81,6 +81,8 @@ impl KernelOperation {
             Self::SetAccess { .. } => "set-access",
             Self::AddPartitions(_) => "add-partitions",
             Self::DropPartitions(_) => "drop-partitions",
+            Self::DeclinePartitions(_) => "decline-partitions",
+            Self::CordonMember(_) => "cordon-member",
             Self::ConfigureGroup(_) => "configure-group",
             Self::ImportAdvance(_) => "import-advance",
             Self::ImportCopy(_) => "import-copy",
@@ -98,6 +100,8 @@ impl KernelOperation {
             Self::SkipEvent(arguments) => json(arguments),
             Self::AddPartitions(arguments) => json(arguments),
             Self::DropPartitions(arguments) => json(arguments),
+            Self::DeclinePartitions(arguments) => json(arguments),
+            Self::CordonMember(arguments) => json(arguments),
             Self::ConfigureGroup(arguments) => json(arguments),
             Self::ImportAdvance(zxid) => zxid.to_compact(),
             Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => items(nodes),
@@ -128,6 +132,8 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         },
         "add-partitions" => Decoded::AddPartitions(arguments(payload)?),
         "drop-partitions" => Decoded::DropPartitions(arguments(payload)?),
+        "decline-partitions" => Decoded::DeclinePartitions(arguments(payload)?),
+        "cordon-member" => Decoded::CordonMember(arguments(payload)?),
         "configure-group" => Decoded::ConfigureGroup(arguments(payload)?),
         "import-advance" => {
             Decoded::ImportAdvance(Compact::from_compact(payload).map_err(bad_arguments)?)

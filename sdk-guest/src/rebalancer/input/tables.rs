@@ -4,8 +4,8 @@ use super::*;
 use crate::table::{Cell, NONE, Table, TableError, table};
 
 impl Input {
-    /// Converts the input to the tables `partitions`, `replicas`, `members`, `allowed`, `moves` and
-    /// `request`.
+    /// Converts the input to the tables `partitions`, `replicas`, `members`, `allowed`, `moves`,
+    /// `request` and `meta`.
     #[must_use]
     pub fn to_tables(&self) -> Vec<Table> {
         vec![
@@ -15,10 +15,11 @@ impl Input {
             self.allowed_table(),
             self.move_table(),
             self.request_table(),
+            self.meta_table(),
         ]
     }
 
-    /// Reads the input from its tables. `allowed`, `moves` and `request` are optional.
+    /// Reads the input from its tables. `allowed`, `moves`, `request` and `meta` are optional.
     ///
     /// # Errors
     ///
@@ -47,7 +48,56 @@ impl Input {
         if let Ok(request) = table(tables, "request") {
             input.request = read_request(request)?;
         }
+        input.read_details(tables)?;
         Ok(input)
+    }
+
+    fn read_details(&mut self, tables: &[Table]) -> Result<(), TableError> {
+        let (partitions, members) = (table(tables, "partitions")?, table(tables, "members")?);
+        let names = partitions.optional::<String>("name")?.unwrap_or_default();
+        let since = cells_or(partitions, "since", 0)?;
+        for row in self.specs.rows() {
+            let details = &mut self.partition_details[row];
+            details.name = names.get(row.place()).cloned().unwrap_or_default();
+            details.since_ms = since.of(row.place());
+        }
+        let (failures, failed) = (
+            cells_or(members, "failures", 0)?,
+            cells_or(members, "failed-at", 0)?,
+        );
+        let (loads, ages) = (
+            cells_or(members, "load", 0.0)?,
+            cells_or(members, "load-age", u64::MAX)?,
+        );
+        for row in self.members.rows() {
+            let (details, at) = (&mut self.member_details[row], row.place());
+            let (value, age_ms) = (loads.of(at), ages.of(at));
+            (details.failures, details.failed_ms) = (failures.of(at), failed.of(at));
+            details.load = (age_ms != u64::MAX).then_some(Load { value, age_ms });
+        }
+        if let Ok(meta) = table(tables, "meta") {
+            let rows = meta.rows_of("member", members.rows, false)?;
+            let entries = meta
+                .column::<String>("name")?
+                .iter()
+                .zip(meta.column::<String>("value")?);
+            for (row, (name, value)) in rows.iter().zip(entries) {
+                self.member_details[MemberRow(*row)]
+                    .meta
+                    .insert(name.clone(), value.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn meta_table(&self) -> Table {
+        let members = self.member_details.iter();
+        let entries = members.flat_map(|(row, it)| it.meta.iter().map(move |entry| (row, entry)));
+        let entries = Vec::from_iter(entries);
+        Table::new("meta", count(entries.len()))
+            .with("member", cells(&entries, |(row, _)| row.0))
+            .with("name", cells(&entries, |(_, (name, _))| (*name).clone()))
+            .with("value", cells(&entries, |(_, (_, value))| (*value).clone()))
     }
 
     fn partition_table(&self) -> Table {
@@ -68,6 +118,11 @@ impl Input {
                 "flags",
                 cells(specs, |spec| u32::from(spec.frozen) * FROZEN),
             );
+        let details = self.partition_details.values();
+        table = table.with("since", cells(details, |it| it.since_ms));
+        if details.iter().any(|it| !it.name.is_empty()) {
+            table = table.with("name", cells(details, |it| it.name.clone()));
+        }
         if specs.iter().any(|spec| !spec.label.is_empty()) {
             table = table.with("label", cells(specs, |spec| spec.label.clone()));
         }
@@ -101,6 +156,21 @@ impl Input {
             .with("topology", cells(members, |member| member.topology.clone()))
             .with("intent", cells(members, |member| member.intent as u32))
             .with("max", cells(members, |member| member.max.unwrap_or(NONE)));
+        let details = self.member_details.values();
+        table = table
+            .with("failures", cells(details, |it| it.failures))
+            .with("failed-at", cells(details, |it| it.failed_ms));
+        if details.iter().any(|it| it.load.is_some()) {
+            table = table
+                .with(
+                    "load",
+                    cells(details, |it| it.load.map_or(0.0, |load| load.value)),
+                )
+                .with(
+                    "load-age",
+                    cells(details, |it| it.load.map_or(u64::MAX, |load| load.age_ms)),
+                );
+        }
         for (dimension, name) in CAPACITIES.iter().enumerate() {
             let column = cells(members, |member| dimension_of(&member.capacity, dimension));
             if column.iter().any(|capacity| *capacity != u64::MAX) {

@@ -9,7 +9,9 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"maps"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,7 +33,7 @@ type command struct {
 	Candidate, Item                     string
 	Amount                              int64
 	Permits, Count, Participants        int
-	Group, Member, Address, Key         string
+	Group, Member, Address, Key, Kind   string
 	Timeout                             time.Duration  `json:"timeout_ms"`
 	Wait                                *time.Duration `json:"wait_ms"`
 }
@@ -215,6 +217,10 @@ func run(ctx context.Context, c command) (fields, error) {
 	case "proceed":
 		stored[*owning](c.Of).proceed()
 		return fields{}, nil
+	case "decline":
+		o := stored[*owning](c.Of)
+		map[string]func(folkmoot.PartitionID){"failed": o.Fail, "give-back": o.GiveBack, "unready": o.Unready}[c.Kind](*c.Partition)
+		return fields{}, nil
 	case "owns":
 		if partition := stored[*owning](c.Of).Partition(*c.Partition); partition != nil {
 			return fields{"token": partition.Token()}, nil
@@ -381,7 +387,19 @@ func own(ctx context.Context, c command) (o *owning, err error) {
 			}
 		}
 		c.event("lost", fields{"partition": partition.ID})
+		<-mayProceed
 	}
-	o.Owner, err = stored[*folkmoot.Member](c.Of).Own(ctx, folkmoot.Handler{Serve: serve})
+	o.Owner, err = stored[*folkmoot.Member](c.Of).Own(ctx, folkmoot.Handler{
+		Serve: serve,
+		Prepare: func(_ context.Context, id folkmoot.PartitionID, _ folkmoot.Keys) error {
+			c.event("prepare", fields{"partition": id})
+			return nil
+		},
+		Follow: func(id folkmoot.PartitionID, _ folkmoot.Keys) { c.event("follow", fields{"partition": id}) },
+		Drop:   func(id folkmoot.PartitionID, _ folkmoot.Keys) { c.event("dropped", fields{"partition": id}) },
+		Split: func(id folkmoot.PartitionID, _ folkmoot.Keys, parts map[folkmoot.PartitionID]folkmoot.Keys) {
+			c.event("split", fields{"partition": id, "parts": slices.Sorted(maps.Keys(parts))})
+		},
+	})
 	return o, err
 }

@@ -26,6 +26,20 @@ class Handler(aio.PartitionHandler):
         if not slow:
             self.proceed.set()
 
+    async def prepare(self, partition: folkmoot.Partition) -> None:
+        write(event="prepare", of=self.of, partition=partition.id)
+
+    async def keep_following(self, partition: folkmoot.Partition) -> None:
+        write(event="follow", of=self.of, partition=partition.id)
+
+    async def replica_dropped(self, partition: folkmoot.Partition) -> None:
+        write(event="dropped", of=self.of, partition=partition.id)
+
+    async def replica_split(
+        self, partition: folkmoot.Partition, parts: list[folkmoot.Partition]
+    ) -> None:
+        write(event="split", of=self.of, partition=partition.id, parts=[it.id for it in parts])
+
     async def assigned(self, partition: folkmoot.OwnedPartition) -> None:
         self.guards[partition.id] = partition.guard
         write(event="assigned", of=self.of, partition=partition.id, token=partition.token)
@@ -36,6 +50,7 @@ class Handler(aio.PartitionHandler):
 
     async def lost(self, partition: folkmoot.OwnedPartition) -> None:
         write(event="lost", of=self.of, partition=partition.id)
+        await self.proceed.wait()
 
 
 async def report_stop(of: int, grant: aio.Grant) -> None:
@@ -104,6 +119,9 @@ class Adapter:
                 return await self.of_nodes(c)
             case "join" | "leave" | "members" | "own" | "proceed" | "owns" | "router" | "route":
                 return await self.of_groups(c)
+            case "decline":
+                method = {"failed": "fail", "give-back": "give_back", "unready": "unready"}
+                getattr(self.objects[c["of"]], method[c["kind"]])(c["partition"])
             case _:
                 return await self.of_recipes(c)
         return None

@@ -12,7 +12,8 @@ use std::time::Duration;
 use folkmoot_client::{
     Barrier, ChangeKind, Client, ClientConfig, Counter, Delivery, Election, Grant, GrantGuard,
     Group, Guard, Latch, Lock, Member, MemberSpec, Multi, NodeKind, Participant, PartitionHandler,
-    PartitionId, PartitionOwner, Queue, RateLimit, Router, Semaphore, Session, Watch, WatchOptions,
+    PartitionId, PartitionKey, PartitionOwner, PrepareError, Queue, RateLimit, Router, Semaphore,
+    Session, Watch, WatchOptions,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -282,6 +283,18 @@ impl Adapter {
                 );
             }
             Command::Proceed { of } => _ = self.object::<Owner>(of).proceed.send_replace(true),
+            Command::Decline {
+                of,
+                partition,
+                kind,
+            } => {
+                let (owner, partition) = (&self.object::<Owner>(of).owner, PartitionId(partition));
+                match kind.as_str() {
+                    "failed" => owner.fail(partition),
+                    "give-back" => owner.give_back(partition),
+                    _ => owner.unready(partition),
+                }
+            }
             Command::Owns { of, partition } => {
                 let token = self.object::<Owner>(of).owner.token(PartitionId(partition));
                 return Ok(json!({"token": token}));
@@ -375,6 +388,29 @@ struct Handler {
 }
 
 impl PartitionHandler for Handler {
+    async fn prepare(&self, partition: PartitionId, _: &PartitionKey) -> Result<(), PrepareError> {
+        emit(&json!({"event": "prepare", "of": self.id, "partition": partition}));
+        Ok(())
+    }
+
+    async fn keep_following(&self, partition: PartitionId, _: &PartitionKey) {
+        emit(&json!({"event": "follow", "of": self.id, "partition": partition}));
+    }
+
+    async fn replica_dropped(&self, partition: PartitionId, _: &PartitionKey) {
+        emit(&json!({"event": "dropped", "of": self.id, "partition": partition}));
+    }
+
+    async fn replica_split(
+        &self,
+        partition: PartitionId,
+        _: &PartitionKey,
+        parts: &[(PartitionId, PartitionKey)],
+    ) {
+        let parts = Vec::from_iter(parts.iter().map(|(part, _)| part));
+        emit(&json!({"event": "split", "of": self.id, "partition": partition, "parts": parts}));
+    }
+
     async fn assigned(&self, grant: &Grant) {
         let Grant {
             partition, token, ..
@@ -391,5 +427,6 @@ impl PartitionHandler for Handler {
 
     async fn lost(&self, partition: PartitionId) {
         emit(&json!({"event": "lost", "of": self.id, "partition": partition}));
+        let _ = self.may_proceed.clone().wait_for(|may| *may).await;
     }
 }

@@ -49,6 +49,7 @@ pub(super) enum Command {
     Members { group: String },
     Own { of: u64, slow: Option<bool> },
     Proceed { of: u64 },
+    Decline { of: u64, partition: u32, kind: String },
     Owns { of: u64, partition: u32 },
     Router { group: String },
     Route { of: u64, key: String },

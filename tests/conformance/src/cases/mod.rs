@@ -7,6 +7,7 @@ mod groups;
 mod leases;
 mod nodes;
 mod recipes;
+mod replicas;
 
 use serde_json::{Value, json};
 
@@ -45,6 +46,9 @@ pub const CASES: &[Case] = cases![
     One grants::revoked_grant,
     One grants::deleted_grant,
     One groups::handover,
+    One replicas::life_of_a_follower,
+    One replicas::failed_owner,
+    One replicas::partition_given_back,
     One groups::routers,
     One groups::members,
     One grants::cancelled_wait,

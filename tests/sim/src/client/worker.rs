@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use folkmoot_client_core::{
     HolderKey, MapKey, OwnerEvent, OwnershipTracker, SessionCore, SharedCopy, SharedTable,
 };
-use folkmoot_proto::client::{Guard, Operation};
+use folkmoot_proto::client::{Guard, KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::group_call::{DeclineKind, DeclinePartitions};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{
     MapDetail, MapOperation, PartitionId, PartitionReport, owner_path,
@@ -163,7 +164,8 @@ impl Worker {
         ctx.claims_changed = true;
         let duties = &mut owning.duties;
         match event {
-            OwnerEvent::Began => {}
+            OwnerEvent::Began | OwnerEvent::Follow { .. } | OwnerEvent::Dropped { .. } => {}
+            OwnerEvent::Split { partition, .. } => owning.table.write().end_split(partition),
             OwnerEvent::Prepare {
                 partition,
                 movement,
@@ -198,11 +200,15 @@ impl Worker {
         }
     }
 
-    /// Does some of the outstanding work, and returns the reports that are due.
-    fn work(&mut self, dice: &mut Dice, tick: Tick, quiet: bool) -> Vec<PartitionReport> {
-        let Some(owning) = &mut self.owning else {
-            return Vec::new();
-        };
+    /// Does some of the outstanding work, and returns the request with what is due.
+    fn work(
+        &mut self,
+        dice: &mut Dice,
+        tick: Tick,
+        quiet: bool,
+        may_decline: bool,
+    ) -> Option<Operation> {
+        let owning = self.owning.as_mut()?;
         let mut table = owning.table.write();
         let per_mille = if quiet { 600 } else { 250 };
         let stubborn = self.stubborn && !quiet;
@@ -223,10 +229,38 @@ impl Worker {
                 table.measured(*partition, dice.below(1_000), tick);
             }
         }
-        match self.reporting {
-            true => Vec::new(),
-            false => table.take_reports(tick, MAP_NAMED_MAX),
+        if !quiet && may_decline && dice.chance(8) {
+            let kinds = [
+                DeclineKind::Failed,
+                DeclineKind::GiveBack,
+                DeclineKind::Unready,
+                DeclineKind::Unserved,
+            ];
+            let partition = PartitionId(dice.below(u64::from(PARTITIONS)) as u32);
+            table.decline(partition, dice.one_of(&kinds));
         }
+        if quiet || dice.chance(50) {
+            (0..PARTITIONS).for_each(|partition| table.end_unserved(PartitionId(partition)));
+        }
+        if self.reporting {
+            return None;
+        }
+        let (group, member) = (GROUP.to_owned(), self.name.clone());
+        let declines = table.take_declines(tick);
+        if !declines.is_empty() {
+            return Some(
+                KernelOperation::DeclinePartitions(DeclinePartitions {
+                    group,
+                    member,
+                    declines,
+                })
+                .into(),
+            );
+        }
+        let reports = Some(table.take_reports(tick, MAP_NAMED_MAX)).filter(|it| !it.is_empty())?;
+        self.sent_reports.extend(&reports);
+        let operation = MapOperation::Report { member, reports };
+        Some(Operation::Map { group, operation })
     }
 }
 
@@ -258,6 +292,7 @@ impl Session {
 impl Client {
     /// Lets members join the group, do their work and report it.
     pub(super) fn tend_workers(&mut self, ctx: &mut Ctx) {
+        let may_decline = ctx.checks.servers.committed().feature_level() >= 3;
         let tick = self.clock.tick(ctx.now);
         for session in &mut self.sessions {
             if !session.is_open() {
@@ -278,17 +313,8 @@ impl Client {
                 }
                 continue;
             }
-            let reports = worker.work(&mut self.dice, tick, self.quiet);
-            if !reports.is_empty() {
+            if let Some(operation) = worker.work(&mut self.dice, tick, self.quiet, may_decline) {
                 worker.reporting = true;
-                worker.sent_reports.extend(&reports);
-                let operation = Operation::Map {
-                    group: GROUP.to_owned(),
-                    operation: MapOperation::Report {
-                        member: worker.name.clone(),
-                        reports,
-                    },
-                };
                 session.ask(operation, Vec::new(), Purpose::Report);
             }
         }

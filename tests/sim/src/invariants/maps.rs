@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_client_core::FullMap;
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{MemberRecord, live_path, members_path};
+use folkmoot_proto::group_call::{Decline, DeclineKind};
 use folkmoot_proto::partition::{
     Assignment, MapLedger, MapOperation, MemberIndex, MovePhase, MoveReason, Owner, PartitionId,
     PartitionReport,
@@ -33,6 +34,7 @@ pub(crate) fn logged(
         oracle,
         zxid,
         reports: request.map_or(&[], reports),
+        declines: request.map_or(&[], declines),
         moving: moving(oracle),
         events: Vec::new(),
     };
@@ -122,6 +124,15 @@ fn reports(request: &Request) -> &[PartitionReport] {
     }
 }
 
+fn declines(request: &Request) -> &[Decline] {
+    match &request.operation {
+        Operation::Kernel(call) if let KernelOperation::DeclinePartitions(call) = &**call => {
+            &call.declines
+        }
+        _ => &[],
+    }
+}
+
 fn moving(oracle: &Oracle) -> BTreeMap<PartitionId, u8> {
     let moves = oracle.maps.now.iter();
     moves
@@ -136,7 +147,7 @@ fn rank(of: &Assignment) -> Option<u8> {
     let first = *movement.target.first()?;
     let is_owned = of
         .owner
-        .is_some_and(|it| it.member == first && it.token < movement.id);
+        .is_some_and(|it| it.member == first || it.token > movement.id);
     match movement.reason {
         MoveReason::Rejoin => None,
         MoveReason::Recovery => Some(u8::from(is_owned)),
@@ -149,6 +160,7 @@ struct Look<'a> {
     oracle: &'a Oracle,
     zxid: Zxid,
     reports: &'a [PartitionReport],
+    declines: &'a [Decline],
     /// The partitions whose moves count. One transaction can assign a partition twice.
     moving: BTreeMap<PartitionId, u8>,
     events: Events,
@@ -243,7 +255,7 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Checks the removal of an owner: it has released the partition, its session has ended, or the
+    /// Checks the removal of an owner: it has released the partition or failed at it, its session has ended, or the
     /// deadline has passed (rules R34–R36).
     fn removed(
         &mut self,
@@ -260,6 +272,14 @@ impl Look<'_> {
                     "the former owner may hold its lease until {until:?}"
                 ));
             }
+            return Ok(());
+        }
+        let (kind, token) = (DeclineKind::Failed, Some(former.token));
+        if self.declines.contains(&Decline {
+            partition,
+            kind,
+            token,
+        }) {
             return Ok(());
         }
         let Some(movement) = &before.movement else {
@@ -414,6 +434,7 @@ pub(crate) fn orphans(oracle: &Oracle) -> BTreeSet<PartitionId> {
         oracle,
         zxid: oracle.zxid,
         reports: &[],
+        declines: &[],
         moving: BTreeMap::new(),
         events: Vec::new(),
     };

@@ -3,10 +3,14 @@
 //! guards takes effect only while they hold.
 
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Guard, NodeKind, Operation, Request, TreeOperation, WriteMode};
+use folkmoot_proto::client::{
+    Guard, KernelOperation, NodeKind, Operation, Request, TreeOperation, WriteMode,
+};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path, members_path};
-use folkmoot_proto::partition::{MapOperation, partition_of_owner_path};
+use folkmoot_proto::partition::{
+    MapOperation, declined_path, partition_of_owner_path, waiting_path,
+};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::{NodePath, SessionId, Zxid};
 
@@ -109,6 +113,9 @@ fn refused(
                 operation: MapOperation::Report { .. },
                 ..
             } => live(oracle, group, member) != Some(session),
+            Operation::Kernel(call) if matches!(**call, KernelOperation::DeclinePartitions(_)) => {
+                live(oracle, group, member) != Some(session)
+            }
             _ => live(oracle, group, member).is_none(),
         },
         Refusal::NoNode { path } => tree.now(path).is_none(),
@@ -179,7 +186,10 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
             },
             Outcome::MapChanged,
         ) => {
-            let removes = matches!(effects, [Effect::RemoveMap { map }] if oracle.maps.groups.get(map) == Some(group));
+            let notes = [waiting_path(group), declined_path(group)];
+            let is_note = |effect: &Effect| matches!(effect, Effect::DeleteNode { path, .. } if notes.contains(path));
+            let removes = matches!(effects, [before @ .., Effect::RemoveMap { map }]
+                if before.iter().all(is_note) && oracle.maps.groups.get(map) == Some(group));
             removes && !oracle.tree.has_children(&live_path(group))
         }
         (Operation::ZooKeeper(write), Outcome::Written(results)) => {

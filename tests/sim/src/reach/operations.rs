@@ -74,6 +74,8 @@ kinds!(KernelKind of KernelOperation {
     SetAccess = KernelOperation::SetAccess { .. },
     AddPartitions = KernelOperation::AddPartitions { .. },
     DropPartitions = KernelOperation::DropPartitions { .. },
+    DeclinePartitions = KernelOperation::DeclinePartitions { .. },
+    CordonMember = KernelOperation::CordonMember { .. },
     ConfigureGroup = KernelOperation::ConfigureGroup { .. },
     ImportAdvance = KernelOperation::ImportAdvance { .. },
     ImportCopy = KernelOperation::ImportCopy { .. },

@@ -1,13 +1,18 @@
 //! Worlds of one partition map whose members are sick in different ways, with each standard policy and
 //! without one (rules R37, R38, R41).
 
+pub(super) mod copies;
+pub(super) mod replicas;
+
 use std::collections::BTreeMap;
 
 use folkmoot_bounded_load::BoundedLoad;
 use folkmoot_core::state::View as _;
 use folkmoot_load_aware::LoadAware;
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberRecord, MemberSpec, members_path};
+use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions};
 use folkmoot_proto::partition::{
     Assignment, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase,
     PartitionChange, PartitionId, PartitionReport, PolicyConfig,
@@ -34,6 +39,10 @@ enum Health {
     Well,
     NeverReady,
     NeverReleases,
+    /// Reports a failure for each partition that it is assigned.
+    FailsAsOwner,
+    /// Cannot begin the work on any partition that it is assigned, and keeps its data.
+    NeverServes,
     /// Restarts before it is ready.
     Crashes,
     /// Gets ready, and restarts soon after.
@@ -57,11 +66,17 @@ struct Shards {
     policy: Policy,
     members: BTreeMap<String, (Client, Health)>,
     sessions: u32,
+    /// The last input of the policy.
+    input: Option<Input>,
     steps: u64,
 }
 
 impl Shards {
-    fn new(policy: Policy, partitions: u32, mut config: MapConfig) -> Outcome<Self> {
+    fn new(policy: Policy, partitions: u32, config: MapConfig) -> Outcome<Self> {
+        Self::with_layout(policy, Layout::Ranges(partitions), config)
+    }
+
+    fn with_layout(policy: Policy, layout: Layout, mut config: MapConfig) -> Outcome<Self> {
         let mut leader = Leader::new()?;
         leader.raise_feature_level()?;
         let mut operator = leader.open(0)?;
@@ -77,9 +92,9 @@ impl Shards {
             policy,
             members: BTreeMap::new(),
             sessions: 0,
+            input: None,
             steps: 0,
         };
-        let layout = Layout::Ranges(partitions);
         shards.operate(MapOperation::Create { config, layout })?;
         Ok(shards)
     }
@@ -114,6 +129,31 @@ impl Shards {
                 healthy,
                 restart_delay_ms,
             },
+        )
+    }
+
+    fn decline(
+        &mut self,
+        name: &str,
+        partition: u32,
+        kind: DeclineKind,
+        token: Option<Zxid>,
+    ) -> Outcome {
+        let (group, member, partition) =
+            (GROUP.to_owned(), name.to_owned(), PartitionId(partition));
+        let declines = vec![Decline {
+            partition,
+            kind,
+            token,
+        }];
+        self.call(
+            name,
+            KernelOperation::DeclinePartitions(DeclinePartitions {
+                group,
+                member,
+                declines,
+            })
+            .into(),
         )
     }
 
@@ -226,6 +266,7 @@ impl Shards {
                 Policy::BoundedLoad => BoundedLoad::default().plan(&input),
                 Policy::LoadAware => LoadAware::default().plan(&input),
             };
+            self.input = Some(input);
             let tables = plan.map_err(|rejection| rejection.message)?.into_tables();
             self.leader
                 .answer(id, Ok(tables.into_iter().map(from_sdk).collect()))?;
@@ -277,6 +318,16 @@ impl Shards {
                 self.call(&name, Operation::Map { group, operation })?;
             }
         }
+        for (partition, assignment) in self.assignments() {
+            let name = self.owner(&assignment).unwrap_or_default();
+            let kind = match self.members.get(&name) {
+                Some((_, Health::FailsAsOwner)) => DeclineKind::Failed,
+                Some((_, Health::NeverServes)) => DeclineKind::Unserved,
+                _ => continue,
+            };
+            let token = assignment.owner.map(|owner| owner.token);
+            self.decline(&name, partition.0, kind, token)?;
+        }
         Ok(())
     }
 }
@@ -308,13 +359,23 @@ pub(super) fn a_healthy_member_soon_owns_each_partition() -> Outcome {
 }
 
 fn world(seed: u64) -> Outcome {
-    use Health::{Crashes, Flaps, NeverReady, NeverReleases, Wavers, Well};
+    use Health::{
+        Crashes, FailsAsOwner, Flaps, NeverReady, NeverReleases, NeverServes, Wavers, Well,
+    };
     use Policy::{BoundedLoad, Kernel, LoadAware, Rendezvous, Sticky};
     let mut dice = Dice::new(seed, "sick members");
     let policy = [Kernel, Sticky, Rendezvous, BoundedLoad, LoadAware][seed as usize % 5];
     let config = config(dice.one_of(&[1, 1, 2, 3]));
     let mut shards = Shards::new(policy, dice.one_of(&[1, 4, 12]), config)?;
-    let kinds = [NeverReady, NeverReleases, Crashes, Flaps, Wavers];
+    let kinds = [
+        NeverReady,
+        NeverReleases,
+        FailsAsOwner,
+        NeverServes,
+        Crashes,
+        Flaps,
+        Wavers,
+    ];
     let sick =
         (0..dice.between(1, 3)).map(|number| (format!("sick-{number}"), dice.one_of(&kinds)));
     let sick = Vec::from_iter(sick);
@@ -348,7 +409,7 @@ fn world(seed: u64) -> Outcome {
         }
         shards.pass(STEP_MS)?;
         for (owner, millis) in shards.owners().iter().zip(&mut unowned_ms) {
-            *millis = if owner.is_empty() {
+            *millis = if owner.is_empty() || sick.contains(&(owner.clone(), NeverServes)) {
                 *millis + STEP_MS
             } else {
                 0

@@ -166,7 +166,9 @@ fn a_replica_is_prepared_again_for_each_move() {
         "a report on the cancelled move was sent"
     );
     owning.change(32, 33, &[(P, caught_up(true))]);
-    assert_eq!(owning.events(), [cancel]);
+    let (partition, key) = (P, PartitionKey::Name("p".to_owned()));
+    let follow = OwnerEvent::Follow { partition, key };
+    assert_eq!(owning.events(), [cancel, follow]);
 }
 
 /// Otherwise, the preparation would never end.

@@ -52,7 +52,9 @@ def caller() -> object:
 
 
 def check_handler(handler: object) -> None:
-    for name in ("prepare", "assigned", "revoked", "lost"):
+    optional = ("keep_following", "replica_dropped", "replica_split")
+    present = (name for name in optional if callable(getattr(handler, name, None)))
+    for name in ("prepare", "assigned", "revoked", "lost", *present):
         if inspect.iscoroutinefunction(getattr(handler, name)):
             raise TypeError(
                 f"the handler's `{name}` cannot be `async def`: use `folkmoot.aio` for that"

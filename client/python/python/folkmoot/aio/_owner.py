@@ -33,13 +33,39 @@ class PartitionHandler:
         """Brings a replica up to date, if the map requires that. An exception causes a retry."""
 
     async def assigned(self, partition: OwnedPartition) -> None:
-        """Begins to serve a partition, and returns. Use `partition.guard` for its writes."""
+        """Begins to serve a partition, and returns. Use `partition.guard` for its writes.
+
+        After an exception, `lost` is called, and then this again, with pauses from 100 ms to 10 s.
+        After the third, the cluster moves the partition if another member can take it. `revoked` is
+        not called then, and no data is given up.
+        """
 
     async def revoked(self, partition: OwnedPartition) -> None:
         """Finishes the work on a partition. It moves to another member when this returns."""
 
     async def lost(self, partition: OwnedPartition) -> None:
         """Stops serving a partition immediately, because another member may own it."""
+
+    async def keep_following(self, partition: Partition) -> None:
+        """Begins to keep a ready replica up to date that this member does not own, and returns.
+
+        This also follows `revoked` or `lost` if the member keeps its replica.
+        """
+
+    async def replica_dropped(self, partition: Partition) -> None:
+        """Stops following, and frees the data. The end of the member drops nothing."""
+
+    async def replica_split(self, partition: Partition, parts: list[Partition]) -> None:
+        """Lets the replica count for its parts. Their callbacks can run before this one."""
+
+
+_OPTIONAL = ("keep_following", "replica_dropped", "replica_split")
+
+
+def _overrides(handler: PartitionHandler, name: str) -> bool:
+    method = getattr(handler, name, None)
+    default = getattr(PartitionHandler, name)
+    return callable(method) and getattr(method, "__func__", None) is not default
 
 
 def _owned(owned: _native._Owned) -> OwnedPartition:
@@ -96,6 +122,26 @@ class PartitionOwner(Scoped):
         """Reports a partition's load, in a unit that the group chooses, for `load-aware`."""
         self._native.report_load(partition, load)
 
+    def report_member_load(self, load: int) -> None:
+        """Reports the load of this member as a whole, for policies that need `members.load`."""
+        self._native.report_member_load(load)
+
+    def fail(self, partition: int) -> None:
+        """Reports that this member's replica is useless, as after an error of its disk.
+
+        The member no longer owns the partition. Once `lost` has returned, the cluster removes the
+        replica, even if it is the last one, and avoids this member for a while.
+        """
+        self._native.fail(partition)
+
+    def give_back(self, partition: int) -> None:
+        """Asks for this member's replica to move to another member, once one can take it."""
+        self._native.give_back(partition)
+
+    def unready(self, partition: int) -> None:
+        """Keeps a follower that lags from being promoted, until `prepare` has succeeded again."""
+        self._native.unready(partition)
+
     async def wait_ended(self, timeout: float | None = None) -> bool:
         """Waits until the owner is closed or its member has left. Returns false after `timeout`.
 
@@ -136,13 +182,15 @@ class PartitionOwner(Scoped):
     async def _dispatch(self) -> None:
         """Starts the callbacks. Rust sends the next one of a partition after the former's end."""
         try:
-            async for name, partition, guard, callback in self._events:
+            async for name, partition, guard, parts, callback in self._events:
                 if _connections.exiting:
                     return
                 if callback is None:
                     self._latest[partition[0]].cancel()
+                elif name in _OPTIONAL and not _overrides(self._handler, name):
+                    callback.finish(True)
                 else:
-                    work = partial(self._answer, name, partition, guard, callback)
+                    work = partial(self._answer, name, partition, guard, parts, callback)
                     self._latest[partition[0]] = Background(work)
                     self._latest[partition[0]].start()
         except FolkmootError as error:
@@ -174,6 +222,7 @@ class PartitionOwner(Scoped):
         name: str,
         partition: _native._Partition,
         guard: _native._Guard | None,
+        parts: list[_native._Partition],
         callback: _native.Callback,
     ) -> None:
         succeeded, id = False, partition[0]
@@ -181,11 +230,13 @@ class PartitionOwner(Scoped):
             # After a pause of the interpreter, a partition can be lost before it is assigned here.
             if callback.is_aborted():
                 return
-            if name == "prepare":
+            if name == "replica_split":
+                await self._run(name, Partition(*partition), [Partition(*it) for it in parts])
+            elif name == "prepare" or name in _OPTIONAL:
                 succeeded = await self._run(name, Partition(*partition))
             elif guard is not None:
                 self._serving[id] = _owned((partition, guard))
-                await self._run(name, self._serving[id])
+                succeeded = await self._run(name, self._serving[id])
             elif name == "lost" and id in self._serving:
                 self._spared.add(id)
                 await self._run(name, self._serving.pop(id))
@@ -197,9 +248,9 @@ class PartitionOwner(Scoped):
             self._spared.discard(id)
             callback.finish(succeeded)
 
-    async def _run(self, name: str, partition: Partition) -> bool:
+    async def _run(self, name: str, partition: Partition, *more: list[Partition]) -> bool:
         try:
-            await getattr(self._handler, name)(partition)
+            await getattr(self._handler, name)(partition, *more)
         except Exception:
             _log.exception("the callback `%s` of partition %d has failed", name, partition.id)
             return False

@@ -104,7 +104,9 @@ def caller() -> object:
 
 
 def check_handler(handler: object) -> None:
-    for name in ("prepare", "assigned", "revoked", "lost"):
+    optional = ("keep_following", "replica_dropped", "replica_split")
+    present = (name for name in optional if callable(getattr(handler, name, None)))
+    for name in ("prepare", "assigned", "revoked", "lost", *present):
         if not inspect.iscoroutinefunction(getattr(handler, name)):
             raise TypeError(f"the handler's `{name}` must be `async def`")
 

@@ -338,7 +338,10 @@ impl Turn for LeaderTurn<'_> {
         Some(stamp)
     }
 
-    fn ask(&mut self, asker: Asker, call: PolicyCall) -> PolicyCallId {
+    fn ask(&mut self, asker: Asker, mut call: PolicyCall) -> PolicyCallId {
+        if let Some(component) = self.view().component(call.digest) {
+            call.add_needed(|column| component.needs_column(column));
+        }
         let now = (self.cx.tick(), self.executor.active());
         let id = self
             .cx

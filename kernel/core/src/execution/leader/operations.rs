@@ -11,7 +11,7 @@ use folkmoot_proto::{MountId, RequestId, SessionId, Ticket};
 use crate::access::Permitted;
 use crate::mutation::{self, Mutation};
 use crate::partitions;
-use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
+use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
@@ -102,6 +102,14 @@ fn kernel_operation(
         }),
         KernelOperation::ConfigureGroup(new) => change_group(draft, &new.group, |draft| {
             groups::configure(draft, &new.group, new.config).map(|()| new.config)
+        }),
+        KernelOperation::DeclinePartitions(call) => change_group(draft, &call.group, |draft| {
+            revocations::check_level(draft.view(), LEVEL_OF_FAILURES)?;
+            partitions::declines::execute(draft, session, &call)
+        }),
+        KernelOperation::CordonMember(call) => change_group(draft, &call.group, |draft| {
+            revocations::check_level(draft.view(), LEVEL_OF_FAILURES)?;
+            groups::cordon(draft, &call).map(|()| call.cordoned)
         }),
         KernelOperation::ImportAdvance(floor) => import::advance(draft, floor),
         KernelOperation::ImportCopy(nodes) => import::copy_nodes(draft, nodes),

@@ -6,8 +6,9 @@ use axum::Router;
 use axum::response::Response;
 use axum::routing::{post, put};
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::group_call::{Decline, DeclinePartitions};
 use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionLoad, PartitionReport};
 use folkmoot_relay::Ask;
 use serde::Deserialize;
@@ -28,6 +29,7 @@ pub(super) fn routes() -> Router {
         .route(&path("/drain"), post(drain))
         .route(&path("/health"), post(health))
         .route(&path("/report"), post(report))
+        .route(&path("/decline"), post(decline))
         .route(&path("/loads"), post(loads))
 }
 
@@ -181,8 +183,38 @@ async fn report(
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+struct Declines {
+    declines: Vec<Decline>,
+}
+
+async fn decline(
+    numbered: Numbered,
+    Path(Member { group, member }): Path<Member>,
+    _: Query<NoParameters>,
+    Json(Declines { declines }): Json<Declines>,
+) -> Result<Response, ApiError> {
+    let call = DeclinePartitions {
+        group,
+        member,
+        declines,
+    };
+    let operation = KernelOperation::DeclinePartitions(call).into();
+    numbered.respond(operation, Vec::new()).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Loads {
     loads: Vec<Load>,
+    #[serde(default, deserialize_with = "present")]
+    member: Option<MemberLoad>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MemberLoad {
+    incarnation: Zxid,
+    load: u64,
 }
 
 #[derive(Deserialize)]
@@ -205,7 +237,10 @@ async fn loads(
         token: of.token,
         load: of.load,
     });
-    let loads = loads.collect();
+    let own = body
+        .member
+        .map(|it| PartitionLoad::for_member(it.incarnation, it.load));
+    let loads = loads.chain(own).collect();
     held.ask(Ask::Loads { group, loads }).await?;
     Ok(Json(Empty {}))
 }

@@ -25,7 +25,7 @@ pub(super) fn partition_name(dice: &mut Dice) -> String {
     format!("n{}", dice.below(4))
 }
 
-fn member(dice: &mut Dice) -> String {
+pub(super) fn member(dice: &mut Dice) -> String {
     ["a", "b", "no/name"][dice.weighted(&[15, 15, 1])].to_owned()
 }
 

@@ -5,7 +5,10 @@ use folkmoot_proto::client::{KernelOperation, NodeKind, Operation, TreeOperation
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::group::GroupConfig;
-use folkmoot_proto::group_call::{AddPartitions, ConfigureGroup, DropPartitions, NewPartition};
+use folkmoot_proto::group_call::{
+    AddPartitions, ConfigureGroup, CordonMember, Decline, DeclineKind, DeclinePartitions,
+    DropPartitions, NewPartition,
+};
 use folkmoot_proto::import::ZXID_MAX;
 use folkmoot_proto::limits::UPLOAD_CHUNK_BYTES_MIN;
 use folkmoot_proto::session::KERNEL;
@@ -251,6 +254,38 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
         KernelKind::DropPartitions => {
             let names = vec![groups::partition_name(dice)];
             return Some(KernelOperation::DropPartitions(DropPartitions { group, names }).into());
+        }
+        KernelKind::DeclinePartitions => {
+            let decline = Decline {
+                partition: groups::partition(dice),
+                kind: dice.one_of(&[
+                    DeclineKind::Failed,
+                    DeclineKind::GiveBack,
+                    DeclineKind::Unready,
+                    DeclineKind::Unserved,
+                ]),
+                token: None,
+            };
+            let (member, declines) = (groups::member(dice), vec![decline]);
+            return Some(
+                KernelOperation::DeclinePartitions(DeclinePartitions {
+                    group,
+                    member,
+                    declines,
+                })
+                .into(),
+            );
+        }
+        KernelKind::CordonMember => {
+            let (member, cordoned) = (groups::member(dice), dice.chance(300));
+            return Some(
+                KernelOperation::CordonMember(CordonMember {
+                    group,
+                    member,
+                    cordoned,
+                })
+                .into(),
+            );
         }
         KernelKind::ConfigureGroup => {
             let mut config = GroupConfig::default();

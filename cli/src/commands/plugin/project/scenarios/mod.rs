@@ -3,6 +3,7 @@
 //! A scenario is a text file. A line changes something, or is `=>` with the expected result.
 //! `docs/extend/plugins.md` describes the lines for each kind of plugin.
 
+mod facts;
 mod placement;
 mod policy;
 mod recipe;

@@ -12,11 +12,13 @@ use folkmoot_test_kernel::tables::from_sdk;
 use folkmoot_trials::rebalancing::component as planner;
 use serde_json::{Map, Value};
 
-use super::{Stage, first_word, placement};
+use super::{Stage, facts, first_word, placement};
 use crate::components::policy::Policy;
 
 /// The line that sets the configuration of a policy.
 const CONFIGURE: &str = "configure";
+/// The number of plans in which a policy that moves a little at a time must reach its target.
+const ROUNDS_MAX: usize = 1_000;
 
 /// A rebalancer and a partition map.
 pub(super) struct Plans {
@@ -35,7 +37,7 @@ impl Plans {
     /// Lets the policy plan, and carries out the plan.
     fn plan(&mut self) -> Result<(), String> {
         let policy = planner(|tables| self.policy.ask(Some(tables)));
-        self.cluster = self.cluster.clone().try_check(policy)?;
+        self.cluster = gradually(self.cluster.clone(), policy)?;
         Ok(())
     }
 }
@@ -58,6 +60,10 @@ impl Stage for Plans {
             self.cluster = placement::label(cluster, first_word(line).1)?;
             return Ok(());
         }
+        if let Some(changed) = facts::act(&cluster, action, &Vec::from_iter(words.clone())) {
+            self.cluster = changed?;
+            return Ok(());
+        }
         let mut name = || words.next().ok_or("the name of a member is missing");
         if action == "join" {
             let name = name()?;
@@ -73,7 +79,7 @@ impl Stage for Plans {
             _ => {
                 return Err(format!(
                     "unknown action {action}: use partitions, join, label, lose, away, back, \
-                     drain, cordon or configure"
+                     drain, cordon, meta, name, load, fail, wait or configure"
                 ));
             }
         };
@@ -98,6 +104,23 @@ impl Stage for Plans {
         self.cluster = settled(self.cluster.clone(), policy)?;
         Ok(())
     }
+}
+
+/// Lets a policy plan, and again for as long as it moves something and returns `again`.
+fn gradually(
+    mut cluster: TestCluster,
+    mut policy: impl FnMut(&Input) -> Result<Plan, Rejection>,
+) -> Result<TestCluster, String> {
+    for _ in 0..ROUNDS_MAX {
+        cluster = cluster.try_check(&mut policy)?;
+        match cluster.plan().again_ms {
+            Some(millis) if !cluster.plan().is_empty() => cluster = cluster.advance_millis(millis),
+            _ => return Ok(cluster),
+        }
+    }
+    Err(format!(
+        "the policy does not settle: it still moves partitions after {ROUNDS_MAX} plans with `again`"
+    ))
 }
 
 /// Lets a policy plan again after its plan was carried out. Fails if it still moves something.
@@ -233,7 +256,7 @@ fn first(column: &Cells) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_sdk::rebalancer::prelude::Draft;
+    use folkmoot_sdk::rebalancer::prelude::{Draft, MemberRow};
 
     use super::*;
 
@@ -266,5 +289,27 @@ mod tests {
         assert!(cluster().and_then(|cluster| settled(cluster, keep)).is_ok());
         let changed = cluster().and_then(|cluster| settled(cluster, change));
         assert!(changed.is_err_and(|reason| reason.contains("it plans 1 moves")));
+    }
+
+    #[test]
+    fn a_policy_plans_again_while_it_moves_and_asks_for_that() {
+        // Each plan moves one partition of these members to the other member.
+        let run = |givers: &[MemberRow], again_ms: Option<u64>| {
+            gradually(TestCluster::new(2, 6), |input| {
+                let mut plan = Plan::new();
+                let mut owned = input.partitions().map(|it| (it.row, it.owner().unwrap()));
+                if let Some((row, owner)) = owned.find(|(_, owner)| givers.contains(owner)) {
+                    plan.assign(row, &[MemberRow(1 - owner.0)], 0, "moved");
+                }
+                plan.again_ms = again_ms;
+                Ok(plan)
+            })
+        };
+        let (a, b) = (MemberRow(0), MemberRow(1));
+        assert_eq!(run(&[a], None).unwrap().counts()["a"], 2);
+        let emptied = run(&[a], Some(2_000)).unwrap();
+        assert_eq!((emptied.counts()["a"], emptied.request.now_ms), (0, 6_000));
+        let reason = run(&[a, b], Some(2_000)).unwrap_err();
+        assert!(reason.contains("after 1000 plans"), "{reason}");
     }
 }

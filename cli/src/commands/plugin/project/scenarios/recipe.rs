@@ -1,4 +1,4 @@
-//! Scenarios of recipes: each line is a call, or gives a session its identity and roles.
+//! Scenarios of recipes: each line is a call, an event, or gives a session its identity and roles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,11 +7,13 @@ use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginR
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
 use folkmoot_host::{Components, WasmRuntime};
 use folkmoot_proto::Digest;
+use folkmoot_proto::client::Operation;
 use folkmoot_proto::released::{Refusal, Reply};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_test_kernel::{Client, PluginHost, Server};
 
 use super::{Stage, first_word};
+use crate::args::duration;
 
 const MOUNT: &str = "/scenario";
 
@@ -59,6 +61,31 @@ impl Calls {
         Ok(())
     }
 
+    /// Closes a session, or lets time pass.
+    fn cause(&mut self, name: &str, event: &str) -> Result<(), String> {
+        match first_word(event) {
+            ("close", "") => {
+                let session = self.sessions.remove(name);
+                let mut client = session
+                    .ok_or("the session is not open: make a call first")?
+                    .client;
+                let closed = self
+                    .server
+                    .request(&mut client, Vec::new(), Operation::CloseSession);
+                closed.map_err(|refusal| refusal.to_string())?;
+            }
+            ("wait", time) => self
+                .server
+                .advance_millis(duration(time)?.as_millis() as u64),
+            _ => {
+                return Err(format!(
+                    "unknown event !{event}: use !close or !wait SECONDS"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn session(&mut self, name: &str) -> &mut Session {
         let server = &mut self.server;
         self.sessions
@@ -74,6 +101,9 @@ impl Stage for Calls {
     fn act(&mut self, session: &str, line: &str) -> Result<(), String> {
         if let Some(names) = line.strip_prefix('@') {
             return self.open_as(session, names);
+        }
+        if let Some(event) = line.strip_prefix('!') {
+            return self.cause(session, event);
         }
         let (operation, arguments) = match first_word(line) {
             (operation, "") => (operation, "{}"),

@@ -14,8 +14,9 @@ use super::plans::{
 };
 use super::{GROUP, Shards, config};
 use crate::policy::{Cells, PolicyAnswer, PolicyCall, PolicyCallId, Table};
+use crate::state::View as _;
 
-/// Returns the load and age of each partition in a question, if it has these columns.
+/// Returns the load and age of each partition in a question, if any has a load.
 fn shown(call: &PolicyCall) -> Option<Vec<(f64, u64)>> {
     let table = table(call, "partitions");
     match (table.column("load"), table.column("load-age")) {
@@ -24,7 +25,8 @@ fn shown(call: &PolicyCall) -> Option<Vec<(f64, u64)>> {
                 (loads.len(), ages.len()),
                 (table.rows as usize, loads.len())
             );
-            Some(loads.iter().copied().zip(ages.iter().copied()).collect())
+            let has_any = ages.iter().any(|age| *age != u64::MAX);
+            has_any.then(|| loads.iter().copied().zip(ages.iter().copied()).collect())
         }
         (None, None) => None,
         other => panic!("{other:?}"),
@@ -326,6 +328,34 @@ fn a_policy_can_ask_to_be_called_again_within_limits() {
     let (passed, _) = shards.answer_next(20_000, keeps_all).expect("again");
     assert!((9_000..=11_000).contains(&passed), "after {passed} ms");
     assert_eq!(shards.next_question(20_000), None, "it was asked once");
+}
+
+#[test]
+fn a_frozen_map_calls_a_policy_again_that_drains_gradually() {
+    let mut shards = settled(2, 2);
+    assert!(shards.ask(MapOperation::Freeze { frozen: true }).is_ok());
+    shards.answer_all(keeps_all);
+    let drain = GroupOperation::Drain { drain: true };
+    assert!(shards.group("a", drain).is_ok());
+    for row in 0..2 {
+        let one = |_: &PolicyCall| Ok([assign(&[(row, &[1])]), again(2_000)].concat());
+        assert!(shards.answer_next(3_000, one).is_some(), "for row {row}");
+        shards.pass(500);
+    }
+    assert_eq!(shards.counts().get("b"), Some(&2));
+}
+
+#[test]
+fn a_policy_sees_a_members_own_load_and_each_column_that_it_needs() {
+    let mut shards = settled(1, 2);
+    let incarnation = shards.view().incarnation(GROUP, "b").expect("a member");
+    shards.send_loads("b", GROUP, vec![PartitionLoad::for_member(incarnation, 9)]);
+    // No session reports for the member of another one.
+    shards.send_loads("a", GROUP, vec![PartitionLoad::for_member(incarnation, 5)]);
+    let (_, call) = shards.answer_next(20_000, keeps_all).expect("a question");
+    let loads = |name| table(&call, name).column("load").cloned();
+    assert_eq!(loads("members"), Some(Cells::F64s(vec![0.0, 9.0])));
+    assert_eq!(loads("partitions"), Some(Cells::F64s(vec![0.0])));
 }
 
 #[test]

@@ -1,0 +1,184 @@
+//! The leader's notes on a map: planned moves that have not begun, and partitions that members decline.
+
+use std::collections::BTreeMap;
+
+use folkmoot_client::{MapConfig, MapView, PartitionId, ReadError, ReadRefusal, Session};
+use folkmoot_proto::partition::{Declined, Waiting, declined_path, waiting_path};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::picture::spans;
+use super::waits;
+use crate::failure::Failure;
+
+#[derive(Default, Serialize)]
+pub(super) struct Backlog {
+    waiting: Vec<Waiting>,
+    pub(super) declined: Vec<Declined>,
+}
+
+async fn read<T: DeserializeOwned>(session: &Session, path: String) -> Result<Vec<T>, Failure> {
+    match session.get(&path).await {
+        // A later release can have another format.
+        Ok(node) => Ok(serde_json::from_slice(&node.data).unwrap_or_default()),
+        Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl Backlog {
+    pub(super) async fn read(session: &Session, group: &str) -> Result<Self, Failure> {
+        Ok(Self {
+            waiting: read(session, waiting_path(group)).await?,
+            declined: read(session, declined_path(group)).await?,
+        })
+    }
+
+    /// Describes why moves do not begin. The note lags by a second, and earlier releases write none, so
+    /// without it the limits are derived from the map.
+    pub(super) fn waits(&self, view: &MapView) -> Vec<String> {
+        match self.waiting.is_empty() {
+            true => Vec::from_iter(waits::reached_limit(view)),
+            false => self
+                .waiting
+                .iter()
+                .map(|it| describe(it, &view.config))
+                .collect(),
+        }
+    }
+
+    /// Keeps only what a partition without an owner can wait for.
+    pub(super) fn for_recovery(mut self) -> Self {
+        self.waiting
+            .retain(|it| it.class == "recovery" || it.reason == "unplaced");
+        self
+    }
+
+    pub(super) fn notes(&self, view: &MapView) -> Vec<String> {
+        let mut declined = BTreeMap::<(&str, bool), Vec<PartitionId>>::new();
+        for entry in &self.declined {
+            declined
+                .entry((&entry.member, entry.failed))
+                .or_default()
+                .push(entry.partition);
+        }
+        let declined = declined
+            .into_iter()
+            .map(|((member, failed), mut partitions)| {
+                partitions.sort();
+                format!(
+                    "{member} {} {}, and does not get them for a while",
+                    verb(failed),
+                    spans(&partitions)
+                )
+            });
+        declined.chain(self.waits(view)).collect()
+    }
+}
+
+fn verb(failed: bool) -> &'static str {
+    if failed {
+        "has failed at partitions"
+    } else {
+        "has given back partitions"
+    }
+}
+
+fn describe(waiting: &Waiting, config: &MapConfig) -> String {
+    let Waiting {
+        class,
+        reason,
+        detail,
+        partitions,
+    } = waiting;
+    let cause = match (reason.as_str(), class.as_str()) {
+        ("unplaced", _) => {
+            let words = if detail.is_empty() {
+                "it gives no reason"
+            } else {
+                detail
+            };
+            return format!(
+                "partitions for which the policy finds no place: {partitions} ({words})"
+            );
+        }
+        ("max-moves", _) => format!(
+            "for one of {} places (--max-moves)",
+            config.moves_in_flight_max
+        ),
+        ("max-moves-per-member", _) => format!(
+            "for members that have {} moves in progress, such as {detail} (--max-moves-per-member)",
+            config.member_moves_in_flight_max
+        ),
+        ("budget", "recovery") => {
+            format!(
+                "for the budget of {} a minute (--recovery-per-minute)",
+                config.recovery_per_minute
+            )
+        }
+        ("budget", _) => {
+            format!(
+                "for the budget of {} a minute (--balance-per-minute)",
+                config.balance_per_minute
+            )
+        }
+        ("residence", _) => format!(
+            "until their partitions have stayed for {} s (--min-residence)",
+            config.min_residence_ms as f64 / 1000.0
+        ),
+        (later, _) => format!("for {later}"),
+    };
+    format!("moves for {class} that wait {cause}: {partitions}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_wait_names_its_limit_and_its_option() {
+        let config = MapConfig {
+            moves_in_flight_max: 11,
+            member_moves_in_flight_max: 12,
+            recovery_per_minute: 13,
+            balance_per_minute: 14,
+            min_residence_ms: 1_500,
+            ..MapConfig::default()
+        };
+        for (class, reason, detail, end) in [
+            ("repair", "max-moves", "", "11 places (--max-moves): 3"),
+            (
+                "drain",
+                "max-moves-per-member",
+                "w1",
+                "12 moves in progress, such as w1 (--max-moves-per-member): 3",
+            ),
+            (
+                "recovery",
+                "budget",
+                "",
+                "13 a minute (--recovery-per-minute): 3",
+            ),
+            (
+                "balance",
+                "budget",
+                "",
+                "14 a minute (--balance-per-minute): 3",
+            ),
+            ("balance", "residence", "", "1.5 s (--min-residence): 3"),
+            ("drain", "new", "", "moves for drain that wait for new: 3"),
+            ("", "unplaced", "no GPU", "no place: 3 (no GPU)"),
+            ("", "unplaced", "", "no place: 3 (it gives no reason)"),
+        ] {
+            let [class, reason, detail] = [class, reason, detail].map(str::to_owned);
+            let waiting = Waiting {
+                class,
+                reason,
+                detail,
+                partitions: 3,
+            };
+            let text = describe(&waiting, &config);
+            assert!(text.ends_with(end), "{text}");
+        }
+    }
+}

@@ -1,0 +1,406 @@
+//! The partitions of a member, which the session's task and the owner's handles share.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use folkmoot_mutation::{self as mutation, Mutation};
+use folkmoot_proto::group_call::{Decline, DeclineKind};
+use folkmoot_proto::limits::MAP_DECLINED_MAX;
+use folkmoot_proto::partition::{PartitionId, PartitionLoad, PartitionReport};
+use folkmoot_proto::{Tick, Zxid};
+
+use super::Grant;
+use crate::copies::Keys;
+use crate::replicas::{Replicas, Role, Subject};
+
+/// The time after which a report is repeated if the map does not reflect it, in milliseconds.
+const REPORT_AGAIN_MS: u64 = 1000;
+
+#[derive(Clone, Debug)]
+pub(super) struct Held {
+    pub(super) grant: Grant,
+    /// Whether the owner was notified that it owns the partition.
+    pub(super) gained: bool,
+    /// The number of these notifications. There can be several, because an acknowledgement can
+    /// extend a lease that has already expired.
+    pub(super) gains: u64,
+    /// The last gain whose work has ended.
+    pub(super) stopped: u64,
+    pub(super) revoke: Option<Revoke>,
+    pub(super) released: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Revoke {
+    pub(super) movement: Zxid,
+    /// The end of the lease at the time of the revoke.
+    pub(super) lease_end: Option<Tick>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DueReport {
+    pub(super) report: PartitionReport,
+    pub(super) sent: Option<Tick>,
+}
+
+impl DueReport {
+    /// Returns the time from which the report is due. A failed replica is not reported as ready, because
+    /// it could replace a healthy one.
+    fn at(&self, replicas: &Replicas) -> Option<Tick> {
+        match (self.report, self.sent) {
+            (PartitionReport::Ready { partition, .. }, _) if replicas.has_failed(partition) => None,
+            (_, Some(sent)) => Some(sent.plus_millis(REPORT_AGAIN_MS)),
+            (_, None) => Some(Tick::ZERO),
+        }
+    }
+}
+
+/// The owned partitions, for all threads.
+#[derive(Debug, Default)]
+pub struct Table {
+    /// The end of the lease, except for revoked partitions. `None` before the first extension.
+    pub(super) lease_end: Option<Tick>,
+    pub layout: Zxid,
+    pub(super) held: BTreeMap<PartitionId, Held>,
+    pub(super) keys: Keys,
+    /// Reports that are repeated until the map reflects them.
+    pub(super) due: BTreeMap<PartitionId, DueReport>,
+    /// The latest load of each partition.
+    pub(super) loads: BTreeMap<PartitionId, u64>,
+    pub member_load: Option<u64>,
+    pub(super) replicas: Replicas,
+    /// Whether the map promotes only replicas that have reported ready.
+    pub(super) readiness: bool,
+    /// Whether the owner has changed what it may serve, since the leases were last checked.
+    pub(super) is_changed: bool,
+}
+
+/// A table that the session's task writes and the handles read.
+#[derive(Clone, Debug, Default)]
+pub struct SharedTable(Arc<RwLock<Table>>);
+
+impl SharedTable {
+    pub fn read(&self) -> RwLockReadGuard<'_, Table> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn write(&self) -> RwLockWriteGuard<'_, Table> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Table {
+    /// Returns the grant of a partition, if its lease is valid at `now` and it was not released.
+    pub fn owned(&self, partition: PartitionId, now: Tick) -> Option<&Grant> {
+        let held = self.held.get(&partition)?;
+        (self.is_live(held, now) && !held.released).then_some(&held.grant)
+    }
+
+    /// Returns the same grant as [`Self::owned`], and the end of its lease.
+    pub fn owned_until(&self, partition: PartitionId, now: Tick) -> Option<(&Grant, Tick)> {
+        let end = self.lease_of(self.held.get(&partition)?)?;
+        Some((self.owned(partition, now)?, end))
+    }
+
+    /// Returns the grant for the partition that contains a key.
+    pub fn owned_key(&self, key: &[u8], now: Tick) -> Option<&Grant> {
+        self.owned(self.keys.find(key)?, now)
+    }
+
+    /// Returns the grants of all owned partitions.
+    pub fn grants(&self, now: Tick) -> impl Iterator<Item = &Grant> {
+        let live = move |held: &&Held| self.is_live(held, now) && !held.released;
+        self.held.values().filter(live).map(|held| &held.grant)
+    }
+
+    /// Releases a partition that is being revoked, after its owner has stopped. `gains` is the last
+    /// gain that the owner had handled. If the owner has been notified of another gain since, the
+    /// partition is not released yet: the owner first handles that gain and its revoke.
+    pub fn release(&mut self, partition: PartitionId, token: Zxid, gains: u64) {
+        let Some(held) = self.held.get_mut(&partition) else {
+            return;
+        };
+        let is_last = held.grant.token == token && held.gains == gains;
+        if is_last {
+            held.stopped = gains;
+        }
+        let Some(revoke) = held.revoke.filter(|_| is_last) else {
+            return;
+        };
+        held.released = true;
+        self.add_report(PartitionReport::Released {
+            partition,
+            movement: revoke.movement,
+            token,
+        });
+    }
+
+    /// Reports that a replica is up to date. This ends an `Unready` from the time of the preparation.
+    pub fn prepared(&mut self, partition: PartitionId, movement: Zxid) {
+        if self.replicas.role(partition) == Some(Role::Preparing) {
+            self.replicas.end_wish(partition, Subject::Readiness);
+        }
+        self.add_report(PartitionReport::Ready {
+            partition,
+            movement,
+        });
+    }
+
+    /// Declines a replica, or its parts until [`Self::end_split`]. After `Failed`, the partition is no
+    /// longer owned.
+    pub fn decline(&mut self, partition: PartitionId, kind: DeclineKind) {
+        match (kind, self.replicas.role(partition)) {
+            (DeclineKind::Unserved, None | Some(Role::Preparing | Role::Follower))
+            | (DeclineKind::Unready, Some(Role::Owner)) => {}
+            (_, Some(_)) => {
+                self.replicas.decline(partition, kind);
+                self.is_changed |= kind == DeclineKind::Failed;
+            }
+            (_, None) => {
+                for part in self.replicas.parts(partition) {
+                    self.decline(part, kind);
+                }
+            }
+        }
+    }
+
+    /// Stops repeating `Unserved`, because the owner serves the partition or no longer tries to.
+    pub fn end_unserved(&mut self, partition: PartitionId) {
+        self.replicas.end_wish(partition, Subject::Ownership);
+    }
+
+    /// Records that the owner has handled the split of a range, and so no longer works on it.
+    pub fn end_split(&mut self, whole: PartitionId) {
+        self.replicas.end_split(whole);
+    }
+
+    /// Returns whether the owner may still work on a range that has contained this partition.
+    pub fn is_splitting(&self, partition: PartitionId) -> bool {
+        self.replicas.is_splitting(partition)
+    }
+
+    /// Returns whether the session's task must check the leases again, because of a decline.
+    pub fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// Forgets the declines that were sent, so that failed partitions are assigned again. The cluster must
+    /// not have executed any: it would have given such a partition to another member.
+    pub fn withdraw_declines(&mut self) {
+        self.replicas.withdraw_declines();
+        self.is_changed = true;
+    }
+
+    /// Returns the declines that can be sent, and when. An owner fails only once its work has ended.
+    fn declines(&self) -> impl Iterator<Item = (Decline, Tick)> {
+        self.replicas.due().filter_map(|(partition, kind, at)| {
+            if kind == DeclineKind::Unready && !self.readiness {
+                return None;
+            }
+            let held = self
+                .held
+                .get(&partition)
+                .filter(|_| kind == DeclineKind::Failed);
+            let works = held.is_some_and(|held| held.stopped < held.gains)
+                || (kind == DeclineKind::Failed && self.is_splitting(partition));
+            let token = held.map(|held| held.grant.token);
+            (!works).then_some((
+                Decline {
+                    partition,
+                    kind,
+                    token,
+                },
+                at,
+            ))
+        })
+    }
+
+    /// Returns the declines for the next request.
+    pub fn take_declines(&mut self, now: Tick) -> Vec<Decline> {
+        let due = self.declines().filter(|(_, at)| *at <= now);
+        let mut due = Vec::from_iter(due);
+        // Those that the cluster has no room for must not keep the others from being sent.
+        due.sort_by_key(|(decline, at)| (decline.kind == DeclineKind::GiveBack, *at));
+        let due = Vec::from_iter(due.into_iter().take(MAP_DECLINED_MAX).map(|it| it.0));
+        for decline in &due {
+            self.replicas.sent(decline.partition, decline.kind, now);
+        }
+        due
+    }
+
+    fn add_report(&mut self, report: PartitionReport) {
+        let sent = None;
+        self.due
+            .insert(partition_of(&report), DueReport { report, sent });
+    }
+
+    /// Returns at most `count` reports that are due at `now`.
+    pub fn take_reports(&mut self, now: Tick, count: usize) -> Vec<PartitionReport> {
+        let is_due = |due: &&mut DueReport| due.at(&self.replicas).is_some_and(|at| at <= now);
+        let due = self.due.values_mut().filter(is_due).take(count);
+        due.map(|due| {
+            due.sent = Some(now);
+            due.report
+        })
+        .collect()
+    }
+
+    /// Returns the time at which the next report or decline is due.
+    pub fn reports_at(&self) -> Option<Tick> {
+        let reports = self.due.values().filter_map(|due| due.at(&self.replicas));
+        let declines = self.declines().map(|(_, at)| at);
+        reports.chain(declines).min()
+    }
+
+    /// Records the load of an owned partition. Returns whether it is the first recorded load.
+    pub fn measured(&mut self, partition: PartitionId, load: u64, now: Tick) -> bool {
+        if self.owned(partition, now).is_none() {
+            return false;
+        }
+        let is_first = self.loads.is_empty();
+        self.loads.insert(partition, load);
+        is_first
+    }
+
+    /// Returns the loads of at most `count` owned partitions after `after`.
+    pub(super) fn loads(
+        &self,
+        after: Option<PartitionId>,
+        now: Tick,
+        count: usize,
+    ) -> Vec<PartitionLoad> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let known = self.loads.range((from, Bound::Unbounded));
+        let owned = known.filter_map(|(partition, load)| {
+            let token = self.owned(*partition, now)?.token;
+            Some(PartitionLoad {
+                partition: *partition,
+                token,
+                load: *load,
+            })
+        });
+        owned.take(count).collect()
+    }
+
+    pub(super) fn has_loads(&self) -> bool {
+        !self.loads.is_empty() || self.member_load.is_some()
+    }
+
+    pub(super) fn lease_of(&self, held: &Held) -> Option<Tick> {
+        let revoke = held
+            .revoke
+            .filter(|_| !mutation::is_on(Mutation::LeaseThroughRevoke));
+        revoke.map_or(self.lease_end, |of| of.lease_end)
+    }
+
+    pub(super) fn is_live(&self, held: &Held, now: Tick) -> bool {
+        self.lease_of(held).is_some_and(|over| now < over)
+            && !self.replicas.has_failed(held.grant.partition)
+    }
+
+    pub(super) fn remove(&mut self, partition: PartitionId) -> Option<Held> {
+        let held = self.held.remove(&partition)?;
+        self.keys.remove(&held.grant.key, partition);
+        self.loads.remove(&partition);
+        Some(held)
+    }
+}
+
+fn partition_of(report: &PartitionReport) -> PartitionId {
+    match report {
+        PartitionReport::Ready { partition, .. } | PartitionReport::Released { partition, .. } => {
+            *partition
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::group_call::DeclineKind::{Failed, GiveBack, Unready, Unserved};
+    use folkmoot_proto::partition::PartitionKey;
+
+    use super::*;
+
+    const P: PartitionId = PartitionId(1);
+    const KEY: PartitionKey = PartitionKey::Range { first: 0, last: 9 };
+    const OTHER: PartitionId = PartitionId(2);
+    const OTHER_KEY: PartitionKey = PartitionKey::Range {
+        first: 50,
+        last: 59,
+    };
+
+    fn table(role: Role) -> Table {
+        let mut table = Table {
+            readiness: true,
+            ..Table::default()
+        };
+        table.replicas.set(P, &KEY, role);
+        table.replicas.set(OTHER, &OTHER_KEY, role);
+        table
+    }
+
+    fn sent(table: &mut Table, millis: u64) -> Vec<(PartitionId, DeclineKind)> {
+        let declines = table.take_declines(Tick::ZERO.plus_millis(millis));
+        declines.iter().map(|it| (it.partition, it.kind)).collect()
+    }
+
+    #[test]
+    fn unserved_is_repeated_beside_a_give_back_while_the_member_owns() {
+        let mut table = table(Role::Owner);
+        table.decline(P, GiveBack);
+        table.decline(P, Unserved);
+        assert_eq!(sent(&mut table, 0), [(P, Unserved), (P, GiveBack)]);
+        assert_eq!(sent(&mut table, 999), []);
+        assert_eq!(sent(&mut table, 1_000), [(P, Unserved)]);
+        table.replicas.set(P, &KEY, Role::Follower);
+        table.decline(P, Unserved);
+        assert_eq!(sent(&mut table, 10_000), [(P, GiveBack)]);
+    }
+
+    #[test]
+    fn a_failed_replica_is_not_reported_as_ready() {
+        let mut table = table(Role::Preparing);
+        table.decline(P, Failed);
+        table.prepared(P, Zxid(5));
+        assert_eq!(table.take_reports(Tick::ZERO, 1), []);
+        assert_eq!(sent(&mut table, 0), [(P, Failed)]);
+        assert_eq!(table.reports_at(), Some(Tick::ZERO.plus_millis(1_000)));
+        table.withdraw_declines();
+        assert_eq!(table.take_reports(Tick::ZERO, 1).len(), 1);
+    }
+
+    #[test]
+    fn a_preparation_ends_only_the_lag_before_it() {
+        let mut table = table(Role::Preparing);
+        table.decline(P, Unready);
+        table.prepared(P, Zxid(5));
+        table.prepared(OTHER, Zxid(5));
+        table.decline(OTHER, Unready);
+        table.replicas.set(P, &KEY, Role::Follower);
+        table.replicas.set(OTHER, &OTHER_KEY, Role::Follower);
+        assert_eq!(sent(&mut table, 0), [(OTHER, Unready)]);
+    }
+
+    #[test]
+    fn a_decline_of_a_range_that_was_just_split_holds_for_its_parts() {
+        let (whole, key) = (PartitionId(0), PartitionKey::Range { first: 0, last: 19 });
+        for kind in [Failed, GiveBack, Unready] {
+            let mut table = table(Role::Follower);
+            table.replicas.split(whole, &key, std::iter::once(P), &[]);
+            table.decline(whole, kind);
+            table.end_split(whole);
+            assert_eq!(sent(&mut table, 0), [(P, kind)]);
+        }
+    }
+
+    #[test]
+    fn a_refusal_withdraws_only_the_declines_that_were_sent() {
+        let mut table = table(Role::Follower);
+        table.decline(P, Failed);
+        assert_eq!(sent(&mut table, 0), [(P, Failed)]);
+        table.decline(OTHER, Failed);
+        table.withdraw_declines();
+        assert_eq!(sent(&mut table, 1_000), [(OTHER, Failed)]);
+    }
+}

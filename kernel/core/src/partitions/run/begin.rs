@@ -1,0 +1,212 @@
+//! The beginning of planned moves, within the limits and the budget (rule R37).
+
+use folkmoot_proto::LogTime;
+use folkmoot_proto::limits::MOVES_IN_FLIGHT_MAX;
+use folkmoot_proto::partition::{Assignment, Bucket, MemberIndex, MovePhase, PartitionId};
+use folkmoot_proto::reply::Refusal;
+
+use super::super::assignment::replica_on;
+use super::super::plan::Target;
+use super::super::standing::{Class, Members};
+use super::super::targets::Blocker;
+use super::super::{Controller, STEPS_PER_TXN};
+use super::{Pending, Run};
+use crate::mutation::{self, Mutation};
+use crate::transaction::TransactionBuilder;
+
+/// One move: budgets are counted in thousandths.
+const MILLI: u64 = 1_000;
+/// Time in which an empty budget fills up, in milliseconds.
+const FILL_MS: u64 = 60_000;
+
+/// The result of an attempt to begin a planned move.
+enum Begun {
+    Yes,
+    /// The target no longer matches the current state.
+    Stale,
+    Later(Blocker),
+}
+
+impl Run {
+    /// Begins planned moves, the most urgent first, as far as the budget allows.
+    pub(super) fn begin_targets(
+        &mut self,
+        draft: &mut TransactionBuilder,
+        controller: &mut Controller,
+    ) -> Result<Pending, Refusal> {
+        let now = draft.stamp().log_time;
+        controller
+            .targets
+            .wake(now, |class, member| self.room_at(member, class));
+        let mut steps = 0..STEPS_PER_TXN;
+        for class in Class::ALL {
+            while steps.next().is_some()
+                && let Some(mut planned) = controller.targets.pop(class)
+            {
+                let partition = planned.partition;
+                if class == Class::Recovery && self.is_full_of_repairs(&planned.target.members) {
+                    // Its followers would add to those repairs, so a later plan brings them.
+                    planned.target.members.truncate(1);
+                }
+                match self.begin_target(draft, partition, &planned.target)? {
+                    Begun::Yes => {
+                        let reason = self.reasons.entry(planned.explanation).or_default();
+                        reason.push(partition);
+                        let after = self.assignment(draft, partition).unwrap_or_default();
+                        controller.began((partition, &after), planned.target);
+                    }
+                    Begun::Stale => controller.planner.target_outdated(),
+                    Begun::Later(blocker) => {
+                        if !controller.targets.postpone(planned, blocker) {
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+        // Moves that were set aside for one member can have waited for another one by now.
+        controller
+            .targets
+            .wake(now, |class, member| self.room_at(member, class));
+        controller.planned = controller.targets.has_unblocked();
+        Ok(match controller.targets.is_empty() {
+            true => Pending::No,
+            false => Pending::Yes,
+        })
+    }
+
+    fn begin_target(
+        &mut self,
+        draft: &mut TransactionBuilder,
+        partition: PartitionId,
+        target: &Target,
+    ) -> Result<Begun, Refusal> {
+        let Some(before) = self.assignment(draft, partition) else {
+            return Ok(Begun::Stale);
+        };
+        if !self.is_current(draft, &before, target) && !mutation::is_on(Mutation::StalePlan) {
+            return Ok(Begun::Stale);
+        }
+        let (class, now) = (target.class, draft.stamp().log_time);
+        let (view, record, roster) = (draft.view(), &self.record, &mut self.roster);
+        let mut all = Members {
+            view,
+            record,
+            roster,
+        };
+        let waits = all.standing((partition, &before), now).waits && target.stalled.is_none();
+        if waits || (class == Class::Balance && self.record.frozen) {
+            return Ok(Begun::Stale);
+        }
+        if let Some(blocker) = self.blocker(&before, target, now) {
+            return Ok(Begun::Later(blocker));
+        }
+        let (members, mut steps) = (target.members.clone(), self.steps(draft));
+        let after = match target.stalled {
+            Some(_) => steps.redirected(&before, members),
+            None => steps.begin(&before, members, class.reason()),
+        };
+        self.assign(draft, partition, &before, after)?;
+        Ok(Begun::Yes)
+    }
+
+    /// Returns what keeps a move from beginning. If nothing does, it takes the move from its budget.
+    fn blocker(&mut self, before: &Assignment, target: &Target, now: LogTime) -> Option<Blocker> {
+        let class = target.class;
+        let settled = before
+            .since
+            .plus_millis(self.record.config.min_residence_ms);
+        if class == Class::Balance && now < settled {
+            return Some(Blocker::Residence(settled));
+        }
+        if mutation::is_on(Mutation::NoBudget) {
+            return None;
+        }
+        // A stalled move has its place already.
+        let is_new = target.stalled.is_none();
+        if is_new && !self.has_room(class) {
+            return Some(Blocker::Places);
+        }
+        let owner = before.owner.map(|owner| owner.member).filter(|_| is_new);
+        let gains = |member: &MemberIndex| replica_on(before, *member).is_none();
+        let mut concerned = target.members.iter().copied().filter(gains).chain(owner);
+        if let Some(member) = concerned.find(|member| self.room_at(*member, class) == 0) {
+            return Some(Blocker::Member(member));
+        }
+        (is_new && !self.take(class, now)).then_some(Blocker::Budget)
+    }
+
+    /// Returns whether the partition and the planned members are as the plan saw them (rule R37),
+    /// and new members still accept partitions (rule R41).
+    fn is_current(
+        &mut self,
+        draft: &TransactionBuilder,
+        before: &Assignment,
+        target: &Target,
+    ) -> bool {
+        let moving = before.movement.as_ref().map(|it| (it.id, it.phase));
+        let expected = target.stalled.map(|id| (id, MovePhase::Preparing));
+        if moving != expected || before.owner != target.owner {
+            return false;
+        }
+        let mut incarnations = target.members.iter().zip(&target.incarnations);
+        let (roster, record) = (&mut self.roster, &self.record);
+        incarnations.all(|(member, incarnation)| {
+            let has = replica_on(before, *member).is_some();
+            let facts = roster.member(draft.view(), record, *member);
+            facts.incarnation == Some(*incarnation) && (has || facts.accepts_partitions())
+        })
+    }
+
+    fn has_room(&self, class: Class) -> bool {
+        let most = self.record.config.moves_in_flight_max as usize;
+        let cluster = MOVES_IN_FLIGHT_MAX as usize;
+        let own = self.in_flight.before(class);
+        own < most && own + self.elsewhere.before(class) < cluster
+    }
+
+    /// Returns whether repairs alone take all places of the map, or of one of these members.
+    fn is_full_of_repairs(&self, members: &[MemberIndex]) -> bool {
+        let config = &self.record.config;
+        let mut at_members = members.iter().filter_map(|it| self.by_member.get(it));
+        self.in_flight.repairs() >= config.moves_in_flight_max as usize
+            || at_members.any(|it| it.repairs() >= config.member_moves_in_flight_max as usize)
+    }
+
+    /// Returns the number of moves of a class that can still begin at a member.
+    fn room_at(&self, member: MemberIndex, class: Class) -> usize {
+        let in_progress = self.by_member.get(&member).copied().unwrap_or_default();
+        let most = self.record.config.member_moves_in_flight_max as usize;
+        most.saturating_sub(in_progress.before(class))
+    }
+
+    /// Takes one move from its budget. Returns false if the budget is used up.
+    fn take(&mut self, class: Class, now: LogTime) -> bool {
+        let config = &self.record.config;
+        let (bucket, per_minute) = match class {
+            Class::Recovery => (&mut self.ledger.recovery, config.recovery_per_minute),
+            Class::Repair | Class::Drain => return true,
+            Class::Balance => (&mut self.ledger.balance, config.balance_per_minute),
+        };
+        let filled = filled(*bucket, per_minute, now);
+        if filled < MILLI {
+            return false;
+        }
+        *bucket = Bucket {
+            left: filled - MILLI,
+            at: now,
+        };
+        true
+    }
+}
+
+/// Returns the thousandths of moves in a budget at `now`: a minute's worth at most.
+fn filled(bucket: Bucket, per_minute: u32, now: LogTime) -> u64 {
+    let most = u64::from(per_minute) * MILLI;
+    if bucket == Bucket::default() {
+        return most;
+    }
+    let passed = now.0.saturating_sub(bucket.at.0).min(FILL_MS);
+    let more = passed * most / FILL_MS;
+    (bucket.left + more).min(most)
+}
