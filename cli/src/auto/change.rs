@@ -43,7 +43,7 @@ pub(crate) async fn check_change(
         tokio::time::sleep(LOOK_EVERY).await;
         let later = admin.status().await?;
         // Silence does not undo an answer.
-        if !sightings(&later).is_empty() {
+        if sightings(&later).len() >= sightings(&status).len() {
             status = later;
         }
     }
