@@ -140,6 +140,22 @@ pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<D
     }
 }
 
+/// Finds a map's next policy. The plain name of its present standard policy upgrades nothing, although
+/// another map or a preview may have brought a newer version.
+pub(crate) async fn find_policy(
+    session: &Session,
+    before: Option<&PolicyConfig>,
+    wanted: &str,
+) -> Result<Digest, Failure> {
+    if let Some(before) = before.filter(|_| Standard::named(wanted).is_some()) {
+        let is_present = |it: &PluginInfo| it.digest == before.digest && it.name == wanted;
+        if session.plugins().await?.iter().any(is_present) {
+            return Ok(before.digest);
+        }
+    }
+    find_or_install(session, wanted).await
+}
+
 /// Returns the configuration that a policy takes over from the one before it: that of any version of
 /// the same policy, and otherwise an empty one.
 pub(crate) async fn kept_configuration(

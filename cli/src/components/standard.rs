@@ -241,7 +241,11 @@ impl Standard {
     /// Returns the label of the newest installed version, unless another plugin has this name too.
     pub(super) fn newest(self, installed: &[PluginInfo]) -> Option<String> {
         let named = || installed.iter().filter(|plugin| plugin.name == self.name);
-        if !named().all(|plugin| super::describes_itself_as(plugin, self.name)) {
+        let is_standard = |plugin| {
+            super::describes_itself_as(plugin, self.name)
+                && self.version_in(&super::label(plugin)).is_some()
+        };
+        if !named().all(is_standard) {
             return None;
         }
         named()

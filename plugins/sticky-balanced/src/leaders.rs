@@ -60,7 +60,9 @@ fn choose_new(draft: &mut Draft, quotas: &Each<MemberRow, i64>) {
         let lack = |member: &MemberRow| quotas[*member] - i64::from(draft.held(*member).leads);
         let others = draft.members_of(row).iter().copied();
         let best = others
-            .filter(|member| draft.can_own(row, *member))
+            .filter(|member| {
+                draft.input().members()[*member].takes() && draft.can_own(row, *member)
+            })
             .max_by_key(|member| (lack(member), core::cmp::Reverse(*member)));
         // The current leader's count already includes this partition.
         if let Some(best) = best

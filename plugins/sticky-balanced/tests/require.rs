@@ -111,5 +111,12 @@ fn an_unsuitable_replica_keeps_its_room() {
         .check(&policy());
     assert_eq!(cluster.members_of(0), ["b", "a"]);
     assert_eq!(cluster.members_of(1), ["b"]);
+    let cluster = cluster.check(&policy());
+    assert!(cluster.plan().is_empty());
+    assert_eq!(cluster.plan().unplaced().len(), 2);
+    let cluster = cluster.join("c", "");
+    let cluster = cluster.with_member("c", |member| member.capacity[0] = 1);
+    let cluster = cluster.check(&policy());
+    assert_eq!(cluster.counts(), [("a", 1), ("b", 2), ("c", 1)].into());
     assert!(cluster.check(&policy()).plan().is_empty());
 }

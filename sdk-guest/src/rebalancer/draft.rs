@@ -264,7 +264,12 @@ impl<'a> Draft<'a> {
         let mut has_excluded = false;
         for partition in self.input.partitions() {
             self.keep_drained(&partition);
-            has_excluded |= self.keep_excluded(&partition);
+            if self.keep_excluded(&partition) {
+                has_excluded = true;
+                if !self.lacks(partition.row) {
+                    plan.leave_unplaced(partition.row, 1, "too few members suit it");
+                }
+            }
         }
         self.make_room_for_the_unplaced(has_excluded);
         for partition in self.input.partitions() {
@@ -286,11 +291,12 @@ impl<'a> Draft<'a> {
 
     /// A partition without a possible place stays where it is for now. Withdraws new replicas that
     /// would exceed the capacity of a member together with such partitions, or with excluded replicas.
-    fn make_room_for_the_unplaced(&mut self, mut has_excluded: bool) {
+    fn make_room_for_the_unplaced(&mut self, has_excluded: bool) {
+        let mut is_first = true;
         let mut staying = Each::filled(self.input.members().len(), Weights::default());
         let mut counted = Each::filled(self.input.partitions().len(), false);
         loop {
-            let mut found = core::mem::take(&mut has_excluded);
+            let mut found = core::mem::take(&mut is_first) && has_excluded;
             for partition in self.input.partitions() {
                 let row = partition.row;
                 let target = self.targets.of(row);
@@ -315,7 +321,9 @@ impl<'a> Draft<'a> {
                 for member in self.targets.of(partition.row).to_vec() {
                     let had = partition.replicas.iter().any(|it| it.member == member);
                     let capacity = &self.input.members()[member].capacity;
-                    if !had && !has_room(capacity, &self.held[member].weights, &staying[member]) {
+                    let fits =
+                        had || has_room(capacity, &self.held[member].weights, &staying[member]);
+                    if !(fits || has_excluded && self.divert(&partition, member, &staying)) {
                         self.remove(partition.row, member);
                         withdrawn = true;
                     }

@@ -119,8 +119,15 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
                 None => {
                     // Scripts set the same detector again to return to its defaults.
                     let before = present(session, group).await?;
-                    let before = before.filter(|it| it.digest != digest);
-                    components::kept_configuration(session, before, digest).await?
+                    let other = before.clone().filter(|it| it.digest != digest);
+                    let kept = components::kept_configuration(session, other, digest).await?;
+                    if let Some(before) = before.filter(|it| it.configuration != kept) {
+                        note(format!(
+                            "the defaults replace the configuration {}",
+                            before.configuration.escape_debug()
+                        ));
+                    }
+                    kept
                 }
             };
             let choice = PolicyConfig {

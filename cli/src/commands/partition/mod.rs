@@ -243,7 +243,7 @@ async fn chosen(
     let digest = match options.policy.as_deref() {
         None => before.as_ref().map(|choice| choice.digest),
         Some("none") => None,
-        Some(name) => Some(components::find_or_install(session, name).await?),
+        Some(name) => Some(components::find_policy(session, before.as_ref(), name).await?),
     };
     match (digest, options.policy_config) {
         (None, Some(_)) => Err(Failure::configuration(
@@ -482,11 +482,14 @@ fn explanation_text(group: &str, Explained { explanation, waits }: &Explained) -
 fn owner(partition: &PartitionView) -> String {
     let why = partition.why.name();
     match &partition.owner {
-        None => "none yet".to_owned(),
+        None => "none".to_owned(),
         Some(owner) if owner.lives => {
             format!("{}, token {}, reason {why}", owner.member, owner.token)
         }
-        Some(owner) => format!("none: {}, the last owner, is gone", owner.member),
+        Some(owner) => format!(
+            "none: {}, the last owner, is gone or has restarted",
+            owner.member
+        ),
     }
 }
 

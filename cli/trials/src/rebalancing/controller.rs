@@ -57,10 +57,15 @@ pub fn run(trace: &Trace, name: &str, policy: &mut Planner<'_>) -> Measures {
         cluster.replan();
     }
     cluster.run_until(trace.end_s);
+    let loads = cluster.final_loads();
+    if let Some(largest) = loads.first().filter(|_| !cluster.sick.is_empty()) {
+        // The last plan can count on a member that never gets ready.
+        cluster.measures.imbalance_at_end = *largest;
+    }
     Measures {
         trace: trace.name,
         policy: name.to_owned(),
-        loads: cluster.final_loads(),
+        loads,
         ..cluster.measures
     }
 }
@@ -425,6 +430,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
     /// Returns the loads of the live members relative to their mean, in descending order.
     fn final_loads(&self) -> Vec<f64> {
         let members = (0..).map(MemberIndex).zip(&self.members);
+        let members = members.filter(|(index, _)| !self.sick.contains(&(index.0 as usize)));
         let live = members.filter(|(_, member)| member.client.is_some() && !member.drains);
         let mut sums: BTreeMap<MemberIndex, f64> = live.map(|(index, _)| (index, 0.0)).collect();
         for (assignment, load) in self.assignments().zip(self.loads) {

@@ -1,6 +1,8 @@
 //! Replicas that only the policy's own restriction excludes.
 
-use super::{Draft, Intent, Liveness, MemberRow, NOBODY, Partition, allows};
+use super::{
+    Draft, Each, Intent, Liveness, MemberRow, NOBODY, Partition, Weights, allows, has_room,
+};
 
 impl Draft<'_> {
     /// Keeps excluded replicas that have no replacement, and returns whether there are any. They can
@@ -45,5 +47,28 @@ impl Draft<'_> {
             }
         }
         has_kept
+    }
+
+    /// Moves a new replica on from a member that only looked empty. Returns false if no other one has room
+    /// beside the weights that are `staying`.
+    pub(super) fn divert(
+        &mut self,
+        partition: &Partition,
+        from: MemberRow,
+        staying: &Each<MemberRow, Weights>,
+    ) -> bool {
+        let members = self.input.members();
+        let fits = |to: &MemberRow| {
+            let mut weights = staying[*to];
+            for (sum, weight) in weights.iter_mut().zip(&partition.weights) {
+                *sum = sum.saturating_add(*weight);
+            }
+            self.can_move(partition.row, from, *to)
+                && has_room(&members[*to].capacity, &self.held[*to].weights, &weights)
+        };
+        let is_new = |to| partition.replicas.iter().all(|it| it.member != to);
+        let to = members.rows().filter(fits);
+        let to = to.min_by_key(|to| (is_new(*to), self.held[*to].count));
+        to.map(|to| self.shift(partition.row, from, to)).is_some()
     }
 }
