@@ -226,6 +226,8 @@ mutations! {
     LagAsNewcomer = "R40",
     /// The end of a move drops the replica of a member that has returned during it.
     DropReturned = "R38",
+    /// A member that is slow with the last copy loses it, although no other one gets the partition.
+    DropSlowCopy = "R38",
     /// A failure of a member's new process ends the lease of its former one.
     FailWhileFenced = "R34",
     /// A suspect's replica is promoted although a healthy one is ready.

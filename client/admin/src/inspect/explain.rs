@@ -85,7 +85,7 @@ fn why_here(map: &MapView, partition: &PartitionView, members: &[MemberInfo]) ->
         lines.push(format!("Only these members can have it: {allowed}."));
     }
     if partition.frozen {
-        lines.push("It is frozen, so the policy cannot move it.".to_owned());
+        lines.push("It is frozen, so it does not move for balance.".to_owned());
     }
     if map.frozen {
         lines.push("The map is frozen, so nothing moves for balance.".to_owned());

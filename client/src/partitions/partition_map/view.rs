@@ -348,7 +348,7 @@ fn candidate(partition: &PartitionView, member: &MemberInfo) -> Candidate {
     }
     if let Some(failure) = record.why.strip_prefix("avoided-").filter(|_| !owns) {
         reasons_against.push(format!(
-            "it is avoided while a healthy member exists: {failure}"
+            "it is avoided, unless no member is healthy: {failure}"
         ));
     }
     if partition.is_dropping() && !owns {
@@ -511,7 +511,9 @@ mod tests {
                 (
                     "w3",
                     None,
-                    format!("it reports that it is unhealthy; {pinned}")
+                    format!(
+                        "it reports that it is unhealthy; {pinned}; it lacks room: it holds 0 of its capacity of 0"
+                    )
                 ),
             ]
         );

@@ -1,10 +1,6 @@
 //! Questions about the assignment of a partition, which steps and plans share.
 
-use folkmoot_proto::partition::{
-    Assignment, MapConfig, MemberIndex, Move, MovePhase, MoveReason, Replica,
-};
-
-use crate::mutation::{self, Mutation};
+use folkmoot_proto::partition::{Assignment, MapConfig, MemberIndex, Move, MovePhase, Replica};
 
 /// Returns the replica on a member.
 pub(super) fn replica_on(assignment: &Assignment, member: MemberIndex) -> Option<&Replica> {
@@ -31,13 +27,4 @@ pub(super) fn timeout_ms(config: &MapConfig, phase: MovePhase) -> u64 {
         MovePhase::Preparing => config.prepare_timeout_ms,
         MovePhase::Revoking => config.revoke_timeout_ms,
     }
-}
-
-/// Returns whether a replica that is not ready has data from before this move: its member has returned
-/// meanwhile, or it lags beside the move. Beside a recovery, members that are late prepare empty ones.
-pub(super) fn catches_up(movement: &Move, replica: &Replica) -> bool {
-    let is_beside = !movement.target.contains(&replica.member);
-    let has_data =
-        movement.id < replica.incarnation || (is_beside && movement.reason != MoveReason::Recovery);
-    has_data && !mutation::is_on(Mutation::DropReturned)
 }

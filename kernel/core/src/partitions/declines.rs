@@ -112,8 +112,9 @@ fn take(
         DeclineKind::Failed => run.steps(draft).failed_at(&before, member),
         DeclineKind::Unready if owner.is_some() => return Ok(Taken::No),
         DeclineKind::Unready => run.steps(draft).withdrawn(&before, member),
-        DeclineKind::Unserved if owner.is_none() || is_pinned => return Ok(Taken::No),
+        DeclineKind::Unserved if owner.is_none() => return Ok(Taken::No),
         DeclineKind::Unserved => match run.steps(draft).unserved(&before, member) {
+            _ if is_pinned => return Ok(Taken::No),
             Some(after) => after,
             None => return Ok(Taken::ForPlans),
         },

@@ -25,19 +25,7 @@ pub(super) fn plan(
     unowned_only: bool,
 ) -> Plan {
     let facts = roster.all(view, record).clone();
-    let mut counts = Counts::default();
-    for (member, taker) in facts.iter().filter(|(_, it)| it.accepts_partitions()) {
-        let held = view.held_by(map, *member);
-        counts.by_count.insert((held.len(), *member));
-        counts.by_member.insert(*member, held.len());
-        counts.zones.insert(taker.zone());
-        if !taker.capacity.is_empty() {
-            counts.room.insert(*member, taker.capacity.clone());
-            for stored in held.iter().filter_map(|it| view.partition(map, *it)) {
-                counts.carry(*member, &stored.spec);
-            }
-        }
-    }
+    let mut counts = Counts::new(view, map, &facts);
     let mut members = Members {
         view,
         record,
@@ -119,7 +107,7 @@ fn target(
 
 /// The replicas on each member that accepts partitions.
 #[derive(Default)]
-struct Counts<'a> {
+pub(super) struct Counts<'a> {
     /// Fewest replicas first.
     by_count: BTreeSet<(usize, MemberIndex)>,
     by_member: BTreeMap<MemberIndex, usize>,
@@ -128,8 +116,29 @@ struct Counts<'a> {
     zones: BTreeSet<&'a str>,
 }
 
-impl Counts<'_> {
-    fn has_room(&self, member: MemberIndex, spec: &PartitionSpec) -> bool {
+impl<'a> Counts<'a> {
+    pub(super) fn new(
+        view: &impl View,
+        map: MapId,
+        facts: &'a BTreeMap<MemberIndex, MemberView>,
+    ) -> Self {
+        let mut counts = Self::default();
+        for (member, taker) in facts.iter().filter(|(_, it)| it.accepts_partitions()) {
+            let held = view.held_by(map, *member);
+            counts.by_count.insert((held.len(), *member));
+            counts.by_member.insert(*member, held.len());
+            counts.zones.insert(taker.zone());
+            if !taker.capacity.is_empty() {
+                counts.room.insert(*member, taker.capacity.clone());
+                for stored in held.iter().filter_map(|it| view.partition(map, *it)) {
+                    counts.carry(*member, &stored.spec);
+                }
+            }
+        }
+        counts
+    }
+
+    pub(super) fn has_room(&self, member: MemberIndex, spec: &PartitionSpec) -> bool {
         let mut both = self
             .room
             .get(&member)
@@ -139,7 +148,7 @@ impl Counts<'_> {
         self.by_member.contains_key(&member) && both.all(|(room, weight)| weight <= room)
     }
 
-    fn carry(&mut self, member: MemberIndex, spec: &PartitionSpec) {
+    pub(super) fn carry(&mut self, member: MemberIndex, spec: &PartitionSpec) {
         for (room, weight) in self
             .room
             .get_mut(&member)

@@ -14,7 +14,7 @@
 //! - `fallback`: the kernel's own plan, which finds owners for partitions that have none.
 //! - `operations`: requests of clients; `settings`: those that describe partitions; `permits`:
 //!   permission to stop members; [`names`]: named partitions that are added and dropped.
-//! - `declines`: members that fail at a replica, give it back, or lag.
+//! - `declines`: members that fail at a replica, give it back, or lag. `decliners`: what plans make of that.
 //! - `retention`: the removal of members that are gone, in groups with and without a map.
 //!
 //! All of it is in the memory of one leader, and only determines when something is done.
@@ -22,6 +22,7 @@
 
 mod assignment;
 mod comparison;
+mod decliners;
 pub(crate) mod declines;
 mod fallback;
 pub mod invariants;

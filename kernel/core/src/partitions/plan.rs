@@ -381,9 +381,7 @@ impl Controller {
             planner.gathering = Some(gathering);
             return false;
         }
-        let (mut tables, rows) = gathering
-            .question
-            .finish(record.config.replicas, gathering.trigger);
+        let (mut tables, rows) = gathering.question.finish(gathering.trigger);
         if rows.partitions.is_empty() {
             // Policies need not handle a map whose partitions were all dropped.
             self.loads.asked(turn.tick());
@@ -445,6 +443,7 @@ impl Controller {
             plan,
             left_out,
             is_partial,
+            is_overruled,
         } = match plan {
             Ok(read) => read,
             // The state that it was asked about has changed: it is asked again.
@@ -482,8 +481,11 @@ impl Controller {
         let plan = held_back(record, plan);
         // While moves are held back, the target is not reached, however often it is planned. New
         // loads are a reason for further moves.
-        let is_to_verify =
-            !plan.is_empty() && !self.loads.are_new() && !continues && !record.frozen;
+        let is_to_verify = !plan.is_empty()
+            && !self.loads.are_new()
+            && !continues
+            && !record.frozen
+            && !is_overruled;
         let left_out = left_out || is_partial;
         if is_current && (left_out || is_to_verify) {
             self.planner.final_replan = Some(FinalReplan {

@@ -29,6 +29,8 @@ pub(super) struct CheckedPlan {
     pub(super) left_out: bool,
     /// Whether only the urgent part of a row was taken.
     pub(super) is_partial: bool,
+    /// Whether a row cannot come true, so that the policy may plan differently after its other moves.
+    pub(super) is_overruled: bool,
 }
 
 /// Reads and checks the plan in a rebalancer's answer. An error names the broken invariant or the
@@ -97,6 +99,7 @@ fn read_rows(
         plan,
         left_out: checks.left_out,
         is_partial: checks.is_partial,
+        is_overruled: checks.is_overruled,
     })
 }
 
@@ -163,6 +166,7 @@ struct Checks<'a, V: View> {
     /// Whether a target was left out that may be possible later.
     left_out: bool,
     is_partial: bool,
+    is_overruled: bool,
 }
 
 /// The present placement of a map.
@@ -233,6 +237,7 @@ impl<'a, V: View> Checks<'a, V> {
             invariants,
             left_out: false,
             is_partial: false,
+            is_overruled: false,
         }
     }
 
@@ -268,6 +273,14 @@ impl<'a, V: View> Checks<'a, V> {
             .map(|replica| replica.member)
             .collect();
         let mut spec = Cow::Borrowed(&record.spec);
+        let replicas = state.record.config.replicas;
+        let is_thawed = spec.frozen
+            && !state
+                .roster
+                .is_frozen((partition, record), replicas, self.now);
+        if is_thawed {
+            spec.to_mut().frozen = false;
+        }
         if spec.allowed.is_empty() && !state.roster.decliners(partition).is_empty() {
             // The policy has seen a list of allowed members, which frees it from the rule for zones.
             spec.to_mut().allowed = state.roster.known().keys().copied().collect();
@@ -303,7 +316,11 @@ impl<'a, V: View> Checks<'a, V> {
         let mut now = kept.clone();
         now.sort_by_key(|member| Some(*member) != owner);
         let is_same = owns && same_members(&now, &members);
-        let Some((class, admitted)) = all.admit(&standing, &lives).filter(|_| !is_same) else {
+        let admitted = all.admit(&standing, &lives).filter(|_| !is_same);
+        let is_held = is_thawed && matches!(admitted, Some((Class::Balance, _)));
+        let next = lives.first().filter(|it| Some(**it) != owner);
+        self.is_overruled |= is_held || next.is_some_and(|it| all.facts(*it).cordoned);
+        let Some((class, admitted)) = admitted.filter(|_| !is_held) else {
             return Ok(None);
         };
         self.is_partial |= class != Class::Balance && !same_members(&admitted, &lives);

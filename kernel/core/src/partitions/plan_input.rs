@@ -38,6 +38,8 @@ pub(super) struct Rows {
 pub(super) struct PlanInput {
     map: MapId,
     group: String,
+    /// The configured number of replicas.
+    copies: u32,
     /// The next partition to gather; none once all are gathered.
     next: Option<PartitionId>,
     now: LogTime,
@@ -104,6 +106,7 @@ impl PlanInput {
         Self {
             map,
             group: record.group.clone(),
+            copies: record.config.replicas,
             next: Some(PartitionId(0)),
             now,
             meta: meta_table(view, &record.group, roster.known()),
@@ -147,6 +150,8 @@ impl PlanInput {
     fn add(&mut self, id: PartitionId, record: &PartitionRecord) {
         let row = u32::try_from(self.partitions.rows.len()).unwrap_or(NONE);
         self.partitions.add(&self.group, id, record, &self.row_of);
+        let is_frozen = self.roster.is_frozen((id, record), self.copies, self.now);
+        self.partitions.flags.push(u32::from(is_frozen));
         for member in self.allowed_members(id, record) {
             self.allowed.partition.push(row);
             self.allowed.member.push(member);
@@ -186,9 +191,8 @@ impl PlanInput {
             .collect()
     }
 
-    /// Returns the tables, and what their rows stand for. `replicas` is the configured number of
-    /// replicas, and `trigger` the reason for the question.
-    pub(super) fn finish(self, replicas: u32, trigger: &str) -> (Vec<Table>, Rows) {
+    /// Returns the tables, and what their rows stand for. `trigger` is the reason for the question.
+    pub(super) fn finish(self, trigger: &str) -> (Vec<Table>, Rows) {
         let (known, now) = (self.roster.known(), self.now);
         let members = known.iter();
         let rows = Rows {
@@ -199,7 +203,7 @@ impl PlanInput {
             partitions: self.partitions.rows.clone(),
         };
         let tables = vec![
-            self.partitions.table(replicas),
+            self.partitions.table(self.copies),
             self.replicas.table(),
             member_table(known, now),
             self.allowed.table(),
@@ -225,7 +229,6 @@ impl Partitions {
         self.key.push(key_hash(format!("{group}/{id}").as_bytes()));
         self.move_cost.push(spec.move_cost);
         self.pin.push(pin.unwrap_or(NONE));
-        self.flags.push(u32::from(spec.frozen));
         self.label.push(spec.label.clone());
         self.since.push(record.assignment.since.0);
         if let PartitionKey::Name(name) = &record.key {

@@ -43,7 +43,7 @@ impl Maps {
         let failed = controller.map_or(&none, |it| &it.failed_moves);
         let mut question = PlanInput::new(view, (map, record), turn.log_time(), failed);
         question.gather(view, usize::MAX);
-        let (mut tables, rows) = question.finish(record.config.replicas, trigger);
+        let (mut tables, rows) = question.finish(trigger);
         if let Some(controller) = controller {
             controller.loads.add_to(&mut tables, &rows, turn.active());
         }

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::{live_path, members_path};
 use folkmoot_proto::partition::{
-    Assignment, Declined, MapRecord, MemberIndex, PartitionId, Replica, declined_path,
+    Assignment, MapRecord, MemberIndex, Move, MoveReason, PartitionId, PartitionRecord, Replica,
 };
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
+use super::assignment::replica_on;
 use super::invariants::MemberFacts;
-use super::stalls;
+use super::{decliners, stalls};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::failures::Conduct;
 use crate::transaction::groups::StoredMember;
-use crate::transaction::maps::read_note;
 
 /// The state of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,6 +54,15 @@ impl MemberView {
         awaited && !self.lives() && !self.flaps && !mutation::is_on(Mutation::NoOfflineDelay)
     }
 
+    /// Returns whether its replica has data from before this move, even if it is not ready: the member has
+    /// returned meanwhile, or lags beside the move. Beside a recovery, late members prepare empty ones.
+    pub(super) fn catches_up(&self, movement: &Move, replica: &Replica) -> bool {
+        let is_beside = !movement.target.contains(&replica.member);
+        let has_data = movement.id < replica.incarnation
+            || (is_beside && movement.reason != MoveReason::Recovery);
+        has_data && self.lives() && !self.flaps && !mutation::is_on(Mutation::DropReturned)
+    }
+
     pub(super) fn accepts_partitions(&self) -> bool {
         let cordoned = self.cordoned && !mutation::is_on(Mutation::SuspectGetsPartitions);
         self.lives() && !self.draining && !cordoned
@@ -86,6 +95,8 @@ pub(super) struct MemberCache {
     facts: BTreeMap<MemberIndex, MemberView>,
     /// Whether a member without recent failures accepts partitions.
     has_healthy: Option<bool>,
+    /// Some of the members that could take the place of one that does not catch up.
+    spare: Option<Vec<MemberIndex>>,
     /// Only plans know these two: the members that must not have a partition, and those that are late.
     decliners: BTreeMap<PartitionId, Vec<MemberIndex>>,
     late: BTreeSet<MemberIndex>,
@@ -103,40 +114,7 @@ impl MemberCache {
         for (member, facts) in &mut roster.facts {
             facts.cordoned |= roster.late.contains(member);
         }
-        let note: Vec<Declined> = read_note(view, &declined_path(&record.group));
-        if note.is_empty() || mutation::is_on(Mutation::ForgetDeclines) {
-            return roster;
-        }
-        let numbers = BTreeMap::from_iter(roster.facts.iter().map(|(at, it)| (&it.name, *at)));
-        let mut entries = BTreeMap::<PartitionId, Vec<(MemberIndex, bool)>>::new();
-        for entry in &note {
-            let member = numbers.get(&entry.member).map(|it| (*it, entry.failed));
-            entries.entry(entry.partition).or_default().extend(member);
-        }
-        for (partition, mut members) in entries {
-            let Some(stored) = view.partition(map, partition) else {
-                continue;
-            };
-            let (spec, replicas) = (&stored.spec, &stored.assignment.replicas);
-            let has = |member: &MemberIndex| replicas.iter().any(|it| it.member == *member);
-            let can_take = |(member, facts): (&MemberIndex, &MemberView)| {
-                facts.accepts_partitions()
-                    && !has(member)
-                    && members.iter().all(|(it, _)| it != member)
-                    && (spec.allowed.is_empty() || spec.allowed.contains(member))
-            };
-            let has_other = !spec.frozen && roster.facts.iter().any(can_take);
-            let lives = |it: &&Replica| roster.facts.get(&it.member).is_some_and(MemberView::lives);
-            let is_complete = replicas.iter().filter(lives).any(|it| it.ready)
-                && replicas.iter().filter(lives).count() >= record.config.replicas as usize;
-            // A member that would rather not have it is better than none.
-            members.retain(|(member, failed)| {
-                let is_spare = if has(member) { has_other } else { is_complete };
-                *failed || (is_spare && spec.pin != Some(*member))
-            });
-            let members = members.into_iter().map(|(member, _)| member);
-            roster.decliners.insert(partition, members.collect());
-        }
+        roster.decliners = decliners::for_plan(view, (map, record), &roster.facts);
         roster
     }
 
@@ -151,6 +129,56 @@ impl MemberCache {
         (stalls::may_stall(movement)
             && stalls::waits_only_for(assignment, &self.facts, now, is_late))
         .then_some(movement.id)
+    }
+
+    /// Returns whether a partition is frozen, and has nothing to repair or drain.
+    pub(super) fn is_frozen(
+        &self,
+        (partition, record): (PartitionId, &PartitionRecord),
+        replicas: u32,
+        now: LogTime,
+    ) -> bool {
+        let stays = |replica: &Replica| {
+            let facts = self.facts.get(&replica.member).filter(|it| !it.draining);
+            facts.is_some_and(|it| it.lives() || it.is_within_offline_delay(now))
+                && !self.decliners(partition).contains(&replica.member)
+        };
+        let present = &record.assignment.replicas;
+        record.spec.frozen && present.len() >= replicas as usize && present.iter().all(stays)
+    }
+
+    /// Returns whether a healthy member has no replica of this partition. One that has returned and has
+    /// nothing ready yet does not count: after a restart of all members, each would replace the others.
+    pub(super) fn has_spare(
+        &mut self,
+        view: &impl View,
+        record: &MapRecord,
+        assignment: &Assignment,
+    ) -> bool {
+        if self.spare.is_none()
+            && let Some((map, _)) = view.map_of(&record.group)
+        {
+            let is_spare = |(member, facts): &(&MemberIndex, &MemberView)| {
+                let held = view.held_by(map, **member);
+                let held = || {
+                    held.iter()
+                        .filter_map(|it| Some(&view.partition(map, *it)?.assignment))
+                };
+                let is_ready = |it: &Replica| it.ready && facts.incarnation == Some(it.incarnation);
+                let mut moves = held().filter_map(|it| it.movement.as_ref());
+                facts.accepts_partitions()
+                    && facts.conduct.avoided_until().is_none()
+                    && (held()
+                        .filter_map(|it| replica_on(it, **member))
+                        .any(is_ready)
+                        || moves.all(|it| it.reason != MoveReason::Rejoin))
+            };
+            let spare = self.all(view, record).iter().filter(is_spare);
+            let enough = 2 * record.config.replicas as usize + 1;
+            self.spare = Some(spare.map(|(member, _)| *member).take(enough).collect());
+        }
+        let mut spare = self.spare.iter().flatten();
+        spare.any(|member| replica_on(assignment, *member).is_none())
     }
 
     /// Returns the members that were looked up.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::partition::{
-    Assignment, MapLedger, MapRecord, MemberIndex, PartitionId, waiting_path,
+    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, waiting_path,
 };
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, Tick};
@@ -294,7 +294,9 @@ impl Run {
                 || declined.any(|it| it.partition == partition && it.member == facts.name)
         });
         // While a move had stalled, plans left its members out.
-        if !is_reached || ended.has_stalled || ended.is_redirected || drains {
+        let has_stalled = ended.has_stalled || ended.is_redirected;
+        let is_unplanned = assignment.why == MoveReason::Rejoin && ended.from != owner;
+        if !is_reached || has_stalled || is_unplanned || drains {
             controller.planner.target_outdated();
         }
         if !is_reached {

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::partition::{
-    Assignment, MapConfig, MapRecord, MemberIndex, Move, MovePhase, MoveReason,
+    Assignment, MapConfig, MapRecord, MemberIndex, Move, MovePhase, MoveReason, Replica,
 };
 use folkmoot_proto::{LogTime, MapId};
 
-use super::assignment::{catches_up, replica_on};
+use super::assignment::replica_on;
 use super::roster::MemberView;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -51,7 +51,12 @@ pub(super) fn waits_only_for(
     let live = || assignment.replicas.iter().filter(|it| !is_gone(it.member));
     let is_preparing =
         |member| members.get(&member).is_some_and(MemberView::lives) && is_late(member);
-    let is_empty = |replica| !assignment.movement.iter().any(|it| catches_up(it, replica));
+    let is_empty = |replica: &Replica| {
+        let both = members
+            .get(&replica.member)
+            .zip(assignment.movement.as_ref());
+        !both.is_some_and(|(facts, movement)| facts.catches_up(movement, replica))
+    };
     assignment.owner.is_none_or(|owner| is_gone(owner.member))
         && live().all(|it| !it.ready && is_empty(it) && is_preparing(it.member))
         && (1..=LATE_MAX).contains(&live().count())

@@ -12,7 +12,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{LogTime, Zxid};
 
-use super::assignment::{catches_up, owner_first, replica_on, revoking, timeout_ms};
+use super::assignment::{owner_first, replica_on, revoking, timeout_ms};
 use super::roster::{MemberCache, MemberView};
 use super::stalls::overdue_from;
 use crate::mutation::{self, Mutation};
@@ -373,6 +373,13 @@ impl<V: View> Steps<'_, V> {
                 }
             }
             let nobody = !self.owns(after.owner) && self.fenced_until(after.owner).is_none();
+            if let Some(deadline) = self.reprieve(after, &movement) {
+                after.movement = Some(Move {
+                    deadline,
+                    ..movement
+                });
+                return self.prepare(after);
+            }
             self.cancel(after);
             if nobody {
                 // The returned members do not catch up: others must be found.
@@ -380,7 +387,7 @@ impl<V: View> Steps<'_, V> {
                 let mut replicas = core::mem::take(&mut after.replicas);
                 replicas.retain(|replica| {
                     self.is_ready(replica)
-                        || (catches_up(&movement, replica) && self.facts(replica.member).lives())
+                        || self.facts(replica.member).catches_up(&movement, replica)
                         || self.facts(replica.member).is_within_offline_delay(now)
                 });
                 after.replicas = replicas;
@@ -411,6 +418,14 @@ impl<V: View> Steps<'_, V> {
                 if movement.reason == MoveReason::Recovery && !movement.target.contains(&member) {
                     // A late member was first after all, so the others are not needed.
                     self.cancel(after);
+                } else if movement.reason == MoveReason::Rejoin
+                    && !movement.target.contains(&member)
+                    && movement.target.len() < self.map.config.replicas as usize
+                {
+                    // It has returned during the move, and keeps the partition when the others are ready.
+                    let target = [&[member], movement.target.as_slice()].concat();
+                    after.movement = Some(Move { target, ..movement });
+                    return self.prepare(after);
                 }
             } else {
                 return self.await_owner(after, &movement);
@@ -436,6 +451,29 @@ impl<V: View> Steps<'_, V> {
             movement.deadline = deadline;
         }
         Next::Wait(deadline)
+    }
+
+    /// Returns a later deadline for members that catch up with the last copies, if no other member would
+    /// get the partition now. Without their replicas, they would free the data for nothing (rule R38).
+    fn reprieve(&mut self, assignment: &Assignment, movement: &Move) -> Option<LogTime> {
+        if movement.reason != MoveReason::Rejoin
+            || self.best_ready(assignment).is_some()
+            || mutation::is_on(Mutation::DropSlowCopy)
+        {
+            return None;
+        }
+        let now = self.stamp.log_time;
+        let latest = now.plus_millis(self.map.config.prepare_timeout_ms);
+        if !self.roster.has_spare(self.view, self.map, assignment) {
+            return Some(latest);
+        }
+        let awaited = assignment.replicas.iter().filter_map(|replica| {
+            let facts = self.facts(replica.member);
+            facts
+                .offline_until
+                .filter(|_| facts.is_within_offline_delay(now))
+        });
+        Some(awaited.max()?.min(latest))
     }
 
     /// Returns the wait of a moving partition that has no owner and no ready replica.

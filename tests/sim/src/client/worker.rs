@@ -292,7 +292,9 @@ impl Session {
 impl Client {
     /// Lets members join the group, do their work and report it.
     pub(super) fn tend_workers(&mut self, ctx: &mut Ctx) {
-        let may_decline = ctx.checks.servers.committed().feature_level() >= 3;
+        // A decline is a fault: the only member gets a partition back 10 s after it has failed at it.
+        let may_decline =
+            ctx.checks.servers.committed().feature_level() >= 3 && ctx.now < ctx.exchanges.calm_at;
         let tick = self.clock.tick(ctx.now);
         for session in &mut self.sessions {
             if !session.is_open() {

@@ -25,7 +25,7 @@ pub(crate) struct Exchanges {
     /// Messages per thousand that are lost. As many are late, and as many requests are copied.
     faults: u64,
     /// The end of all faults, also of those of the clients.
-    pub(super) calm_at: Moment,
+    pub(crate) calm_at: Moment,
     calls: u64,
 }
 

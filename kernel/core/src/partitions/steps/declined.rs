@@ -77,6 +77,7 @@ impl<V: View> Steps<'_, V> {
         self.refresh(&mut after);
         let mut target = self.with_owner_first(&after);
         target.retain(|member| self.ready_member(&after, *member));
+        target.sort_by_key(|member| self.facts(*member).draining);
         // Members that are all avoided would pass it back and forth.
         let next = target.iter().position(|member| {
             let facts = self.facts(*member);

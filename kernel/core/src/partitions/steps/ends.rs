@@ -1,8 +1,9 @@
 //! The ends of a move: who is promoted, and which replicas stay (rules R35, R38).
 
-use folkmoot_proto::partition::{Assignment, MemberIndex, Move, MoveReason, Owner, Replica};
+use folkmoot_proto::partition::{
+    Assignment, MemberIndex, Move, MovePhase, MoveReason, Owner, Replica,
+};
 
-use super::super::assignment::catches_up;
 use super::Steps;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -97,13 +98,13 @@ impl<V: View> Steps<'_, V> {
         let movement = after.movement.take();
         for replica in had.iter().filter(|it| !target.contains(&it.member)) {
             let has_room = after.replicas.len() < self.map.config.replicas as usize;
+            let facts = self.facts(replica.member);
             // Any other live member was left out on purpose.
             let has_returned = movement.as_ref().is_some_and(|it| {
                 (it.reason == MoveReason::Rejoin || it.id < replica.incarnation)
-                    && catches_up(it, replica)
+                    && facts.catches_up(it, replica)
             });
-            let facts = self.facts(replica.member);
-            if has_room && (facts.is_within_offline_delay(now) || (has_returned && facts.lives())) {
+            if has_room && (facts.is_within_offline_delay(now) || has_returned) {
                 after.replicas.push(*replica);
             }
         }
@@ -112,10 +113,12 @@ impl<V: View> Steps<'_, V> {
     /// Returns whether a replica stays if this move is cancelled.
     pub(super) fn outlasts(&mut self, movement: &Move, replica: &Replica) -> bool {
         // Nothing waits for an empty one: it could return before those with the data.
-        let is_new =
-            movement.reason != MoveReason::Rejoin && movement.target.contains(&replica.member);
-        let is_away = !is_new && !self.facts(replica.member).lives();
-        replica.ready || is_away || catches_up(movement, replica)
+        let is_new = movement.phase == MovePhase::Preparing
+            && movement.reason != MoveReason::Rejoin
+            && movement.target.contains(&replica.member)
+            && replica.incarnation < movement.id;
+        let facts = self.facts(replica.member);
+        replica.ready || (!is_new && !facts.lives()) || facts.catches_up(movement, replica)
     }
 
     /// Cancels a move, and drops the replicas that it has not got ready.

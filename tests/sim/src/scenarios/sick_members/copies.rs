@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::replicas::{POLICIES, patient, set_health, with_members};
+use super::replicas::{POLICIES, move_to, patient, roles, set_health, with_members};
 use super::*;
 
 const WORLDS: u64 = 300;
@@ -141,4 +141,84 @@ pub(in super::super) fn owners_that_cannot_serve_lose_no_copy() -> Outcome {
         expect(tries_each, &shards, &format!("the owners are {owners:?}"))?;
     }
     Ok(())
+}
+
+/// Each process takes over from the one before it, so the member is never seen as absent.
+pub(in super::super) fn a_member_that_keeps_replacing_itself_is_given_up() -> Outcome {
+    let mut shards = Shards::new(Policy::Kernel, 1, config(1))?;
+    shards.join("sick", Health::NeverReady)?;
+    shards.pass(300)?;
+    shards.join("well", Health::Well)?;
+    for life in 0..10 {
+        let client = (shards.leader.open(1_000 + life)?, Health::NeverReady);
+        let former = shards.members.insert("sick".to_owned(), client);
+        let (spec, predecessor) = (MemberSpec::at("sick"), former.map(|it| it.0.secret));
+        shards.act("sick", GroupOperation::Join { spec, predecessor })?;
+        shards.pass(400)?;
+    }
+    expect(shards.owners() == ["well"], &shards, "it has no owner")
+}
+
+pub(in super::super) fn a_target_that_lags_and_restarts_during_a_revoke_is_awaited() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, patient(2), &["a", "b"])?;
+    let (owner, follower) = roles(&shards);
+    move_to(&mut shards, &[follower, owner])?;
+    shards.decline(follower, 0, DeclineKind::Unready, None)?;
+    shards.crash(follower)?;
+    let token = shards.assignments()[0].1.owner.map(|it| it.token);
+    shards.decline(owner, 0, DeclineKind::Failed, token)?;
+    expect(
+        shards.held(follower) == 1,
+        &shards,
+        "the last copy is dropped",
+    )
+}
+
+pub(in super::super) fn a_partition_that_is_not_served_returns_to_its_giver() -> Outcome {
+    for policy in POLICIES {
+        let mut shards = with_members(policy, 1, config(1), &["a", "b"])?;
+        let (giver, other) = roles(&shards);
+        set_health(&mut shards, other, Health::NeverServes);
+        shards.decline(giver, 0, DeclineKind::GiveBack, None)?;
+        shards.pass(3_000)?;
+        expect(shards.owners() == [giver], &shards, "nobody serves it")?;
+    }
+    Ok(())
+}
+
+pub(in super::super) fn slow_members_keep_their_copies_until_a_healthy_one_joins() -> Outcome {
+    let names = ["a", "b"];
+    let mut shards = with_members(Policy::Sticky, 2, config(1), &names)?;
+    for name in names {
+        shards.crash(name)?;
+        shards.join(name, Health::NeverReady)?;
+    }
+    let moves = |shards: &Shards| {
+        let all = shards.assignments().into_iter();
+        Vec::from_iter(all.filter_map(|(_, it)| Some(it.movement?.id)))
+    };
+    let before = moves(&shards);
+    shards.pass(3_500)?;
+    let continues = before.len() == 2 && moves(&shards) == before;
+    expect(continues, &shards, "a last copy is dropped")?;
+    shards.join("well", Health::Well)?;
+    shards.pass(2_000)?;
+    expect(shards.owners() == ["well"; 2], &shards, "it has no owner")
+}
+
+pub(in super::super) fn a_lagging_copy_outlasts_the_wait_for_its_owner() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 1, config(2), &["a", "b"])?;
+    let (owner, follower) = roles(&shards);
+    shards.join("empty", Health::Well)?;
+    set_health(&mut shards, follower, Health::NeverReady);
+    shards.decline(follower, 0, DeclineKind::Unready, None)?;
+    shards.report(owner, true, Some(300_000))?;
+    shards.crash(owner)?;
+    shards.pass(3_200)?;
+    shards.join(owner, Health::Well)?;
+    shards.pass(100)?;
+    set_health(&mut shards, follower, Health::Well);
+    shards.pass(500)?;
+    let is_as_before = shards.owners() == [owner] && shards.held(follower) == 1;
+    expect(is_as_before, &shards, "the partition has moved")
 }

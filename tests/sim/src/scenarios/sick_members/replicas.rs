@@ -36,7 +36,7 @@ pub(super) fn with_members(
 }
 
 /// Returns the owner and the follower of the first partition, among `a` and `b`.
-fn roles(shards: &Shards) -> (&'static str, &'static str) {
+pub(super) fn roles(shards: &Shards) -> (&'static str, &'static str) {
     if shards.owners()[0] == "a" {
         ("a", "b")
     } else {
@@ -288,7 +288,7 @@ pub(in super::super) fn a_replica_that_nobody_can_take_is_not_given_back() -> Ou
     Ok(())
 }
 
-fn move_to(shards: &mut Shards, members: &[&str]) -> Outcome {
+pub(super) fn move_to(shards: &mut Shards, members: &[&str]) -> Outcome {
     let members = members.iter().map(|it| (*it).to_owned()).collect();
     let partition = PartitionId(0);
     shards.operate(MapOperation::Move { partition, members })
@@ -440,4 +440,42 @@ pub(in super::super) fn a_policy_sees_names_and_the_follower_of_a_failed_repair(
         && input.partition_details(PartitionRow(0)).name == "orders";
     sees.then_some(())
         .ok_or_else(|| format!("the policy sees {input:?}"))
+}
+
+pub(in super::super) fn frozen_partitions_are_repaired_and_drained_but_not_balanced() -> Outcome {
+    for policy in POLICIES {
+        let mut shards = with_members(policy, 4, config(2), &["a", "b"])?;
+        let change = PartitionChange {
+            frozen: Some(true),
+            ..PartitionChange::default()
+        };
+        let partitions = (0..4).map(PartitionId).collect();
+        shards.operate(MapOperation::Change { partitions, change })?;
+        for name in ["c", "d"] {
+            shards.join(name, Health::Well)?;
+        }
+        shards.pass(1_000)?;
+        expect(shards.held("c") == 0, &shards, "one has moved for balance")?;
+        shards.leave("a")?;
+        shards.act("b", GroupOperation::Drain { drain: true })?;
+        shards.pass(2_000)?;
+        let held = ["c", "d"].map(|name| shards.held(name));
+        expect(held == [4; 2], &shards, "a repair or a drain waits")?;
+    }
+    Ok(())
+}
+
+/// An avoided owner hands further partitions over, which changes no member.
+pub(in super::super) fn owners_are_balanced_after_each_one_that_could_not_serve() -> Outcome {
+    let mut shards = with_members(Policy::Sticky, 24, patient(3), &["a", "b", "sick"])?;
+    while let Some(partition) = shards.owners().iter().position(|it| it == "sick") {
+        shards.decline("sick", partition as u32, DeclineKind::Unserved, None)?;
+        shards.pass(1_000)?;
+        let owners = shards.owners();
+        let mut counts = ["a", "b"].map(|name| owners.iter().filter(|it| *it == name).count());
+        counts.sort_unstable();
+        let is_even = owners[partition] != "sick" && counts[1] <= counts[0] + 1;
+        expect(is_even, &shards, &format!("the members own {counts:?}"))?;
+    }
+    Ok(())
 }
