@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 PACKAGE = Path(__file__).parent / "python" / "folkmoot"
-WRITTEN_BY_HAND = {"__init__.py", "_style.py"}
+WRITTEN_BY_HAND = {"__init__.py", "_style.py", "_tasks.py"}
 RULES = [
     (r"\b(?:async|await) ", ""),
     (r"__a(enter|exit|iter|next)__", r"__\1__"),

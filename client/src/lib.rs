@@ -47,6 +47,7 @@
 #![warn(missing_docs)]
 
 pub mod access;
+mod cache;
 mod client;
 mod config;
 mod error;
@@ -56,10 +57,12 @@ mod partitions;
 mod plugins;
 mod recipes;
 mod renamed;
+mod service;
 mod session;
 mod transport;
 mod watch;
 
+pub use cache::{Cache, CacheError, CacheView, CachedNode};
 pub use client::{
     Client, EndpointReport, EndpointStatus, back_up, change_servers, cluster_report,
     cluster_status, renew_certificate, transfer_leadership,
@@ -111,6 +114,7 @@ pub use recipes::queue::{Delivery, PutOptions, Queue};
 pub use recipes::rate_limit::RateLimit;
 pub use recipes::semaphore::Semaphore;
 pub use renamed::*;
+pub use service::{ServiceError, Stop};
 pub use session::multi::{Multi, MultiResult};
 pub use session::sessions::name_program;
 pub use session::state::StateChanges;

@@ -9,6 +9,7 @@ Times are in seconds.
 from folkmoot import _native
 from folkmoot import codes as codes
 from folkmoot._blocking._base import Stream
+from folkmoot._blocking._cache import Cache, cache
 from folkmoot._blocking._grants import Election, Grant, GrantRequest, Lock, Semaphore
 from folkmoot._blocking._groups import Discovery, Group, Member, Router
 from folkmoot._blocking._nodes import Transaction, Watch
@@ -22,7 +23,9 @@ from folkmoot._blocking._recipes import (
     Queue,
     RateLimit,
 )
+from folkmoot._blocking._service import Stop, run
 from folkmoot._blocking._session import Session, connect
+from folkmoot._cached import CachedNode, CacheView
 from folkmoot._values import (
     Change,
     Event,
@@ -69,6 +72,9 @@ __all__ = [
     "AccessDenied",
     "BadVersion",
     "Barrier",
+    "Cache",
+    "CacheView",
+    "CachedNode",
     "Change",
     "Compacted",
     "ConfigurationError",
@@ -117,6 +123,7 @@ __all__ = [
     "SessionEnded",
     "SessionState",
     "Stat",
+    "Stop",
     "Stream",
     "Transaction",
     "TransactionRefused",
@@ -125,7 +132,9 @@ __all__ = [
     "Watch",
     "WatchEnded",
     "Written",
+    "cache",
     "connect",
+    "run",
 ]
 
 __version__ = _native.VERSION

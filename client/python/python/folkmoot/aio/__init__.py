@@ -7,15 +7,18 @@ Times are in seconds. You can cancel any wait: whatever it was granted in the me
 """
 
 from folkmoot.aio._base import Stream
+from folkmoot.aio._cache import Cache, cache
 from folkmoot.aio._grants import Election, Grant, GrantRequest, Lock, Semaphore
 from folkmoot.aio._groups import Discovery, Group, Member, Router
 from folkmoot.aio._nodes import Transaction, Watch
 from folkmoot.aio._owner import PartitionHandler, PartitionOwner
 from folkmoot.aio._recipes import Barrier, Counter, Delivery, Latch, Participant, Queue, RateLimit
+from folkmoot.aio._service import Stop, run
 from folkmoot.aio._session import Session, connect
 
 __all__ = [
     "Barrier",
+    "Cache",
     "Counter",
     "Delivery",
     "Discovery",
@@ -34,8 +37,11 @@ __all__ = [
     "Router",
     "Semaphore",
     "Session",
+    "Stop",
     "Stream",
     "Transaction",
     "Watch",
+    "cache",
     "connect",
+    "run",
 ]
