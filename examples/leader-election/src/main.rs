@@ -14,19 +14,18 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Client, ClientConfig, Election, GrantGuard, NodeKind, Refusal, Session, WriteError,
+    Client, ClientConfig, Election, GrantGuard, NodeKind, Refusal, ServiceError, Session,
+    WriteError,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+type Result<T> = std::result::Result<T, ServiceError>;
 
 /// A crashed leader is replaced after this time. A leader that is cut off from the cluster stops
 /// earlier.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two decisions.
 const PACE: Duration = Duration::from_millis(200);
-/// The pause before the client tries to reach the cluster again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -38,25 +37,15 @@ async fn main() -> Result<()> {
     let config = ClientConfig::from_environment()?.session_timeout(SESSION_TIMEOUT);
     let client = Client::connect(config).await?;
     let mut interrupts = signal(SignalKind::interrupt())?;
-    loop {
-        let ended = match client.open_session().await {
-            Ok(session) => tokio::select! {
-                ended = take_part(&session, &election, candidate.as_deref()) => ended,
-                _ = interrupts.recv() => {
-                    // The next candidate leads immediately.
-                    session.close().await?;
-                    println!("resigned");
-                    return Ok(());
-                }
-            },
-            Err(error) => Err(error.into()),
-        };
-        // There is no session, or it has ended. Try again with a new one.
-        if let Err(error) = ended {
-            println!("{error}");
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
+    let (election, candidate) = (election.as_str(), candidate.as_deref());
+    let service = client.run(interrupts.recv(), |session, stop| async move {
+        let ended = stop.or(take_part(&session, election, candidate)).await;
+        ended.unwrap_or(Ok(()))
+    });
+    service.await?;
+    // The session is closed, so the next candidate leads immediately.
+    println!("resigned");
+    Ok(())
 }
 
 /// Campaigns, or prints each leader.

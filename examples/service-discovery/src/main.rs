@@ -6,27 +6,29 @@
 //! cargo run -p example-service-discovery -- find shop role=db
 //! ```
 //!
-//! A service is a member of a group for as long as its session lives. A client keeps a local copy
-//! of the group, which follows every change. While the cluster is unreachable, the client continues
-//! with the last copy and knows its age.
+//! A service is a member of a group, and joins again if its session expires. A client keeps a local
+//! copy of the group, which follows every change. While the cluster is unreachable, the client
+//! continues with the last copy and prints its age.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::time::Duration;
 
-use folkmoot_client::{Client, ClientConfig, Discovery, Group, GroupView, MemberInfo, MemberSpec};
+use folkmoot_client::{
+    Client, ClientConfig, Group, GroupView, MemberInfo, MemberSpec, ServiceError, Session,
+};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 /// A crashed service is found for this long.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval at which the age of the copy is checked.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 const USAGE: &str = "usage: service-discovery serve GROUP ID ADDRESS [KEY=VALUE…]\n       \
                      service-discovery find GROUP [KEY=VALUE…]";
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), ServiceError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     // Read the location of the cluster from the environment, or from the file that `folkmoot dev`
@@ -37,7 +39,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ["serve", group, id, address, ref meta @ ..] => {
             let mut spec = MemberSpec::at(address);
             spec.meta = facts(meta)?;
-            serve(&client, group, id, spec).await
+            serve(&client, group, id, &spec).await
         }
         ["find", group, ref meta @ ..] => find(&client, group, &facts(meta)?).await,
         _ => Err(USAGE.into()),
@@ -57,16 +59,17 @@ async fn serve(
     client: &Client,
     group: &str,
     id: &str,
-    spec: MemberSpec,
-) -> Result<(), Box<dyn Error>> {
+    spec: &MemberSpec,
+) -> Result<(), ServiceError> {
     let mut interrupts = signal(SignalKind::interrupt())?;
-    let session = client.open_session().await?;
-    let me = Group::new(&session, group).join(id, spec).await?;
-    println!("{id}: serves, as incarnation {}", me.incarnation());
-    interrupts.recv().await;
-    // Without this, clients would find the service until its session expires.
-    me.leave().await?;
-    session.close().await?;
+    let service = client.run(interrupts.recv(), |session, stop| async move {
+        let me = Group::new(&session, group).join(id, spec.clone()).await?;
+        println!("{id}: serves, as incarnation {}", me.incarnation());
+        stop.requested().await;
+        me.leave().await?;
+        Ok(())
+    });
+    service.await?;
     client.close().await;
     Ok(())
 }
@@ -76,51 +79,50 @@ async fn find(
     client: &Client,
     group: &str,
     wanted: &BTreeMap<String, String>,
-) -> Result<(), Box<dyn Error>> {
-    let mut cache = Cache::default();
+) -> Result<(), ServiceError> {
+    // The copy outlives each session, and ages while there is none.
+    let last = &RefCell::new(LastView::default());
+    let service = client.run(tokio::signal::ctrl_c(), |session, stop| async move {
+        let ended = stop.or(follow(&session, group, last, wanted)).await;
+        ended.unwrap_or(Ok(()))
+    });
+    tokio::pin!(service);
     loop {
-        // A session can end, for example after a long outage. Open a new one, and keep the last
-        // copy in the meantime.
-        if let Ok(session) = client.open_session().await
-            && let Ok(found) = Group::new(&session, group).discover().await
-        {
-            let ended = follow(found, &mut cache, wanted).await;
-            println!("{ended}");
+        tokio::select! {
+            ended = &mut service => return ended,
+            () = tokio::time::sleep(CHECK_EVERY) => last.borrow_mut().print(wanted),
         }
-        cache.print(wanted);
-        tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
-/// Updates the cache until the session ends.
+/// Updates the last view until the session ends.
 async fn follow(
-    mut found: Discovery,
-    cache: &mut Cache,
+    session: &Session,
+    group: &str,
+    last: &RefCell<LastView>,
     wanted: &BTreeMap<String, String>,
-) -> folkmoot_client::WatchError {
+) -> Result<(), ServiceError> {
+    let mut found = Group::new(session, group).discover().await?;
     loop {
-        cache.keep(found.view(), found.age());
-        cache.print(wanted);
-        tokio::select! {
-            changed = found.changed() => if let Err(error) = changed {
-                return error;
-            },
-            // The passing of time is not an event, so check the age regularly.
-            () = tokio::time::sleep(CHECK_EVERY) => {}
+        last.borrow_mut().keep(found.view(), found.age());
+        last.borrow_mut().print(wanted);
+        // The passing of time is not an event, so check the age regularly.
+        if let Ok(changed) = tokio::time::timeout(CHECK_EVERY, found.changed()).await {
+            changed?;
         }
     }
 }
 
 /// The last copy of the group.
 #[derive(Default)]
-struct Cache {
+struct LastView {
     members: Vec<MemberInfo>,
     /// The last time at which the copy was certainly up to date.
     as_of: Option<Instant>,
     last_line: String,
 }
 
-impl Cache {
+impl LastView {
     fn keep(&mut self, view: GroupView, age: Duration) {
         self.members = view.members.to_vec();
         self.as_of = Instant::now().checked_sub(age);
@@ -129,7 +131,8 @@ impl Cache {
     /// Prints the available members with the wanted properties, if that line differs from the last
     /// one.
     fn print(&mut self, wanted: &BTreeMap<String, String>) {
-        let age = self.as_of.map_or(0, |as_of| as_of.elapsed().as_secs());
+        let Some(as_of) = self.as_of else { return };
+        let age = as_of.elapsed().as_secs();
         let fitting = self.members.iter();
         let fitting = fitting.filter(|member| member.is_available() && member.has(wanted));
         let found: Vec<String> = fitting

@@ -46,6 +46,12 @@ struct Arguments {
 enum Command {
     /// Own partitions and serve them, until interrupted.
     Worker(WorkerOptions),
+    #[command(flatten)]
+    Client(ClientCommand),
+}
+
+#[derive(Subcommand)]
+enum ClientCommand {
     /// Print the value of a key.
     Get {
         /// The key.
@@ -76,27 +82,34 @@ async fn main() -> Result<()> {
         config = config.session_timeout(Duration::from_secs(options.session_timeout));
     }
     let client = Client::connect(config).await?;
-    let session = client.open_session().await?;
     let group = &arguments.group;
     match arguments.command {
-        Command::Worker(options) => worker::run(&session, group, options).await?,
-        Command::Get { key } => {
+        Command::Worker(options) => worker::run(&client, group, &options).await?,
+        Command::Client(command) => ask(&client, group, command).await?,
+    }
+    client.close().await;
+    Ok(())
+}
+
+async fn ask(client: &Client, group: &str, command: ClientCommand) -> Result<()> {
+    let session = client.open_session().await?;
+    match command {
+        ClientCommand::Get { key } => {
             let read = KvClient::new(&session, group).await?.get(&key).await?;
             match read {
                 Some(read) => println!("{}", read.value),
                 None => bail!("the key {key} does not exist"),
             }
         }
-        Command::Put { key, value } => {
+        ClientCommand::Put { key, value } => {
             let mut kv = KvClient::new(&session, group).await?;
             let read = kv.get(&key).await?;
             let version = kv.put(&key, &value, read.map(|read| read.version)).await?;
             println!("version {version}");
         }
-        Command::Count { keys } => count(KvClient::new(&session, group).await?, keys).await?,
+        ClientCommand::Count { keys } => count(KvClient::new(&session, group).await?, keys).await?,
     }
     session.close().await?;
-    client.close().await;
     Ok(())
 }
 

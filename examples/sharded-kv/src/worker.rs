@@ -6,13 +6,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use folkmoot_client::{
-    Grant, Group, MemberSpec, NodeKind, PartitionHandler, PartitionId, PartitionKey,
-    PartitionOwner, Refusal, Session, WriteError, Zxid, key_hash,
+    Client, Grant, Group, MemberSpec, NodeKind, PartitionHandler, PartitionId, PartitionKey,
+    PartitionOwner, Refusal, ServiceError, Session, Stop, WriteError, Zxid, key_hash,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 
 use crate::wire::{Answer, Lines, Request, Versioned};
 
@@ -40,12 +41,33 @@ pub(crate) struct WorkerOptions {
     pub(crate) session_timeout: u64,
 }
 
-/// Joins the group, and serves requests until it is interrupted or its session ends.
-pub(crate) async fn run(session: &Session, group: &str, options: WorkerOptions) -> Result<()> {
+/// Serves requests until it is interrupted, with a new session whenever one expires.
+pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -> Result<()> {
+    let listener = &TcpListener::bind(options.listen).await?;
+    let mut terminated = signal(SignalKind::terminate())?;
+    let shutdown = async {
+        tokio::select! {
+            _ = terminated.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+        }
+    };
+    let service = client.run(shutdown, |session, stop| async move {
+        work(&session, stop, listener, group, options).await
+    });
+    service.await.map_err(|error| anyhow::anyhow!(error))
+}
+
+/// Joins the group, and serves requests for as long as one session lasts.
+async fn work(
+    session: &Session,
+    stop: Stop,
+    listener: &TcpListener,
+    group: &str,
+    options: &WorkerOptions,
+) -> Result<(), ServiceError> {
     create_directories(session).await?;
-    let listener = TcpListener::bind(options.listen).await?;
     let spec = MemberSpec {
-        zone: options.zone,
+        zone: options.zone.clone(),
         ..MemberSpec::at(listener.local_addr()?.to_string())
     };
     let member = Group::new(session, group).join(&options.id, spec).await?;
@@ -56,18 +78,20 @@ pub(crate) async fn run(session: &Session, group: &str, options: WorkerOptions) 
     let owner = member.partitions(Handler(Arc::clone(&shards))).await?;
     println!("{} serves", options.id);
     let serving = async {
+        // The connections end with the session, so that their clients reach the next one.
+        let mut connections = JoinSet::new();
         loop {
             let (stream, _) = listener.accept().await?;
-            tokio::spawn(serve(stream, owner.clone(), Arc::clone(&shards)));
+            connections.spawn(serve(stream, owner.clone(), Arc::clone(&shards)));
+            while connections.try_join_next().is_some() {}
         }
     };
-    let mut terminated = signal(SignalKind::terminate())?;
     tokio::select! {
         served = serving => served,
         never = report_loads(&owner, &shards) => match never {},
-        ended = owner.ended() => Err(ended).context("this worker can no longer own partitions"),
-        _ = terminated.recv() => Ok(()),
-        interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
+        ended = owner.ended() => Err(ended.into()),
+        // The owner must live during the close, which calls `revoked`.
+        () = stop.requested() => Ok(session.close().await?),
     }
 }
 
@@ -82,7 +106,7 @@ async fn report_loads(owner: &PartitionOwner, shards: &Shards) -> Infallible {
 }
 
 /// Creates the parent nodes of the values, if they do not exist.
-async fn create_directories(session: &Session) -> Result<()> {
+async fn create_directories(session: &Session) -> Result<(), ServiceError> {
     let there = |created| match created {
         Ok(_) | Err(WriteError::Refused(Refusal::NodeExists { .. })) => Ok(()),
         Err(error) => Err(error),

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -35,18 +36,29 @@ func run(arguments []string) error {
 			return err
 		}
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	config.Logger = slog.Default()
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	ctx, shutDown := context.WithCancel(context.Background())
+	defer shutDown()
+	go func() {
+		<-signals
+		fmt.Println(id, "stopping")
+		shutDown()
+	}()
 
 	client, err := folkmoot.New(config)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	session, err := client.NewSession(ctx)
-	if err != nil {
-		return err
-	}
+	return client.Run(ctx, func(ctx context.Context, session *folkmoot.Session) error {
+		return work(ctx, session, id)
+	})
+}
+
+// work owns partitions for as long as one session lasts.
+func work(ctx context.Context, session *folkmoot.Session, id string) error {
 	me, err := folkmoot.NewGroup(session, "workers").Join(ctx, id, folkmoot.MemberSpec{Address: id + ".example:9000"})
 	if err != nil {
 		return err
@@ -60,7 +72,6 @@ func run(arguments []string) error {
 	case <-owner.Done():
 		return owner.Err()
 	case <-ctx.Done():
-		fmt.Println(id, "stopping")
 		return me.Leave(context.Background())
 	}
 }
@@ -77,7 +88,7 @@ func serve(session *folkmoot.Session, id string, partition *folkmoot.Partition) 
 	}
 
 	<-partition.Done()
-	if errors.Is(context.Cause(partition), folkmoot.ErrRevoked) {
+	if cause := context.Cause(partition); errors.Is(cause, folkmoot.ErrRevoked) || errors.Is(cause, folkmoot.ErrMemberLeft) {
 		fmt.Println(id, "revoked", partition.ID)
 	} else {
 		fmt.Println(id, "lost", partition.ID)

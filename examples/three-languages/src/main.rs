@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use folkmoot_client::{
     Client, ClientConfig, Grant, Group, MemberSpec, NodeKind, PartitionHandler, PartitionId,
-    Session,
+    ServiceError, Session, Stop,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -36,11 +36,8 @@ impl PartitionHandler for Worker {
     }
 }
 
-async fn work(id: &str, timeout: Duration) -> Result<(), Box<dyn std::error::Error>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let config = ClientConfig::from_environment()?.session_timeout(timeout);
-    let session = Client::connect(config).await?.open_session().await?;
+/// Owns partitions for as long as one session lasts.
+async fn work(id: &str, session: Session, stop: Stop) -> Result<(), ServiceError> {
     let spec = MemberSpec::at(format!("{id}.example:9000"));
     let me = Group::new(&session, "workers").join(id, spec).await?;
     let worker = Worker {
@@ -50,12 +47,28 @@ async fn work(id: &str, timeout: Duration) -> Result<(), Box<dyn std::error::Err
     let owner = me.partitions(worker).await?;
     tokio::select! {
         error = owner.ended() => return Err(error.into()),
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+        () = stop.requested() => {}
     }
-    println!("{id} stopping");
+    // This calls `revoked` for each partition, before another worker gets it.
     me.leave().await?;
-    Ok(session.close().await?)
+    Ok(())
+}
+
+async fn run(id: &str, timeout: Duration) -> Result<(), ServiceError> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let shutdown = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        println!("{id} stopping");
+    };
+    let config = ClientConfig::from_environment()?.session_timeout(timeout);
+    let client = Client::connect(config).await?;
+    client
+        .run(shutdown, |session, stop| work(id, session, stop))
+        .await
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -67,7 +80,7 @@ async fn main() -> ExitCode {
         eprintln!("usage: three-languages ID [SESSION_TIMEOUT_SECONDS]");
         return ExitCode::from(2);
     };
-    match work(&id, Duration::from_secs(seconds)).await {
+    match run(&id, Duration::from_secs(seconds)).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{id}: {error}");

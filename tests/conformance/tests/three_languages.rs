@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::process::Command;
+use std::time::Duration;
 
-use folkmoot_client::{Client, ContextChoice};
+use folkmoot_client::{Client, ContextChoice, Session};
 use folkmoot_conformance::{Language, start_cluster};
 use folkmoot_e2e::{Cluster, Process, Signal, wait_until};
 
@@ -14,13 +15,11 @@ const PARTITIONS: usize = 12;
 /// owners at any time, or if its token does not increase.
 fn owners(log: &str) -> BTreeMap<&str, &str> {
     let (mut owners, mut tokens) = (BTreeMap::new(), BTreeMap::new());
-    let mut stopped = BTreeSet::new();
     for line in log
         .split_inclusive('\n')
         .filter_map(|line| line.strip_suffix('\n'))
     {
         match line.split(' ').collect::<Vec<_>>()[..] {
-            [worker, ..] if stopped.contains(worker) => {}
             [worker, "assigned", partition, token] => {
                 let former = owners.insert(partition, worker);
                 assert_eq!(former, None, "two owners at `{line}` in\n{log}");
@@ -31,19 +30,16 @@ fn owners(log: &str) -> BTreeMap<&str, &str> {
             [worker, "revoked" | "lost", partition] => {
                 owners.retain(|owned, owner| (*owned, *owner) != (partition, worker));
             }
-            [worker, "stopping" | "killed"] => {
-                stopped.insert(worker);
-                owners.retain(|_, owner| *owner != worker);
-            }
+            // It owns each partition until its callback has run.
+            [_, "stopping"] => {}
+            [worker, "killed"] => owners.retain(|_, owner| *owner != worker),
             _ => panic!("an unknown line `{line}` in\n{log}"),
         }
     }
     owners
 }
 
-/// Returns the values that the workers have recorded, in the order of their writes.
-#[tokio::main(flavor = "current_thread")]
-async fn handovers(cluster: &Cluster) -> Vec<String> {
+pub(crate) async fn connect(cluster: &Cluster, timeout: Duration) -> Client {
     let context = Some(cluster.folder().join("context.toml"));
     let config = ContextChoice {
         context,
@@ -51,12 +47,23 @@ async fn handovers(cluster: &Cluster) -> Vec<String> {
     }
     .resolve()
     .unwrap();
-    let session = Client::connect(config)
+    Client::connect(config.session_timeout(timeout))
         .await
         .unwrap()
+}
+
+pub(crate) async fn open_session(cluster: &Cluster) -> Session {
+    connect(cluster, Duration::from_secs(10))
+        .await
         .open_session()
         .await
-        .unwrap();
+        .unwrap()
+}
+
+/// Returns the values that the workers have recorded, in the order of their writes.
+#[tokio::main(flavor = "current_thread")]
+async fn handovers(cluster: &Cluster) -> Vec<String> {
+    let session = open_session(cluster).await;
     let mut entries = Vec::new();
     for name in session.children("/handovers").await.unwrap().names {
         let node = session.get(&format!("/handovers/{name}")).await.unwrap();
