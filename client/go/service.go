@@ -1,6 +1,7 @@
 package folkmoot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -65,7 +66,7 @@ func runOnce(service context.Context, s *Session, work func(context.Context, *Se
 	defer cancel()
 	err := work(ctx, s)
 	if ended := s.ended(); ended != nil && ended != errClosed {
-		return true, errors.Join(ended, err)
+		return true, cmp.Or(err, ended.plain())
 	}
 	is := func(target error) bool { return err != nil && errors.Is(err, target) }
 	if is(service.Err()) || is(context.Cause(service)) {
