@@ -74,8 +74,8 @@ func (r receipt) guardAt(mount string) Guard {
 }
 
 // settle passes a receipt to an operation that ends its grant, and repeats that after temporary refusals.
-// The context only cancels its wait.
-func (s *Session) settle(wanted context.Context, mount, operation string, r receipt, more object) *Error {
+// The context only cancels its wait. more and onReply can be nil.
+func (s *Session) settle(wanted context.Context, mount, operation string, r receipt, more object, onReply func(response)) *Error {
 	argument := object{"token": r.Token, "guard": r.Guard}
 	for key, value := range more {
 		argument[key] = value
@@ -84,5 +84,6 @@ func (s *Session) settle(wanted context.Context, mount, operation string, r rece
 	if err != nil {
 		return err
 	}
+	call.onReply = onReply
 	return s.insist(wanted, call).err
 }

@@ -139,6 +139,10 @@ func TestSnapshotsAfterCompactionsBackOff(t *testing.T) {
 	m.holdsPauses.Store(true)
 	m.spawn(func() { m.mirror(m.ctx, "/a", "", func(Event) {}) })
 	for _, most := range []time.Duration{20, 40, 80} {
+		for range balancedAttempts - 1 {
+			Receive(t, m.watching).respond(410, refusal(ErrCompacted, false, false))
+			Receive(t, m.pauses).end()
+		}
 		Receive(t, m.watching).respond(410, refusal(ErrCompacted, false, false))
 		m.pause(m.pauses, most*time.Millisecond/2, most*time.Millisecond).end()
 	}
@@ -170,14 +174,6 @@ func TestLongPausesHaveJitter(t *testing.T) {
 		differ(t, m, m.longPauses, m.timeout, func(int) {
 			Receive(t, m.watching).respond(403, refusal(ErrAccessDenied, false, false))
 		})
-	})
-	t.Run("router", func(t *testing.T) {
-		m := newMock(t, 1)
-		m.holdsPauses.Store(true)
-		router, isOutdated := &Router{replica: replica{session: m.Session, zxid: 9}}, newSignal()
-		isOutdated.raise()
-		m.spawn(func() { router.refresh(m.ctx, NewGroup(m.Session, "g"), isOutdated) })
-		differ(t, m, m.pauses, retryPause, func(int) { m.expect(0, "/map").respond(200, `{"zxid":8}`) })
 	})
 }
 

@@ -12,11 +12,13 @@ package folkmoot
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"log/slog"
 	"maps"
+	"net"
 	"net/url"
 	"os"
 	"slices"
@@ -31,7 +33,8 @@ const serverName = "server.folkmoot.internal"
 // Config is the configuration of a [Client]. Only Endpoints is required.
 type Config struct {
 	// Endpoints are the HTTP listeners of the servers, such as "https://db-1:7201" or
-	// "http://127.0.0.1:7201". An endpoint without a scheme uses TLS.
+	// "http://127.0.0.1:7201". An endpoint without a scheme uses TLS. One address of a load balancer is
+	// enough.
 	Endpoints []string
 	// TLS has the trusted authorities and the client's certificate: see [ClusterTLS]. With nil, the
 	// client trusts the authorities of the system.
@@ -47,6 +50,8 @@ type Config struct {
 	RequestTimeout time.Duration
 	// Logger receives the failures that no call returns, such as those of heartbeats. It can be nil.
 	Logger *slog.Logger
+	// DialContext opens the connections, for example through a tunnel. The client adds TLS. It can be nil.
+	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // ConfigFromEnvironment reads FOLKMOOT_ENDPOINTS, a list with commas, and the optional variables
@@ -158,7 +163,7 @@ func (c *Client) Close() error {
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
 	for _, session := range sessions {
-		session.end(errClosed)
+		session.beginClose()
 	}
 	var failures []error
 	for _, session := range sessions {

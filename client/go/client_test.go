@@ -58,9 +58,9 @@ func server(t *testing.T, plugins ...string) *folkmoottest.Server {
 }
 
 func open(t *testing.T, config Config) *Session {
-	client := Must(New(config))
-	t.Cleanup(func() { client.Close() })
-	return Must(client.NewSession(ctx))
+	s := Must(Must(New(config)).NewSession(ctx))
+	t.Cleanup(func() { s.CloseNow() })
+	return s
 }
 
 func errorOf[T any](_ T, err error) error { return err }
@@ -124,6 +124,17 @@ func TestParentsAndRecursiveDeletes(t *testing.T) {
 	Equal(t, Must(s.Children(ctx, "/tree")), []string{"z"})
 	Must(s.Delete(ctx, "/tree", WithRecursive()))
 	Equal(t, Must(s.Exists(ctx, "/tree")), nil)
+}
+
+func TestPutCreatesOrSets(t *testing.T) {
+	s := server(t).Session(t)
+	Is(t, errorOf(s.Put(ctx, "/put/a", nil)), ErrNoParent)
+	Is(t, errorOf(s.Put(ctx, "/put", nil, WithVersion(0))), ErrBadArguments)
+	Is(t, errorOf(s.Put(ctx, "/put", nil, WithGuard(Guard{"/put", 1}))), ErrGuardFailed)
+	for version, data := range []string{"blue", "red"} {
+		Equal(t, Must(s.Put(ctx, "/put/a", []byte(data), WithParents(), WithoutTTL())).Version, version)
+		Equal(t, string(Must(s.Get(ctx, "/put/a")).Data), data)
+	}
 }
 
 func TestTimesToLive(t *testing.T) {
@@ -305,6 +316,7 @@ func TestASessionReturnsToItsHomeWithItsLockAndItsWatch(t *testing.T) {
 	ShortenLongPauses(client)
 	s := Must(client.NewSession(ctx))
 	grant := Must(NewLock(s, Locks, "returned").Acquire(ctx))
+	defer grant.Release(ctx)
 	watch := Must(s.Watch(ctx, "/returned"))
 	home := Home(s) + 1
 	down.Store(home)

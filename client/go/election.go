@@ -29,7 +29,9 @@ func (e *Election) Campaign(ctx context.Context, id, data string, opts ...Option
 	if err != nil {
 		return nil, err
 	}
-	return e.session.hold(ctx, e.claim(object{"id": id, "data": data, "priority": o.priority}))
+	c := e.claim(object{"id": id, "data": data, "priority": o.priority})
+	c.takesTurns = true
+	return e.session.hold(ctx, c)
 }
 
 // Leader returns the current leader, or nil if nobody leads.

@@ -39,7 +39,7 @@ type Error struct {
 	// Retryable is true if the same call can succeed later, and is safe to repeat.
 	Retryable bool `json:"retryable"`
 	// OutcomeUnknown is true if the request may have taken effect. It takes effect before the session's
-	// next write, or never.
+	// next write or read, or never.
 	OutcomeUnknown bool `json:"outcome_unknown"`
 	// Details are the facts of a plugin's rejection.
 	Details map[string]string `json:"details"`

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"sync"
 )
@@ -29,6 +30,8 @@ type claim struct {
 	mount, acquire, release string
 	argument                any
 	releaseWith             object
+	// takesTurns waits if the plugin replies with a grant that the session holds, in place of failing.
+	takesTurns bool
 	// givenUp runs when the caller has no more use for the grant, and settled when the cluster has no
 	// grant or request left. Both can be nil.
 	givenUp, settled func()
@@ -46,6 +49,8 @@ func call(function func()) {
 //
 // The context limits only the wait. If it ends, the session cancels the request, and releases whatever was
 // granted in the meantime. The same holds for all recipes of this package.
+//
+// A grant has one holder: if the plugin replies with one that the session holds, Hold fails with [ErrHeld].
 func (s *Session) Hold(ctx context.Context, mount string, argument any, opts ...Option) (*Grant, error) {
 	o, err := collect("Hold", opts, "WithOperation")
 	if err != nil {
@@ -65,17 +70,37 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 		call(c.settled)
 		return nil, err
 	}
-	giveBack := func(result response) {
-		var late receipt
+	// A plugin can reply with a grant that the session has already. Only the first reply gets its turn.
+	var late receipt
+	var endTurn func()
+	var otherTurn <-chan struct{}
+	r.onReply = func(result response) {
 		if result.decodeReply(&late) == nil && late.Guard != "" {
-			s.settle(s.ctx, c.mount, c.release, late, c.releaseWith)
+			endTurn, otherTurn = s.grantTurns.try([2]string{late.guardAt(c.mount).Path, fmt.Sprint(late.Token)})
+		}
+	}
+	settled := c.settled
+	c.settled = func() { call(endTurn); call(settled) }
+	giveBack := func(response) {
+		if endTurn != nil {
+			s.settle(s.ctx, c.mount, c.release, late, c.releaseWith, nil)
 		}
 		call(c.settled)
 	}
-	asked := s.client.now()
-	result := s.write(ctx, r, giveBack)
-	if result.isAbandoned {
-		return nil, result.err
+	var asked instant
+	var result response
+	for {
+		asked, otherTurn = s.client.now(), nil
+		if result = s.write(ctx, r, giveBack); result.isAbandoned {
+			return nil, result.err
+		}
+		if otherTurn == nil {
+			break
+		}
+		if err := s.awaitHolder(ctx, c, late.guardAt(c.mount), otherTurn); err != nil {
+			call(c.settled)
+			return nil, err
+		}
 	}
 	var granted struct {
 		receipt
@@ -97,6 +122,23 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	return g, nil
 }
 
+// awaitHolder waits until another caller of this session has released a grant.
+func (s *Session) awaitHolder(ctx context.Context, c claim, guard Guard, released <-chan struct{}) *Error {
+	s.mu.Lock()
+	isHeld := slices.ContainsFunc(s.grants, func(other *Grant) bool { return other.guard == guard })
+	s.mu.Unlock()
+	if isHeld && !c.takesTurns {
+		return ErrHeld.because("this session holds %s already: release it first", guard.Path)
+	}
+	select {
+	case <-released:
+		return nil
+	case <-ctx.Done():
+	case <-s.ctx.Done():
+	}
+	return s.interrupted(ctx, nil)
+}
+
 // begin waits until the session is active. After a failover, a grant can arrive before a heartbeat's
 // response, and its context would have ended from the start.
 func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *Error {
@@ -116,6 +158,9 @@ func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *
 		s.mu.Lock()
 	}
 	defer s.mu.Unlock()
+	if s.taking.Err() != nil {
+		return errClosed
+	}
 	g.tenure = s.holdLocked(g.receipt.guardAt(g.claim.mount), s.until)
 	s.grants = append(s.grants, g)
 	if duration != nil {
@@ -137,11 +182,22 @@ func (g *Grant) Reply() json.RawMessage { return g.reply }
 // [ErrGrantLost] means that the work may have overlapped with the next holder's, except for guarded writes.
 func (g *Grant) Release(ctx context.Context) error {
 	s := g.session
-	// The grant itself is a likely argument, and is about to end.
-	if ctx == context.Context(g) || ctx == g.Lease() {
-		ctx = context.Background()
-	}
+	defer s.chores.begin()()
+	ctx, cancel := g.outlast(ctx)
+	defer cancel()
 	return g.release.run(ctx, s, g.giveUp(s.ctx, g.claim.releaseWith)).plain()
+}
+
+// outlast ends the grant's contexts. If ctx is derived from one of them, the result has only its deadline.
+func (g *Grant) outlast(ctx context.Context) (context.Context, context.CancelFunc) {
+	g.end(errReleased)
+	if cause := context.Cause(ctx); cause != context.Cause(g.work) && cause != context.Cause(g.lease) {
+		return ctx, func() {}
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.Background(), deadline)
+	}
+	return context.Background(), func() {}
 }
 
 // giveUp ends the contexts, and returns the work of the release.
@@ -155,7 +211,7 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 	call(g.claim.givenUp)
 	return func() *Error {
 		defer call(g.claim.settled)
-		err := s.settle(wanted, g.claim.mount, g.claim.release, g.receipt, with)
+		err := s.settle(wanted, g.claim.mount, g.claim.release, g.receipt, with, g.release.onReply)
 		if cause, ok := context.Cause(g.lease).(*Error); ok && cause.Code == ErrGrantLost {
 			return cause
 		}
@@ -186,19 +242,25 @@ type turns struct {
 // taken until the context ends.
 func (t *turns) take(ctx context.Context, name [2]string) func() {
 	for {
-		t.mu.Lock()
-		ended, isTaken := t.taken[name]
-		if !isTaken {
-			break
+		end, ended := t.try(name)
+		if end != nil {
+			return end
 		}
-		t.mu.Unlock()
 		select {
 		case <-ended:
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+// try returns either a function that ends the turn, or a channel that is closed when its holder does so.
+func (t *turns) try(name [2]string) (func(), <-chan struct{}) {
+	t.mu.Lock()
 	defer t.mu.Unlock()
+	if ended, isTaken := t.taken[name]; isTaken {
+		return nil, ended
+	}
 	if t.taken == nil {
 		t.taken = map[[2]string]chan struct{}{}
 	}
@@ -209,5 +271,5 @@ func (t *turns) take(ctx context.Context, name [2]string) func() {
 		defer t.mu.Unlock()
 		delete(t.taken, name)
 		close(ended)
-	})
+	}), nil
 }

@@ -149,23 +149,41 @@ func (m *Member) Leave(ctx context.Context) error {
 	s.mu.Lock()
 	m.hasLeft = true
 	owner := m.owner
-	var held []*Partition
 	if owner != nil {
-		held = owner.stopLocked(errLeft)
+		owner.stopLocked(errLeft)
 	}
 	s.mu.Unlock()
-	return m.leave.run(ctx, s, func() *Error {
-		for _, partition := range held {
-			<-partition.Lease().Done()
-		}
-		err := s.insist(s.ctx, request{method: "DELETE", path: m.group.memberRoute(m.id)}).err
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if key := (membership{m.group.name, m.id}); err == nil && s.members[key] == m {
-			delete(s.members, key)
-		}
-		return err
-	}).plain()
+	defer s.chores.begin()()
+	if owner == nil {
+		return m.leave.run(ctx, s, m.sendLeave).plain()
+	}
+	m.leave.start(s, func() *Error {
+		s.awaitWork(owner.done)
+		// If reads waited for the leave any earlier, they would block the handlers.
+		s.unsettled.add(m.leave.replied)
+		return m.sendLeave()
+	})
+	ctx, cancel := context.WithTimeout(ctx, s.client.config.RequestTimeout)
+	defer cancel()
+	return m.leave.wait(ctx).plain()
+}
+
+func (m *Member) sendLeave() *Error {
+	s, key := m.group.session, membership{m.group.name, m.id}
+	s.mu.Lock()
+	isReplaced := s.members[key] != m
+	s.mu.Unlock()
+	// The request would remove the later incarnation, whose handlers still run.
+	if isReplaced {
+		return nil
+	}
+	err := s.insist(s.ctx, request{method: "DELETE", path: m.group.memberRoute(m.id), onReply: m.leave.onReply}).err
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && s.members[key] == m {
+		delete(s.members, key)
+	}
+	return err
 }
 
 var errLeft = ErrMemberLeft.because("the member has left its group: join again")
@@ -205,18 +223,6 @@ func (r *replica) Zxid() Zxid {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.zxid
-}
-
-// Age returns how old the copy may be: 0 while the session is active, and otherwise the time since its
-// last acknowledged heartbeat.
-func (r *replica) Age() time.Duration {
-	s := r.session
-	if s.State() == Active {
-		return 0
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.timeout*2/3 - s.client.now().until(s.until.jeopardy)
 }
 
 // Discover keeps a copy of the group until the context or the session ends, or until Close.

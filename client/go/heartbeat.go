@@ -57,7 +57,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		slow := min(2*latency, s.client.now().until(confirmed.add(s.timeout))/2)
 		patience := min(max(least*time.Duration(1+failures/servers), slow), 3*least)
 		sent = s.client.now()
-		result := s.client.send(s.ctx, s.heartbeats, link.server, beat, patience)
+		result := s.sendVital(s.ctx, link.server, beat, patience)
 		var renewed renewal
 		err := result.decode(&renewed)
 		if err == nil && (renewed.Next == 0 || len(renewed.Members) != len(owners)) {
@@ -106,7 +106,9 @@ func (s *Session) renew(sent instant, renewed renewal, owners []*Owner) {
 		if slices.Contains(renewed.Lost, grant.guard) {
 			grant.end(ErrGrantLost.because("the node %s of the grant was deleted", grant.guard.Path))
 		}
-		grant.extend(s.until)
+		if s.taking.Err() == nil {
+			grant.extend(s.until)
+		}
 	}
 	s.revokeLocked(sent, renewed.Revoked)
 	for i, owner := range owners {

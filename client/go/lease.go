@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -125,6 +126,13 @@ func (c *countdown) Value(key any) any { c.check(); return c.ctx.Value(key) }
 type tenure struct {
 	work, lease *countdown
 	guard       Guard
+	// isUsed is true once the program has used a context or the guard, and so may be at work.
+	isUsed atomic.Bool
+}
+
+func (t *tenure) use() *tenure {
+	t.isUsed.Store(true)
+	return t
 }
 
 func newTenure(now func() instant, guard Guard, until deadlines) *tenure {
@@ -146,30 +154,30 @@ func (t *tenure) end(cause error) {
 }
 
 // Done returns a channel that is closed when the work should begin to stop.
-func (t *tenure) Done() <-chan struct{} { return t.work.Done() }
+func (t *tenure) Done() <-chan struct{} { return t.use().work.Done() }
 
 // Err returns nil while the work can continue, and then [context.Canceled]. [context.Cause] returns the
 // reason. Both read the clock, so they are right even immediately after a pause of the process. A derived
 // context does not read it, and ends a moment later.
-func (t *tenure) Err() error { return t.work.Err() }
+func (t *tenure) Err() error { return t.use().work.Err() }
 
 // Deadline reports no deadline, because heartbeats move it.
 func (t *tenure) Deadline() (time.Time, bool) { return t.work.Deadline() }
 
 // Value implements [context.Context]. There are no values.
-func (t *tenure) Value(key any) any { return t.work.Value(key) }
+func (t *tenure) Value(key any) any { return t.use().work.Value(key) }
 
 // Lease returns a context that ends when the work must have stopped. Use it for the last steps after
 // Done, such as a flush. While it lasts, the cluster chooses no other holder, unless somebody deletes the
 // guard's node.
-func (t *tenure) Lease() context.Context { return t.lease }
+func (t *tenure) Lease() context.Context { return t.use().lease }
 
 // TimeLeft returns the time until the work should stop, and the time until the lease ends, unless a
 // heartbeat extends them.
-func (t *tenure) TimeLeft() (work, lease time.Duration) { return t.work.left(), t.lease.left() }
+func (t *tenure) TimeLeft() (work, lease time.Duration) { return t.use().work.left(), t.lease.left() }
 
 // Guard returns the guard for [WithGuard] and [Txn.If].
-func (t *tenure) Guard() Guard { return t.guard }
+func (t *tenure) Guard() Guard { return t.use().guard }
 
 // Token returns the fencing token, for resources outside the cluster. Later holders have higher ones.
 func (t *tenure) Token() Zxid { return t.guard.Token }

@@ -72,6 +72,7 @@ func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
 		argument["wait_ms"] = 0
 	}
 	c := l.claim(argument)
+	c.takesTurns = mayWait
 	if !l.isShared {
 		// The plugin gives a session its own grant again, with the same token. So a late release of one
 		// goroutine would end the grant of the next.

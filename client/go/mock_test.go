@@ -151,7 +151,7 @@ func newMock(t *testing.T, servers int) *mock {
 	client.now = func() instant { return instant{time.Duration(m.monotonic.Load()), time.Duration(m.wall.Load())} }
 	client.after = m.after
 	m.Session = Must(client.NewSession(background))
-	t.Cleanup(func() { client.Close() })
+	t.Cleanup(func() { m.CloseNow() })
 	return m
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 )
@@ -77,8 +78,16 @@ func withQuery(path string, query url.Values) string {
 	return path + "?" + query.Encode()
 }
 
+// query lets a stale read overtake all writes, so that it works during an outage.
+func (s *Session) query(ctx context.Context, path string, query url.Values, into any) *Error {
+	if query.Has("stale") {
+		return s.fetch(ctx, withQuery(path, query), nil).decode(into)
+	}
+	return s.read(ctx, withQuery(path, query), into)
+}
+
 // Get reads a node, or fails with [ErrNoNode]. Like all reads, it reflects every acknowledged write of
-// any session, unless it has the option [WithStale].
+// any session, and this session's writes with an unknown outcome, unless it has the option [WithStale].
 func (s *Session) Get(ctx context.Context, path string, opts ...Option) (Node, error) {
 	query, err := readQuery("Get", path, opts)
 	if err != nil {
@@ -89,7 +98,7 @@ func (s *Session) Get(ctx context.Context, path string, opts ...Option) (Node, e
 		Zxid Zxid
 		Stat Stat
 	}
-	if err := s.read(ctx, withQuery("/v1/nodes"+escapePath(path), query), &node); err != nil {
+	if err := s.query(ctx, "/v1/nodes"+escapePath(path), query, &node); err != nil {
 		return Node{}, err
 	}
 	return Node{Path: path, Data: node.bytes(), Stat: node.Stat, Zxid: node.Zxid}, nil
@@ -119,7 +128,7 @@ func (s *Session) Children(ctx context.Context, path string, opts ...Option) ([]
 			Children []string
 			Next     *string
 		}
-		if err := s.read(ctx, withQuery("/v1/children"+escapePath(path), query), &page); err != nil {
+		if err := s.query(ctx, "/v1/children"+escapePath(path), query, &page); err != nil {
 			return nil, err
 		}
 		if names = append(names, page.Children...); page.Next == nil {
@@ -133,7 +142,7 @@ func (s *Session) Children(ctx context.Context, path string, opts ...Option) ([]
 // [WithParents], [WithTTL] and [WithGuard].
 //
 // If the context of a write ends after the write was sent, the error is [ErrOutcomeUnknown]. The session
-// then completes the write in the background, before its next one.
+// then completes the write in the background, before its next write or read.
 func (s *Session) Create(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
 	op := newOp("create", path, data, opts, "WithEphemeral", "WithSequential", "WithParents", "WithTTL", "WithGuard")
 	result, err := s.writeNode(ctx, "POST", op)
@@ -151,6 +160,25 @@ func (s *Session) Create(ctx context.Context, path string, data []byte, opts ...
 // and [WithGuard].
 func (s *Session) Set(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
 	return s.writeNode(ctx, "PUT", newOp("set", path, data, opts, "WithVersion", "WithTTL", "WithoutTTL", "WithGuard"))
+}
+
+// Put sets the value of a node, or creates the node if it is missing. The result's Version is 0 if it has
+// created the node. It has the options [WithParents], [WithTTL], [WithoutTTL] and [WithGuard].
+func (s *Session) Put(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
+	if _, err := collect("Put", opts, "WithParents", "WithTTL", "WithoutTTL", "WithGuard"); err != nil {
+		return Result{}, err
+	}
+	without := func(name string) []Option {
+		return slices.DeleteFunc(slices.Clone(opts), func(option Option) bool { return option.name == name })
+	}
+	for {
+		if result, err := s.Set(ctx, path, data, without("WithParents")...); !errors.Is(err, ErrNoNode) {
+			return result, err
+		}
+		if result, err := s.Create(ctx, path, data, without("WithoutTTL")...); !errors.Is(err, ErrNodeExists) {
+			return result, err
+		}
+	}
 }
 
 // Delete deletes a node without children. It has the options [WithVersion] and [WithGuard]. With

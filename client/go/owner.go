@@ -38,6 +38,10 @@ type Handler struct {
 	// Split runs in place of Drop when a partition was split, and the replica now counts for these
 	// parts. Their functions can run before this one.
 	Split func(partition PartitionID, keys Keys, parts map[PartitionID]Keys)
+	// TryServe replaces Serve for work that can fail. An error ends the partition's context, and TryServe
+	// runs again after a growing pause. From the third failure in a row, the member asks the cluster to
+	// move the partition, and keeps its data. An error after the end of the context does not count.
+	TryServe func(partition *Partition) error
 }
 
 // Partition is a partition that this member owns.
@@ -74,6 +78,8 @@ type Owner struct {
 	index    keyIndex[*slot]
 	loads    map[*Partition]uint64
 	ownLoad  *uint64
+	// unservedSent is the time of the last declines `unserved`.
+	unservedSent time.Time
 }
 
 // holding is the part of a heartbeat's response about one member.
@@ -110,9 +116,11 @@ type slot struct {
 	// completed is the last duty that is ready to be reported.
 	duty, completed duty
 	// until is from the last heartbeat that has listed the duty.
-	until       deadlines
-	held        *Partition
+	until deadlines
+	held  *Partition
+	// stopPrepare also ends the pause after a failure of TryServe.
 	stopPrepare context.CancelFunc
+	retries     retries
 	life
 }
 
@@ -159,12 +167,16 @@ func (o *Owner) start() *Error {
 	switch {
 	case s.failure != nil:
 		return s.failure
+	case s.isClosing:
+		return errClosed
+	case o.handler.Serve != nil && o.handler.TryServe != nil:
+		return ErrBadArguments.because("the handler has both Serve and TryServe: remove one")
 	case m.hasLeft:
 		return errLeft
 	case m.owner != nil:
 		return ErrBadArguments.because("the member %s has an owner already: call Own once", m.id)
 	}
-	m.owner = o
+	m.owner, s.owners[o] = o, struct{}{}
 	o.ctx, o.cancel = context.WithCancel(s.ctx)
 	o.spawnLocked(o.report)
 	o.spawnLocked(o.keepDeclining)
@@ -176,6 +188,9 @@ func (o *Owner) start() *Error {
 		s.mu.Unlock()
 		o.tasks.Wait()
 		close(o.done)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.owners, o)
 	})
 	return nil
 }
@@ -263,6 +278,7 @@ func (s *slot) assign(next duty, until deadlines) {
 		}
 	}
 	if next != s.duty {
+		s.retries = retries{}
 		s.isFollowing, s.lags = false, s.lags && next.State == "follow"
 		if next.State == "follow" {
 			// After Unready, the same move can ask for another preparation.
@@ -327,17 +343,34 @@ func (o *Owner) work(slot *slot) {
 }
 
 func (o *Owner) serve(slot *slot) {
-	partition := slot.held
-	if o.handler.Serve != nil {
+	s, partition := o.session, slot.held
+	var err error
+	if o.handler.TryServe != nil {
+		err = o.handler.TryServe(partition)
+	} else if o.handler.Serve != nil {
 		o.handler.Serve(partition)
 	}
-	<-partition.Done()
+	if err == nil {
+		<-partition.Done()
+	}
+	ctx, cancel := context.WithCancel(o.ctx)
+	defer cancel()
+	var pause time.Duration
+	s.mu.Lock()
+	if partition.Err() == nil {
+		pause, slot.stopPrepare = o.retryLocked(slot), cancel
+	} else {
+		slot.retries = retries{}
+	}
 	partition.end(errReleased)
-	o.session.mu.Lock()
-	defer o.session.mu.Unlock()
-	delete(o.session.tenures, partition.tenure)
+	delete(s.tenures, partition.tenure)
 	delete(o.loads, partition)
 	slot.held = nil
+	s.mu.Unlock()
+	if pause > 0 {
+		s.client.warn("cannot serve a partition", "partition", slot.id, "error", err)
+		s.sleep(ctx, pause)
+	}
 }
 
 func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
@@ -417,10 +450,7 @@ func (o *Owner) report() {
 // followMap sends a heartbeat after each change of the map. Without it, moves are only slower.
 func (o *Owner) followMap() {
 	for {
-		err := o.member.group.followMap(o.ctx, func() *Error {
-			o.session.beatNow.raise()
-			return nil
-		})
+		err := o.member.group.followMap(o.ctx, func(mapEvent) { o.session.beatNow.raise() })
 		if err == nil || !o.session.sleep(o.ctx, jitter(o.session.timeout)) {
 			return
 		}

@@ -40,7 +40,7 @@ func (q *Queue) PutAll(ctx context.Context, items []any, opts ...Option) error {
 }
 
 // Take waits for an item. If the context ends, the session gives back an item that was delivered in the
-// meantime. It has the option [WithAckTimeout].
+// meantime, which does not count as an attempt. It has the option [WithAckTimeout].
 func (q *Queue) Take(ctx context.Context, opts ...Option) (*Delivery, error) {
 	return first(q.take(ctx, object{"max": 1}, opts))
 }
@@ -75,13 +75,32 @@ func (q *Queue) take(ctx context.Context, argument object, opts []Option) ([]*De
 		return nil, err
 	}
 	s := q.session
-	deliveries, err := q.deliveriesIn(s.write(ctx, r, func(result response) {
-		late, _ := q.deliveriesIn(result)
-		for _, delivery := range late {
-			s.settle(s.ctx, q.mount, "release", delivery.receipt, nil)
-		}
-	}))
+	if s.taking.Err() != nil {
+		return nil, errClosed
+	}
+	ctx, cancel := either(ctx, s.taking)
+	defer cancel()
+	done := s.chores.begin()
+	result := s.write(ctx, r, func(late response) { q.giveBack(late); done() })
+	if !result.isAbandoned {
+		done()
+	} else if s.taking.Err() != nil {
+		return nil, errClosed
+	}
+	deliveries, err := q.deliveriesIn(result)
 	return deliveries, err.plain()
+}
+
+// giveBack returns deliveries that the program never got, so that they do not count as attempts.
+func (q *Queue) giveBack(late response) {
+	s := q.session
+	deliveries, _ := q.deliveriesIn(late)
+	for _, delivery := range deliveries {
+		// An earlier version of the plugin lacks the operation, and a role can lack the right to it.
+		if err := s.settle(s.ctx, q.mount, "return", delivery.receipt, nil, nil); err != nil && err.Code != ErrNotHolder {
+			s.settle(s.ctx, q.mount, "release", delivery.receipt, nil, nil)
+		}
+	}
 }
 
 func (q *Queue) deliveriesIn(result response) (deliveries []*Delivery, _ *Error) {
@@ -127,8 +146,9 @@ func (d *Delivery) Release(ctx context.Context, delay time.Duration) error {
 
 func (d *Delivery) end(ctx context.Context, operation string, with object) error {
 	s := d.queue.session
-	return new(errand).run(ctx, s, func() *Error {
-		return s.settle(s.ctx, d.queue.mount, operation, d.receipt, with)
+	var e errand
+	return e.run(ctx, s, func() *Error {
+		return s.settle(s.ctx, d.queue.mount, operation, d.receipt, with, e.onReply)
 	}).plain()
 }
 

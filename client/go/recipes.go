@@ -90,11 +90,11 @@ func (b *Barrier) Enter(ctx context.Context, participants int) (*Participant, er
 
 // Leave leaves the barrier, and waits until all others have left. The context limits only that wait.
 func (p *Participant) Leave(ctx context.Context) error {
-	if ctx == context.Context(p) {
-		ctx = context.Background()
-	}
+	ctx, cancel := p.outlast(ctx)
+	defer cancel()
 	p.release.start(p.session, p.giveUp(ctx, nil))
 	err := p.release.wait(ctx)
+	p.session.unsettled.add(p.release.replied)
 	if err != nil && err.Code == ErrWaitCancelled && ctx.Err() != nil {
 		err = gaveUp(reasonOf(ctx), true, nil)
 	}

@@ -10,7 +10,31 @@ const (
 	giveBackEvery = 10 * time.Second
 	// refusedPause comes before failed partitions are served again, if the cluster takes no declines.
 	refusedPause = time.Second
+	// From unservedAfter failures of TryServe on, a partition is declined once in unservedEvery.
+	unservedAfter = 3
+	unservedEvery = time.Second
 )
+
+// retries is the record of the consecutive failures of TryServe.
+type retries struct {
+	count      int
+	pause      backoff
+	isUnserved bool
+}
+
+// retryLocked records a failure of TryServe, and returns the pause before the next attempt.
+func (o *Owner) retryLocked(failed *slot) time.Duration {
+	r := &failed.retries
+	// The work on a range that was split can be in the way of its parts, which is not their fault.
+	if whole := failed.whole; whole == nil || o.slots[whole.id] != whole {
+		r.count++
+	}
+	r.isUnserved, r.pause.last = r.count >= unservedAfter, max(r.pause.last, 50*time.Millisecond)
+	if r.isUnserved && time.Since(o.unservedSent) >= unservedEvery {
+		o.declineNow.raise()
+	}
+	return r.pause.next(10 * time.Second)
+}
 
 // life is what the handler must learn about a replica, and what it has declined.
 type life struct {
@@ -18,6 +42,8 @@ type life struct {
 	// isEnded is set until Drop or Split has run. parts are those of a split.
 	isEnded bool
 	parts   map[PartitionID]Keys
+	// whole is the range from which this one was split, or nil.
+	whole *slot
 	declines
 	givenBack time.Time
 	// mayBeRemoved is whether the cluster may have executed the failure. Another member can then own the
@@ -33,7 +59,7 @@ func split(whole *slot, fresh []*slot) map[PartitionID]Keys {
 	parts := map[PartitionID]Keys{}
 	for _, part := range fresh {
 		if overlap(whole.keys, part.keys) {
-			parts[part.id], part.declines = part.keys, whole.declines
+			parts[part.id], part.declines, part.whole = part.keys, whole.declines, whole
 		}
 	}
 	return parts
@@ -137,7 +163,13 @@ func (o *Owner) dueDeclines() (due []decline) {
 			wholes = append(wholes, slot.keys)
 		}
 	}
+	isUnservedDue := time.Since(o.unservedSent) >= unservedEvery
 	for id, slot := range o.slots {
+		if slot.retries.isUnserved && isUnservedDue {
+			// An attempt that runs counts as a success until it fails.
+			slot.retries.isUnserved, o.unservedSent = slot.held == nil, time.Now()
+			due = append(due, decline{id, "unserved", 0})
+		}
 		contains := func(whole Keys) bool { return overlap(whole, slot.keys) }
 		// The token states that the work has ended, also that on a range that was split.
 		if slot.hasFailed && slot.held == nil && !slices.ContainsFunc(wholes, contains) {
@@ -157,7 +189,13 @@ func (o *Owner) dueDeclines() (due []decline) {
 // keepDeclining runs beside report, so that a decline that is refused holds back no report.
 func (o *Owner) keepDeclining() {
 	for {
+		var again <-chan time.Time
+		if o.handler.TryServe != nil {
+			again = time.After(unservedEvery)
+		}
 		select {
+		case <-again:
+			o.sendDeclines()
 		case <-o.declineNow:
 			o.sendDeclines()
 		case <-o.ctx.Done():

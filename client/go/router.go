@@ -77,13 +77,34 @@ type Router struct {
 	replica
 	routes []Route
 	index  keyIndex[Route]
+	// announced is the stream's last event.
+	announced mapEvent
+	// through is the zxid of the copy, also without a map.
+	through Zxid
+	// behind is a time at which the copy was current, or nil while it reflects that event.
+	behind *instant
+	// floor is the zxid of the newest page so far. Only refresh uses it.
+	floor Zxid
 }
 
+// mapEvent is the position of a server's copy. Layout is 0 without a map.
+type mapEvent struct{ Zxid, Layout Zxid }
+
 // followMap calls changed after each change of the group's map, and after each new connection.
-func (g *Group) followMap(ctx context.Context, changed func() *Error) *Error {
+func (g *Group) followMap(ctx context.Context, changed func(mapEvent)) *Error {
 	return g.session.follow(ctx, stream{
-		path:   func() string { return g.route() + "/map/events" },
-		handle: func(string, []byte) *Error { return changed() },
+		path: func() string { return g.route() + "/map/events" },
+		handle: func(name string, data []byte) *Error {
+			if name != "changed" {
+				return nil
+			}
+			var event mapEvent
+			if err := (response{body: data}).decode(&event); err != nil {
+				return err
+			}
+			changed(event)
+			return nil
+		},
 	})
 }
 
@@ -100,7 +121,7 @@ func (g *Group) Router(ctx context.Context) (*Router, error) {
 		isOutdated, ended := newSignal(), make(chan *Error, 1)
 		go func() {
 			defer cancel()
-			ended <- g.followMap(ctx, func() *Error { isOutdated.raise(); return nil })
+			ended <- g.followMap(ctx, func(event mapEvent) { r.announce(event); isOutdated.raise() })
 		}()
 		failure = r.refresh(ctx, g, isOutdated)
 		cancel()
@@ -112,6 +133,33 @@ func (g *Group) Router(ctx context.Context) (*Router, error) {
 	return r, nil
 }
 
+func (r *Router) announce(event mapEvent) {
+	current := r.session.client.now().add(-r.Age())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.announced = event
+	r.compareLocked(current)
+	r.fresh.confirm(mapQuiet)
+}
+
+// compareLocked records whether the copy, which was current at the given time, reflects the last event.
+func (r *Router) compareLocked(current instant) {
+	if r.behind = nil; r.announced.Zxid > r.through {
+		r.behind = &current
+	}
+}
+
+// Age returns how old the copy may be. It is 0 while the router receives the map's changes and has applied
+// them all, and the session is active.
+func (r *Router) Age() time.Duration {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if r.behind == nil {
+		return r.feed.Age()
+	}
+	return max(r.feed.Age(), -r.session.client.now().until(*r.behind))
+}
+
 // refresh reads the map after each signal, until the context ends.
 func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Error {
 	for isFirst := true; ; {
@@ -120,17 +168,37 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		case <-ctx.Done():
 			return nil
 		}
-		began := time.Now()
-		routes, zxid, err := g.readRoutes(ctx)
+		began, current := time.Now(), r.session.client.now().add(-r.feed.Age())
+		r.mu.RLock()
+		announced, isBehind := r.announced, r.behind != nil
+		r.mu.RUnlock()
+		if !isFirst && !isBehind {
+			continue
+		}
+		// Each page can come from another server. One that lags behind must neither hide the announced
+		// change, nor bring back former owners.
+		newest := r.floor
+		routes, zxid, err := g.readRoutes(ctx, func(result response) bool {
+			r.mu.RLock()
+			// The stream can have left the only server with that zxid, or the map can have been removed.
+			if r.announced.Zxid < announced.Zxid || r.announced.Layout == 0 {
+				announced = r.announced
+			}
+			r.mu.RUnlock()
+			var page struct{ Zxid Zxid }
+			if err := result.decode(&page); err != nil {
+				return err.Code == ErrUnknownMap && (announced.Layout != 0 || announced.Zxid < r.floor)
+			}
+			newest = max(newest, page.Zxid)
+			return page.Zxid < max(announced.Zxid, r.floor)
+		})
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil && !err.Retryable:
 			return err
-		case err != nil || zxid != 0 && zxid < r.Zxid():
-			// A server that lags behind must not bring back former owners.
+		case err != nil:
 			isOutdated.raise()
-			g.session.sleep(ctx, jitter(retryPause))
 			continue
 		}
 		var index keyIndex[Route]
@@ -141,6 +209,8 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		r.mu.Lock()
 		isChanged := !isFirst && zxid != r.zxid
 		r.routes, r.index, r.zxid = routes, index, zxid
+		r.through, r.floor = cmp.Or(zxid, announced.Zxid), max(newest, announced.Zxid)
+		r.compareLocked(current)
 		r.mu.Unlock()
 		if isFirst = false; isChanged {
 			r.changed.raise()
@@ -152,7 +222,7 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 }
 
 // readRoutes returns the routes of one layout, and the zxid of the oldest page; 0 without a map.
-func (g *Group) readRoutes(ctx context.Context) (routes []Route, oldest Zxid, _ *Error) {
+func (g *Group) readRoutes(ctx context.Context, isOutdated func(response) bool) (routes []Route, oldest Zxid, _ *Error) {
 	for after := ""; ; {
 		var page struct {
 			Zxid, Layout Zxid
@@ -174,7 +244,7 @@ func (g *Group) readRoutes(ctx context.Context) (routes []Route, oldest Zxid, _ 
 				}
 			}
 		}
-		if err := g.session.read(ctx, g.route()+"/map?limit=1000"+after, &page); err != nil {
+		if err := g.session.fetch(ctx, g.route()+"/map?limit=1000"+after, isOutdated).decode(&page); err != nil {
 			if err.Code == ErrUnknownMap {
 				err = nil
 			}

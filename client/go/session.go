@@ -52,12 +52,22 @@ type Session struct {
 	tasks    sync.WaitGroup
 	finished chan struct{}
 	closeErr *Error
+	// taking ends when the session accepts no more grants and items, because it closes.
+	taking     context.Context
+	stopTaking context.CancelCauseFunc
+	// Reads wait for the writes with an unknown outcome. A close waits for the chores: releases and takes.
+	unsettled, chores backlog
+	// readers has a value for each short read in flight.
+	readers chan struct{}
+	waits   waitList
 
 	// number is the next write's. A writer takes it out of the channel until its outcome is certain.
 	number            chan uint64
 	beatNow, checkNow signal
 	// A caller has the first turn until it gives up or releases, and its requests have the second.
 	callerTurns, requestTurns turns
+	// A grant's guard has a turn from its reply until its release is complete.
+	grantTurns turns
 	// slowLinks counts the links that have failed with ErrNoAnswer since the last successful attempt.
 	slowLinks atomic.Int64
 
@@ -70,10 +80,13 @@ type Session struct {
 	tenures map[*tenure]struct{}
 	grants  []*Grant
 	members map[membership]*Member
+	// owners has those whose handlers can still run.
+	owners    map[*Owner]struct{}
+	isClosing bool
 }
 
-// link is the time in which a session uses one server. All its requests go there, because a request at
-// another server would take the session away.
+// link is the time in which a session uses one server. All its requests go there, because servers of earlier
+// releases take a session away from each other.
 type link struct {
 	server int
 	ctx    context.Context
@@ -91,9 +104,11 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 		client: c, home: mathrand.N(len(c.config.Endpoints)), requests: c.newTransport(), heartbeats: c.newTransport(),
 		finished: make(chan struct{}), number: make(chan uint64, 1), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(),
-		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{},
+		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
+		readers: make(chan struct{}, readsAtOnce),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
 	c.mu.Lock()
 	if c.isClosed {
 		c.mu.Unlock()
@@ -148,7 +163,7 @@ func (s *Session) open(caller context.Context) *Error {
 		server, sent := (s.home+attempt)%count, s.client.now()
 		// A silent server must leave time for the others.
 		patience := min(config.ConnectTimeout/time.Duration(count), writePatience)
-		result := s.client.send(ctx, s.heartbeats, server, open, patience)
+		result := s.sendVital(ctx, server, open, patience)
 		err := result.decode(&opened)
 		if err == nil && (opened.Session == "" || opened.Next == 0) {
 			err = ErrBadReply.because("%s is not a Folkmoot server: check the endpoint", config.Endpoints[server])
@@ -255,15 +270,6 @@ func (s *Session) WaitForStateChange(ctx context.Context, from State) (State, er
 	}
 }
 
-// Close ends the session's contexts, watches and calls, and waits for its goroutines. That includes the
-// functions of a [Handler], which therefore must not call it. Then the cluster releases the grants and
-// deletes the ephemeral nodes. After an error, it does so when the session expires.
-func (s *Session) Close() error {
-	s.end(errClosed)
-	<-s.finished
-	return s.closeErr.plain()
-}
-
 func (s *Session) ended() *Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -281,40 +287,6 @@ func (s *Session) end(reason *Error) {
 		held.end(reason)
 	}
 	s.cancel()
-}
-
-// finish sends the close only when nothing relies on the session any more.
-func (s *Session) finish() {
-	<-s.ctx.Done()
-	s.tasks.Wait()
-	if s.ended() == errClosed && s.header != "" {
-		s.closeErr = s.sendClose()
-	}
-	s.requests.CloseIdleConnections()
-	s.heartbeats.CloseIdleConnections()
-	s.client.mu.Lock()
-	delete(s.client.sessions, s)
-	s.client.mu.Unlock()
-	close(s.finished)
-}
-
-func (s *Session) sendClose() *Error {
-	// After its timeout, the session ends without a close.
-	limit := min(s.timeout, s.client.config.RequestTimeout)
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
-	count := len(s.client.config.Endpoints)
-	var pause backoff
-	for server := s.currentLink().server; ; server = (server + 1) % count {
-		result := s.client.send(ctx, s.heartbeats, server, closing, min(limit/time.Duration(count), writePatience))
-		if result.err == nil || !result.err.Retryable && result.status != 0 {
-			return result.err
-		}
-		if !s.sleep(ctx, pause.next(retryPause)) {
-			return gaveUp(ctx.Err(), true, result.err)
-		}
-	}
 }
 
 // spawn runs a task for which Close waits. It returns false if the session has ended.
@@ -403,37 +375,4 @@ func (s *Session) noticeEnd(result response) {
 	if result.err != nil && result.err.Code == ErrSessionEnded && !result.isReply() {
 		s.end(ErrSessionEnded.because("the session has expired, with its grants: open another one"))
 	}
-}
-
-// at returns the context for a request without the session's header. If the request goes to the
-// session's server, it ends when the heartbeats give that server up.
-func (s *Session) at(ctx context.Context, server int) (context.Context, context.CancelFunc) {
-	if link := s.currentLink(); link.server == server {
-		return either(ctx, link.ctx)
-	}
-	return context.WithCancel(ctx)
-}
-
-// read tries one server after the other, beginning with the session's.
-func (s *Session) read(caller context.Context, path string, into any) *Error {
-	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
-	defer cancel()
-	var pause backoff
-	var last *Error
-	for server := s.currentLink().server; caller.Err() == nil && s.ctx.Err() == nil; {
-		attempt, cancel := s.at(ctx, server)
-		result := s.client.send(attempt, s.requests, server, request{method: "GET", path: path}, readPatience)
-		cancel()
-		if result.err == nil || !result.err.Retryable && result.status != 0 {
-			return result.decode(into)
-		}
-		if ctx.Err() == nil {
-			last = result.err
-		}
-		if !s.sleep(ctx, pause.next(retryPause)) {
-			return s.interrupted(ctx, last)
-		}
-		server = (server + 1) % len(s.client.config.Endpoints)
-	}
-	return s.interrupted(caller, last)
 }

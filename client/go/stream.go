@@ -31,16 +31,25 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 	servers := len(s.client.config.Endpoints)
 	var pause backoff
 	var compacted *Error
+	histories, patience := servers, s.patience(streamSilence)
+	if s.client.mayBeBalanced() {
+		histories = balancedAttempts
+	}
 	for server, tried := s.currentLink().server, 0; ; {
 		began := s.client.now()
 		attempt, cancel := s.accompany(ctx, server)
-		hasEvents, err := s.listen(attempt, server, events)
+		hasEvents, err := s.listen(attempt, server, events, patience.next)
 		cancel()
+		s.freshnessIn(ctx).interrupt(err)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if hasEvents {
-			compacted, tried = nil, 0
+		if s.client.mayBeBalanced() {
+			// The idle connections can lead to the same server.
+			s.requests.CloseIdleConnections()
+		}
+		if patience.record(err); hasEvents {
+			compacted, tried, patience = nil, 0, s.patience(streamSilence)
 			if began.until(s.client.now()) >= streamSteady {
 				pause = backoff{}
 			}
@@ -52,7 +61,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		}
 		// Another server can have a longer history.
 		if compacted != nil {
-			if tried++; tried == servers {
+			if tried++; tried == histories {
 				return compacted
 			}
 		}
@@ -95,11 +104,12 @@ func (s *Session) accompany(ctx context.Context, server int) (context.Context, c
 	return ctx, func() { cancel(nil) }
 }
 
-// listen reads the events of one connection until it fails.
-func (s *Session) listen(ctx context.Context, server int, events stream) (hasEvents bool, _ *Error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	silence := time.AfterFunc(streamSilence, cancel)
+// listen reads the events of one connection until it fails. patience limits the wait for its beginning.
+func (s *Session) listen(ctx context.Context, server int, events stream, patience time.Duration) (hasEvents bool, _ *Error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	fresh := s.freshnessIn(ctx)
+	silence := time.AfterFunc(patience, func() { cancel(errSilence) })
 	defer silence.Stop()
 	result, body := s.client.begin(ctx, s.requests, server, request{method: "GET", path: events.path()})
 	if body == nil {
@@ -124,6 +134,8 @@ func (s *Session) listen(ctx context.Context, server int, events stream) (hasEve
 			name = string(text)
 		case string(field) == "data":
 			data = text
+		case len(line) > 0 && len(field) == 0:
+			fresh.prolong()
 		case len(line) > 0 || name == "":
 		case name == "end":
 			if failure := errorIn(data); failure != nil {
@@ -145,6 +157,7 @@ type feed struct {
 	begun  signal
 	done   chan struct{}
 	err    *Error
+	fresh  *freshness
 }
 
 // start runs the task until the context or the session ends, or Close is called. It returns once the task
@@ -152,13 +165,17 @@ type feed struct {
 func (f *feed) start(ctx context.Context, s *Session, task func(context.Context) *Error, cleanUp func()) *Error {
 	open, cancel := context.WithCancel(s.ctx)
 	f.cancel, f.begun, f.done = cancel, newSignal(), make(chan struct{})
+	f.fresh = &freshness{session: s, confirmed: s.client.now()}
 	isStarted := s.spawn(func() {
 		defer cleanUp()
 		defer close(f.done)
 		both, stop := either(ctx, open)
 		defer stop()
 		defer cancel()
-		if f.err = task(both); f.err == nil && (ctx.Err() != nil || s.ctx.Err() != nil) {
+		if s.unsettled.wait(both) {
+			f.err = task(context.WithValue(both, freshnessKey{}, f.fresh))
+		}
+		if f.err == nil && (ctx.Err() != nil || s.ctx.Err() != nil) {
 			f.err = s.interrupted(ctx, nil)
 		}
 	})

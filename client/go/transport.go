@@ -35,6 +35,8 @@ type request struct {
 	// session and number are the headers of a session. They are omitted if they are zero.
 	session string
 	number  uint64
+	// onReply can be nil. It gets a write's reply before the next write is sent, and the result of its wait.
+	onReply func(response)
 }
 
 type response struct {
@@ -58,10 +60,18 @@ func (c *Client) newTransport() *http.Transport {
 	}
 	config.NextProtos = []string{"http/1.1"}
 	// Each request and stream has its own limit of silence, so keep-alives of TCP would only add packets.
-	dialer := &net.Dialer{Timeout: writePatience, KeepAlive: -1}
+	connect := (&net.Dialer{KeepAlive: -1}).DialContext
+	if c.config.DialContext != nil {
+		connect = c.config.DialContext
+	}
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, writePatience)
+		defer cancel()
+		return connect(ctx, network, address)
+	}
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         dialer.DialContext,
+		DialContext:         dial,
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: writePatience,
 		MaxIdleConnsPerHost: 32,
@@ -106,11 +116,14 @@ func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r r
 		return response{isSent: true, err: unreachable(endpoint, err)}, nil
 	}
 	if result.err = errorIn(result.body); result.err == nil {
-		result.err = ErrBadReply.because(
-			"%s has answered with status %d, but not as a Folkmoot server: check the endpoint", endpoint, result.status)
+		result.err = foreignError(endpoint, result.status)
 		// A proxy can have passed the request on before it has failed.
 		result.err.OutcomeUnknown = result.status >= 500 && r.number != 0
-		result.err.Retryable = result.status >= 500 || result.status == http.StatusTooManyRequests
+	}
+	// Behind a balancer, only a new connection leads to another server. Elsewhere, handshakes would add to
+	// an overload.
+	if result.isServerFailure() && (c.mayBeBalanced() || result.err.Code != ErrNoAnswer) {
+		via.CloseIdleConnections()
 	}
 	return result, nil
 }
@@ -139,20 +152,6 @@ func (c *Client) send(ctx context.Context, via *http.Transport, server int, r re
 		return response{isSent: true, err: unreachable(c.config.Endpoints[server], err)}
 	}
 	return result
-}
-
-func unreachable(endpoint string, err error) *Error {
-	failure := ErrNoServerReachable.because("%s does not answer: %w", endpoint, err)
-	failure.Retryable = true
-	if errors.As(err, new(tls.RecordHeaderError)) {
-		failure = ErrNoServerReachable.because("%s does not use TLS: check whether it needs http://", endpoint)
-	} else if strings.Contains(err.Error(), `malformed HTTP response "\x15\x03`) {
-		// These bytes begin an alert of TLS. net/http has no type for this error.
-		failure = ErrNoServerReachable.because("%s uses TLS: write https://", endpoint)
-	} else if errors.As(err, new(*tls.CertificateVerificationError)) {
-		failure = ErrNoServerReachable.because("%s is not trusted: pass its authority to ClusterTLS, or in FOLKMOOT_CA: %w", endpoint, err)
-	}
-	return failure
 }
 
 func errorIn(body []byte) *Error {

@@ -94,6 +94,7 @@ func (s *Session) watch(ctx context.Context, path string, o options, receive fun
 		return err
 	}
 	var changes []Change
+	fresh := s.freshnessIn(ctx)
 	resume := func() string {
 		// The chunks of a broken snapshot are useless: the next one has another zxid.
 		changes = nil
@@ -142,6 +143,11 @@ func (s *Session) watch(ctx context.Context, path string, o options, receive fun
 		}
 		if o.from != nil {
 			event.Zxid = max(event.Zxid, *o.from)
+		}
+		if name == "transaction" {
+			fresh.prolong()
+		} else {
+			fresh.confirm(watchQuiet)
 		}
 		receive(Event{Zxid: event.Zxid, Changes: changes, IsSnapshot: name == "snapshot"})
 		o.from, changes = &event.Zxid, nil

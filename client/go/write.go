@@ -9,9 +9,6 @@ import (
 	"time"
 )
 
-// pollPatience is the time for which one request waits for the result of a wait.
-const pollPatience = 20 * time.Second
-
 // write is a numbered write, which can outlive its caller: once it may have reached a server, it must be
 // repeated until it has a reply, because its number cannot be used for another one (rule R10).
 type write struct {
@@ -46,8 +43,10 @@ func (s *Session) write(ctx context.Context, r request, undo func(response)) res
 	w := &write{request: r, wanted: wanted, isWaiting: newSignal()}
 	// Without a buffer, exactly one side has the result.
 	results := make(chan response)
+	decided, decide := context.WithCancel(s.ctx)
 	isStarted := s.spawn(func() {
 		s.execute(w, func(result response) {
+			decide()
 			select {
 			case results <- result:
 			case <-wanted.Done():
@@ -75,6 +74,9 @@ func (s *Session) write(ctx context.Context, r request, undo func(response)) res
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	giveUp()
+	if w.mayHaveEffect && undo == nil {
+		s.unsettled.add(decided)
+	}
 	return response{isAbandoned: true, err: gaveUp(reason, w.mayHaveEffect && undo == nil, w.last)}
 }
 
@@ -96,6 +98,9 @@ func (s *Session) execute(w *write, deliver func(response)) {
 		// The wait can end with a grant before the cancellation arrives, so its result is still needed.
 		s.insist(s.ctx, newRequest("POST", path+"/cancel", object{}))
 		result, _ = s.poll(s.ctx, path)
+	}
+	if w.onReply != nil {
+		w.onReply(result)
 	}
 	deliver(result)
 	s.insist(s.ctx, newRequest("POST", "/v1/session/acknowledge", object{"waits": []uint64{waiting.Wait}}))
@@ -120,6 +125,7 @@ func (s *Session) exchange(w *write) response {
 	var pause backoff
 	// unserved is the refusal of a server whose release lacks the route.
 	var unserved *Error
+	patience := s.patience(writePatience)
 	for isUncertain := false; ; s.sleep(s.ctx, pause.next(retryPause)) {
 		if err := s.ended(); err != nil {
 			if isUncertain {
@@ -141,13 +147,17 @@ func (s *Session) exchange(w *write) response {
 			sent = newRequest("POST", "/v1/session/acknowledge", object{"waits": []uint64{}})
 			sent.number = w.number
 		}
-		result := s.attempt(s.ctx, sent, writePatience)
+		result := s.attempt(s.ctx, sent, patience.next)
+		patience.record(result.err)
 		if unserved != nil && (result.isReply() || result.err != nil && result.err.Code == ErrNumberReused) {
 			next++
 			return response{err: unserved.unknown()}
 		}
 		if result.isReply() {
 			next++
+			if w.onReply != nil {
+				w.onReply(result)
+			}
 			if errors.Is(result.err.plain(), ErrGuardFailed) {
 				s.beatNow.raise()
 			}
@@ -161,7 +171,10 @@ func (s *Session) exchange(w *write) response {
 			s.end(ErrSessionEnded.because("the session's writes are out of order: %s", err.Message))
 		case err.OutcomeUnknown || result.status == 0 && result.isSent:
 			isUncertain = true
-		case err.Retryable || result.status == 0 || err.Code == ErrSessionEnded:
+		case err.Retryable && result.status != 0:
+			// A balancer can have tried another server first, as nginx does with PUT and DELETE.
+			isUncertain = true
+		case result.status == 0 || err.Code == ErrSessionEnded:
 		case !isUncertain || err.Code == ErrBadRequest || err.Code == ErrTooLarge:
 			// No attempt has consumed the number: every server refuses a malformed request.
 			return result
@@ -171,30 +184,6 @@ func (s *Session) exchange(w *write) response {
 		w.mu.Lock()
 		w.mayHaveEffect, w.last = isUncertain, result.err
 		w.mu.Unlock()
-	}
-}
-
-// poll returns the result of a wait, or false if the context ends first.
-func (s *Session) poll(ctx context.Context, path string) (response, bool) {
-	r := request{method: "GET", path: fmt.Sprintf("%s?wait_ms=%d", path, pollPatience.Milliseconds())}
-	var pause backoff
-	for {
-		if err := s.ended(); err != nil {
-			return response{err: err.unknown()}, true
-		}
-		if ctx.Err() != nil {
-			return response{err: s.interrupted(ctx, nil)}, false
-		}
-		switch result := s.attempt(ctx, r, pollPatience+writePatience); {
-		case result.isReply():
-			return result, true
-		case result.status == http.StatusAccepted:
-			pause = backoff{}
-		case result.err != nil && result.err.Code == ErrUnknownWait:
-			return response{err: result.err.unknown()}, true
-		default:
-			s.sleep(ctx, pause.next(retryPause))
-		}
 	}
 }
 
@@ -217,44 +206,4 @@ func (s *Session) insist(wanted context.Context, r request) (result response) {
 			return result
 		}
 	}
-}
-
-// errand is work that continues when its callers give up.
-type errand struct {
-	once sync.Once
-	done chan struct{}
-	err  *Error
-}
-
-// start runs the work, unless an earlier call has done so.
-func (e *errand) start(s *Session, work func() *Error) {
-	e.once.Do(func() {
-		e.done = make(chan struct{})
-		if !s.spawn(func() { e.err = work(); close(e.done) }) {
-			e.err = s.ended()
-			close(e.done)
-		}
-	})
-}
-
-// wait returns the result of the work, which must have been started.
-func (e *errand) wait(ctx context.Context) *Error {
-	select {
-	case <-e.done:
-	case <-ctx.Done():
-	}
-	select {
-	case <-e.done:
-		return e.err
-	default:
-		return gaveUp(reasonOf(ctx), true, nil)
-	}
-}
-
-// run starts the work, and waits for at most the request timeout.
-func (e *errand) run(ctx context.Context, s *Session, work func() *Error) *Error {
-	e.start(s, work)
-	ctx, cancel := context.WithTimeout(ctx, s.client.config.RequestTimeout)
-	defer cancel()
-	return e.wait(ctx)
 }

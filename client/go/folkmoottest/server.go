@@ -161,11 +161,11 @@ func (s *Server) Session(t testing.TB) *folkmoot.Session {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = client.Close() })
 	session, err := client.NewSession(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = session.CloseNow() })
 	return session
 }
 

@@ -1,0 +1,121 @@
+package folkmoot
+
+import (
+	"context"
+	"time"
+)
+
+// Close hands the session's work over in order, and closes the session:
+//
+//  1. It ends the contexts of all partitions, and waits until their handlers have returned.
+//  2. It ends the contexts of all grants, and waits until their holders have released them. It skips a
+//     grant whose contexts and guard were never used.
+//  3. It ends all watches and calls. The cluster then releases the rest, and deletes the ephemeral nodes.
+//     After an error, it does so when the session expires.
+//
+// Guarded writes still succeed during the first two steps. Each of these ends with the lease at the latest,
+// within one session timeout. Close returns only after the functions of a [Handler], which therefore must
+// not call it.
+func (s *Session) Close() error {
+	s.beginClose()
+	<-s.finished
+	return s.closeErr.plain()
+}
+
+// CloseNow is like Close without the first two steps: all leases end immediately. Use it only if no
+// goroutine works under a grant, as at the end of a test.
+func (s *Session) CloseNow() error {
+	s.end(errClosed)
+	return s.Close()
+}
+
+func (s *Session) beginClose() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.isClosing {
+		return
+	}
+	s.isClosing = true
+	var handlers []<-chan struct{}
+	for owner := range s.owners {
+		owner.stopLocked(errClosed)
+		handlers = append(handlers, owner.done)
+	}
+	s.spawnLocked(func() {
+		s.awaitWork(handlers...)
+		s.awaitWork(s.stopGrants()...)
+		// The close would count as an attempt for an item that is on its way back.
+		ctx, cancel := context.WithTimeout(s.ctx, s.client.config.SessionTimeout/5)
+		defer cancel()
+		s.chores.wait(ctx)
+		s.end(errClosed)
+	})
+}
+
+// stopGrants ends the work under all grants, and returns the ends of those that are in use.
+func (s *Session) stopGrants() (leases []<-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopTaking(errClosed)
+	for _, grant := range s.grants {
+		if grant.work.end(errClosed); grant.isUsed.Load() {
+			leases = append(leases, grant.lease.Done())
+		}
+	}
+	return leases
+}
+
+// awaitWork waits until all channels are closed, or the present lease has ended. Heartbeats must no longer
+// extend the leases of that work.
+func (s *Session) awaitWork(ends ...<-chan struct{}) {
+	if len(ends) == 0 {
+		return
+	}
+	s.mu.Lock()
+	limit := s.holdLocked(Guard{}, s.until)
+	s.mu.Unlock()
+	for _, end := range ends {
+		select {
+		case <-end:
+		case <-limit.lease.Done():
+		case <-s.ctx.Done():
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.tenures, limit)
+}
+
+// finish sends the close only when nothing relies on the session any more.
+func (s *Session) finish() {
+	<-s.ctx.Done()
+	s.tasks.Wait()
+	if s.ended() == errClosed && s.header != "" {
+		s.closeErr = s.sendClose()
+	}
+	s.requests.CloseIdleConnections()
+	s.heartbeats.CloseIdleConnections()
+	s.client.mu.Lock()
+	delete(s.client.sessions, s)
+	s.client.mu.Unlock()
+	close(s.finished)
+}
+
+func (s *Session) sendClose() *Error {
+	// After its timeout, the session ends without a close.
+	limit := min(s.timeout, s.client.config.RequestTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
+	count := len(s.client.config.Endpoints)
+	var pause backoff
+	for server := s.currentLink().server; ; server = (server + 1) % count {
+		result := s.sendVital(ctx, server, closing, min(limit/time.Duration(count), writePatience))
+		if result.err == nil || !result.err.Retryable && result.status != 0 {
+			return result.err
+		}
+		if !s.sleep(ctx, pause.next(retryPause)) {
+			return gaveUp(ctx.Err(), true, result.err)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package folkmoot
+
+import (
+	"context"
+)
+
+// readsAtOnce limits the connections of a session's reads. Further ones wait for their turn.
+const readsAtOnce = 32
+
+// read is like fetch, but first waits for the writes whose callers got an unknown outcome.
+func (s *Session) read(caller context.Context, path string, into any) *Error {
+	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
+	defer cancel()
+	if !s.unsettled.wait(ctx) {
+		return s.interrupted(ctx, errUnsettled)
+	}
+	return s.fetch(ctx, path, nil).decode(into)
+}
+
+var errUnsettled = ErrNoAnswer.because("an earlier write of this session has no reply yet")
+
+// fetch tries one server after the other, beginning with the session's. It skips the responses for which
+// isOutdated, which can be nil, returns true.
+func (s *Session) fetch(caller context.Context, path string, isOutdated func(response) bool) response {
+	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
+	defer cancel()
+	var pause backoff
+	var last *Error
+	patience := s.patience(readPatience)
+	for server := s.currentLink().server; s.ctx.Err() == nil && deliver(ctx, s.readers, struct{}{}); {
+		attempt, cancel := s.at(ctx, server)
+		result := s.client.send(attempt, s.requests, server, request{method: "GET", path: path}, patience.next)
+		cancel()
+		<-s.readers
+		if result.err == nil || !result.err.Retryable && result.status != 0 {
+			if isOutdated == nil || !isOutdated(result) {
+				return result
+			}
+			// Behind a balancer, only a new connection leads to another server.
+			s.requests.CloseIdleConnections()
+			result.err = ErrNoAnswer.because("%s lags behind", s.client.config.Endpoints[server])
+		}
+		if patience.record(result.err); ctx.Err() == nil {
+			last = result.err
+		}
+		if !s.sleep(ctx, pause.next(retryPause)) {
+			break
+		}
+		server = (server + 1) % len(s.client.config.Endpoints)
+	}
+	return response{err: s.interrupted(ctx, last)}
+}
+
+// at returns the context for a request without the session's header. If the request goes to the
+// session's server, it ends when the heartbeats give that server up.
+func (s *Session) at(ctx context.Context, server int) (context.Context, context.CancelFunc) {
+	if link := s.currentLink(); link.server == server {
+		return either(ctx, link.ctx)
+	}
+	return context.WithCancel(ctx)
+}

@@ -1,0 +1,102 @@
+package folkmoot
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// pollPatience is the longest time for which one request waits for the result of a wait.
+	pollPatience = 20 * time.Second
+	// pollsAtOnce is the number of a session's waits that keep a connection. They are the oldest, which
+	// usually end first. The others check for their results from time to time.
+	pollsAtOnce = 64
+	// checkSpacing is the least average time between those checks in a session.
+	checkSpacing = 2 * time.Millisecond
+)
+
+// waitList has a channel for each wait, from the oldest on. The first pollsAtOnce are closed.
+type waitList struct {
+	mu     sync.Mutex
+	places []chan struct{}
+}
+
+func (l *waitList) enter() chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	place := make(chan struct{})
+	if l.places = append(l.places, place); len(l.places) <= pollsAtOnce {
+		close(place)
+	}
+	return place
+}
+
+func (l *waitList) leave(place chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.Index(l.places, place)
+	if l.places = slices.Delete(l.places, i, i+1); i < pollsAtOnce && len(l.places) >= pollsAtOnce {
+		close(l.places[pollsAtOnce-1])
+	}
+}
+
+func (l *waitList) checkPause() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return jitter(max(retryPause, time.Duration(len(l.places))*checkSpacing))
+}
+
+// poll returns the result of a wait, or false if the context ends first.
+func (s *Session) poll(ctx context.Context, path string) (response, bool) {
+	place := s.waits.enter()
+	defer s.waits.leave(place)
+	var pause backoff
+	patience := s.patience(writePatience)
+	for {
+		if err := s.ended(); err != nil {
+			return response{err: err.unknown()}, true
+		}
+		if ctx.Err() != nil {
+			return response{err: s.interrupted(ctx, nil)}, false
+		}
+		switch result := s.askForResult(ctx, path, place, patience.next); {
+		case result.isReply():
+			return result, true
+		case result.status == http.StatusAccepted:
+			pause = backoff{}
+			select {
+			case <-place:
+			case <-time.After(s.waits.checkPause()):
+			case <-ctx.Done():
+			case <-s.ctx.Done():
+			}
+		case result.err != nil && result.err.Code == ErrUnknownWait:
+			return response{err: result.err.unknown()}, true
+		default:
+			patience.record(result.err)
+			s.sleep(ctx, pause.next(retryPause))
+		}
+	}
+}
+
+func (s *Session) askForResult(ctx context.Context, path string, place chan struct{}, patience time.Duration) response {
+	var block time.Duration
+	select {
+	case <-place:
+		if block = pollPatience; s.client.mayBeBalanced() {
+			// The heartbeats do not show whether the server of this request hangs.
+			block = min(block, s.timeout/2)
+		}
+	default:
+		if !deliver(ctx, s.readers, struct{}{}) {
+			return response{err: s.interrupted(ctx, nil)}
+		}
+		defer func() { <-s.readers }()
+	}
+	r := request{method: "GET", path: fmt.Sprintf("%s?wait_ms=%d", path, block.Milliseconds())}
+	return s.attempt(ctx, r, block+patience)
+}
