@@ -2,11 +2,16 @@
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-pub(super) use folkmoot_admin::multi::{Guard, Guards, present};
-use serde::Deserialize;
+pub(super) use folkmoot_admin::multi::present;
+use folkmoot_proto::client::Guard;
+use serde::{Deserialize, Serialize};
 
 use super::error::ApiError;
 use super::input::Path;
+use super::numbers::Id;
+
+/// The beginning of the routes whose bodies are values, and not JSON.
+pub(super) const RAW: &str = "/v1/raw/";
 
 /// The path of a node, from the rest of the URL. The kernel checks it.
 pub(super) struct NodePath(pub(super) String);
@@ -42,6 +47,28 @@ pub(super) fn value(
     hex: Option<String>,
 ) -> Result<Option<Vec<u8>>, ApiError> {
     folkmoot_admin::multi::value(text, hex).map_err(ApiError::bad_request)
+}
+
+/// A guard of a write, or a grant in a heartbeat.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Grant {
+    pub(super) path: String,
+    pub(super) token: Id,
+}
+
+/// The field `guards` or `grants`.
+#[derive(Default, Deserialize)]
+pub(super) struct Guards(pub(super) Vec<Grant>);
+
+impl From<Guards> for Vec<Guard> {
+    fn from(guards: Guards) -> Self {
+        let convert = |Grant {
+                           path,
+                           token: Id(token),
+                       }| Guard { path, token };
+        guards.0.into_iter().map(convert).collect()
+    }
 }
 
 /// The query of a route without parameters. A condition there must not be ignored.

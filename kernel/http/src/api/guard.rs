@@ -10,10 +10,11 @@ use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use folkmoot_proto::access::BearerToken;
+use folkmoot_proto::limits::FRAME_BYTES_MAX;
 use folkmoot_server::Presented;
 use futures_util::StreamExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -21,11 +22,12 @@ use tokio::time::{Instant, timeout};
 
 use super::caller::{Caller, Callers};
 use super::error::ApiError;
+use super::fields::RAW;
 use crate::lock;
 use crate::serve::Peer;
 
-/// The size of a request's body.
-const BODY_BYTES_MAX: usize = 4 << 20;
+/// The size of a request's body: the largest transaction, in hexadecimal digits.
+const BODY_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// The size of all bodies that are being read or handled. A caller can use a quarter of it,
 /// and another one for heartbeats.
 pub(super) const BODIES_BYTES_MAX: usize = 64 << 20;
@@ -263,6 +265,10 @@ async fn read_body<'a>(
         let message = format!("the body has not arrived within {seconds} s: send it at once");
         Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "too-slow", message).retryable())
     })?;
+    // A form cannot have this method, and a script of another site needs the server's consent to it.
+    if parts.method == Method::PUT && parts.uri.path().starts_with(RAW) {
+        return Ok(read);
+    }
     // A form of another site cannot have this type, even in a browser that names no origin.
     let kind = text(parts, header::CONTENT_TYPE.as_str());
     let kind = kind.and_then(|kind| kind.split(';').next()).map(str::trim);
@@ -270,7 +276,8 @@ async fn read_body<'a>(
         false if !read.0.is_empty() => Err(ApiError::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "bad-request",
-            "the body must be JSON: send `Content-Type: application/json`, as `curl --json` does",
+            "the body must be JSON: send `Content-Type: application/json`, as `curl --json` does, \
+             or PUT a raw value to /v1/raw/PATH",
         )),
         _ => Ok(read),
     }

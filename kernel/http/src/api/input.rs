@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::ApiError;
+use super::numbers::to_json;
 
 /// The body of a request or a response. A request without a body has `{}`.
 #[derive(Debug)]
@@ -66,10 +67,10 @@ fn without_zero_fractions(json: &[u8]) -> Vec<u8> {
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        match serde_json::to_vec(&self.0) {
+        match to_json(&self.0) {
             Ok(mut body) => {
                 // For terminals.
-                body.push(b'\n');
+                body.push('\n');
                 ([(header::CONTENT_TYPE, "application/json")], body).into_response()
             }
             Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),

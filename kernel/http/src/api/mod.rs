@@ -3,14 +3,17 @@
 mod about;
 mod call;
 mod caller;
+mod compound;
 mod error;
 mod fields;
 mod guard;
 mod input;
 mod inspect;
+mod numbers;
 mod reads;
 mod replies;
 mod sessions;
+mod streams;
 mod watch;
 mod writes;
 

@@ -3,16 +3,17 @@
 use std::pin::pin;
 
 use axum::Router;
-use axum::response::Response;
+use axum::http::{HeaderValue, header};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use folkmoot_admin::nodes::{Children, Content, Data};
-use folkmoot_client::{ReadError, ReadRefusal, Session, Stat};
-use futures_util::{StreamExt as _, stream};
+use folkmoot_client::{Node, ReadError, ReadRefusal, Session, Stat};
+use futures_util::{StreamExt as _, future, stream};
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use super::error::ApiError;
-use super::fields::{NodePath, for_each_path};
+use super::fields::{NodePath, RAW, for_each_path};
 use super::input::Query;
 use super::replies::at;
 
@@ -22,11 +23,12 @@ const PAGE_MAX: u32 = 1000;
 const BEGINNING_BYTES: usize = 1024;
 /// Bytes of values after which a page ends. The kernel reads only whole values.
 const PAGE_VALUE_BYTES: u64 = 4 * 1024 * 1024;
-/// Reads of one page that are in progress at a time, so that the caller's other reads get a turn.
-const READS_AT_ONCE: usize = 64;
+/// Children of one page that are read at a time, so that the caller's other reads get a turn.
+const READS_AT_ONCE: usize = 32;
 
 pub(super) fn routes() -> Router {
     let nodes = for_each_path("/v1/nodes", get(node));
+    let nodes = nodes.route(&format!("{RAW}{{*path}}"), get(raw));
     nodes.merge(for_each_path("/v1/children", get(children)))
 }
 
@@ -61,10 +63,27 @@ struct Page<'a> {
 }
 
 #[derive(Serialize)]
-struct Child {
+struct Whole<'a> {
+    #[serde(flatten)]
+    content: Content<'a>,
+    #[serde(flatten)]
+    life: Option<Life>,
+}
+
+/// A time to live, and its end on the leader's wall clock.
+#[derive(Clone, Copy, Serialize)]
+struct Life {
+    ttl_ms: u64,
+    expires_ms: u64,
+}
+
+#[derive(Serialize)]
+pub(super) struct Child {
     name: String,
-    path: String,
-    stat: Stat,
+    pub(super) path: String,
+    pub(super) stat: Stat,
+    #[serde(flatten)]
+    life: Option<Life>,
     #[serde(flatten)]
     value: Option<Beginning>,
 }
@@ -93,9 +112,73 @@ async fn node(
     NodePath(path): NodePath,
     Query(read): Query<Read>,
 ) -> Result<Response, ApiError> {
-    let session = recent(&reader(&caller).await?, read.stale);
-    let node = session.get(&path).await?;
-    Ok(at(node.zxid, Content::new(&path, &node.data, node.stat)))
+    let (node, life) = read_node(&caller, &path, read.stale).await?;
+    let content = Content::new(&path, &node.data, node.stat);
+    Ok(at(node.zxid, Whole { content, life }))
+}
+
+async fn raw(
+    caller: Caller,
+    NodePath(path): NodePath,
+    Query(read): Query<Read>,
+) -> Result<Response, ApiError> {
+    let (Node { data, stat, zxid }, life) = read_node(&caller, &path, read.stale).await?;
+    // A browser must not render a value: its scripts would have the origin of the dashboard.
+    let download = [
+        (header::CONTENT_TYPE, "application/octet-stream"),
+        (header::CONTENT_DISPOSITION, "attachment"),
+    ];
+    let mut response = (download, data).into_response();
+    for (name, number) in [
+        ("folkmoot-zxid", Some(zxid.0)),
+        ("folkmoot-czxid", Some(stat.czxid.0)),
+        ("folkmoot-version", Some(stat.version)),
+        ("folkmoot-ttl-ms", life.map(|life| life.ttl_ms)),
+        ("folkmoot-expires-ms", life.map(|life| life.expires_ms)),
+    ] {
+        if let Some(number) = number {
+            response
+                .headers_mut()
+                .insert(name, HeaderValue::from(number));
+        }
+    }
+    Ok(response)
+}
+
+async fn read_node(
+    caller: &Caller,
+    path: &str,
+    stale: bool,
+) -> Result<(Node, Option<Life>), ApiError> {
+    let session = reader(caller).await?;
+    let mut node = recent(&session, stale).get(path).await?;
+    let (stat, life) = describe(&session, path).await?.unzip();
+    // A node that has expired in between must not look like a permanent one.
+    if stat.map(|stat| stat.mzxid) != Some(node.stat.mzxid) {
+        node = session.get(path).await?;
+    }
+    Ok((node, life.flatten()))
+}
+
+/// Returns the stat and the time to live of a node, if it exists.
+async fn describe(
+    session: &Session,
+    path: &str,
+) -> Result<Option<(Stat, Option<Life>)>, ReadError> {
+    let (ttls, stat) = future::join(session.ttls(path, false), session.exists(path)).await;
+    let Some(stat) = stat? else {
+        return Ok(None);
+    };
+    let ttl = match ttls {
+        // An identity sees the stats of some nodes that it may not read.
+        Err(ReadError::Refused(refusal)) if refusal.is_access_denied() => None,
+        ttls => ttls?.pop().filter(|ttl| ttl.czxid == stat.czxid),
+    };
+    let life = ttl.map(|ttl| Life {
+        ttl_ms: ttl.ttl_ms,
+        expires_ms: stat.mtime.0.saturating_add(ttl.ttl_ms),
+    });
+    Ok(Some((stat, life)))
 }
 
 async fn children(
@@ -134,7 +217,7 @@ async fn children(
 
 /// Returns the children that still exist. If their values are to be read, it shortens `names` to
 /// those that fit into a page.
-async fn stats(
+pub(super) async fn stats(
     session: &Session,
     parent: &str,
     names: &mut Vec<String>,
@@ -142,11 +225,12 @@ async fn stats(
 ) -> Result<Vec<Child>, ReadError> {
     let read = |name: String| async move {
         let path = format!("{}/{name}", parent.trim_end_matches('/'));
-        let stat = session.exists(&path).await?;
-        Ok::<_, ReadError>(stat.map(|stat| Child {
+        let found = describe(session, &path).await?;
+        Ok::<_, ReadError>(found.map(|(stat, life)| Child {
             name,
             path,
             stat,
+            life,
             value: None,
         }))
     };

@@ -83,7 +83,7 @@ pub(super) fn result(zxid: Zxid, reply: Reply) -> Response {
 }
 
 /// Returns the error for a refusal, with the facts on which a program can act.
-fn refused(refusal: Refusal) -> ApiError {
+pub(super) fn refused(refusal: Refusal) -> ApiError {
     use folkmoot_client::Refusal;
     let refusal = Refusal::from(refusal);
     let error = ApiError::from(refusal.clone());

@@ -1,27 +1,33 @@
 //! Writes of nodes, alone and in transactions.
 
+use std::str::FromStr;
+
 use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
-use axum::routing::post;
+use axum::routing::{post, put};
 use folkmoot_admin::Code;
-use folkmoot_admin::multi::{Multi, Step};
+use folkmoot_admin::multi::Step;
 use folkmoot_client::WriteError;
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{Operation, TreeOperation};
+use folkmoot_proto::client::{NodeKind, Operation, TreeOperation, WriteMode};
 use folkmoot_proto::reply::{Outcome, Reply};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
 
 use super::caller::Caller;
+use super::compound::Compound;
 use super::error::ApiError;
-use super::fields::{Guard, Guards, NoParameters, NodePath, for_each_path, present};
+use super::fields::{Grant, Guards, NoParameters, NodePath, RAW, for_each_path, present, value};
 use super::input::{Json, Query};
+use super::numbers::Id;
 use super::replies::respond;
 use super::sessions::Numbered;
 
 pub(super) fn routes() -> Router {
-    for_each_path("/v1/nodes", post(create).put(set).delete(delete)).route("/v1/multi", post(multi))
+    for_each_path("/v1/nodes", post(create).put(set).delete(delete))
+        .route(&format!("{RAW}{{*path}}"), put(set_raw))
+        .route("/v1/multi", post(multi))
 }
 
 #[derive(Deserialize)]
@@ -58,13 +64,75 @@ struct Set {
     guards: Guards,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Multi {
+    operations: Vec<Step>,
+    #[serde(default)]
+    guards: Guards,
+}
+
+/// The query of a write. It is parsed here, because `guard` can be repeated.
+#[derive(Default)]
+struct Parameters {
+    create: Option<bool>,
+    parents: Option<bool>,
+    recursive: Option<bool>,
+    remove_ttl: Option<bool>,
+    ttl_ms: Option<u64>,
+    version: Option<u64>,
+    guards: Guards,
+}
+
+type Pairs = Query<Vec<(String, String)>>;
+
+impl Parameters {
+    /// Refuses all but the `forms` of the route, because a condition must not be ignored.
+    fn parse(Query(pairs): Pairs, forms: &[&str]) -> Result<Self, ApiError> {
+        let mut parsed = Self::default();
+        for (key, text) in pairs {
+            let start = format!("{key}=");
+            let is_known = forms.iter().any(|form| form.starts_with(&start));
+            if !is_known || parsed.add(&key, &text).is_none() {
+                return Err(ApiError::bad_request(format!(
+                    "cannot use `{key}={text}`: this query takes `{}`, and only guards more than once",
+                    forms.join("`, `")
+                )));
+            }
+        }
+        Ok(parsed)
+    }
+
+    fn add(&mut self, key: &str, text: &str) -> Option<()> {
+        fn once<T: FromStr>(field: &mut Option<T>, text: &str) -> Option<()> {
+            field.replace(text.parse().ok()?).is_none().then_some(())
+        }
+        match key {
+            "create" => once(&mut self.create, text),
+            "parents" => once(&mut self.parents, text),
+            "recursive" => once(&mut self.recursive, text),
+            "remove_ttl" => once(&mut self.remove_ttl, text),
+            "ttl_ms" => once(&mut self.ttl_ms, text),
+            "version" => once(&mut self.version, text),
+            "guard" => {
+                let (path, token) = text.rsplit_once('=')?;
+                let (path, token) = (path.to_owned(), Id(Zxid(token.parse().ok()?)));
+                self.guards.0.push(Grant { path, token });
+                Some(())
+            }
+            _ => None,
+        }
+    }
+}
+
 async fn create(
     caller: Caller,
     numbered: Option<Numbered>,
     NodePath(path): NodePath,
-    _: Query<NoParameters>,
+    query: Pairs,
     Json(body): Json<Create>,
 ) -> Result<Response, ApiError> {
+    let query = Parameters::parse(query, &["parents=true"])?;
     let step = Step::Create {
         path,
         data: body.data,
@@ -74,26 +142,93 @@ async fn create(
         ttl_ms: body.ttl_ms,
     };
     let operation = step.operation().map_err(ApiError::bad_request)?;
-    write(&caller, numbered, operation.into(), body.guards).await
+    if query.parents != Some(true) {
+        return write(&caller, numbered, operation.into(), body.guards).await;
+    }
+    if body.ephemeral {
+        let text = "an ephemeral node cannot have `parents`: create its parent first";
+        return Err(Code::BadArguments.because(text).into());
+    }
+    let compound = Compound::begin(&caller, numbered, body.guards).await?;
+    compound.put(None, operation, true).await
 }
 
 async fn set(
     caller: Caller,
     numbered: Option<Numbered>,
     NodePath(path): NodePath,
-    _: Query<NoParameters>,
+    query: Pairs,
     Json(body): Json<Set>,
 ) -> Result<Response, ApiError> {
-    let step = Step::Set {
-        path,
-        data: body.data,
-        data_hex: body.data_hex,
-        version: body.version,
+    let query = Parameters::parse(query, &["create=true", "parents=true"])?;
+    let parameters = Parameters {
+        create: query.create.or(query.parents),
+        remove_ttl: Some(body.remove_ttl),
         ttl_ms: body.ttl_ms,
-        remove_ttl: body.remove_ttl,
+        version: body.version,
+        guards: body.guards,
+        ..query
     };
-    let operation = step.operation().map_err(ApiError::bad_request)?;
-    write(&caller, numbered, operation.into(), body.guards).await
+    let problem = "the request has no value: add `data` or `data_hex`";
+    let data = value(body.data, body.data_hex)?.ok_or_else(|| ApiError::bad_request(problem))?;
+    set_value(&caller, numbered, &path, data, parameters).await
+}
+
+async fn set_raw(
+    caller: Caller,
+    numbered: Option<Numbered>,
+    NodePath(path): NodePath,
+    query: Pairs,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let forms = [
+        "create=false",
+        "parents=false",
+        "ttl_ms=N",
+        "remove_ttl=true",
+        "version=N",
+        "guard=PATH=TOKEN",
+    ];
+    let mut query = Parameters::parse(query, &forms)?;
+    query.create = query.create.or(Some(query.version.is_none()));
+    query.parents = query.parents.or(Some(true));
+    // The guard has read the body, and checked its size.
+    let data = axum::body::to_bytes(body, usize::MAX).await;
+    let data = data.map_err(ApiError::bad_request)?;
+    set_value(&caller, numbered, &path, data.into(), query).await
+}
+
+async fn set_value(
+    caller: &Caller,
+    numbered: Option<Numbered>,
+    path: &str,
+    data: Vec<u8>,
+    parameters: Parameters,
+) -> Result<Response, ApiError> {
+    let (expected, ttl_ms, kind) = (parameters.version, parameters.ttl_ms, NodeKind::PERSISTENT);
+    let create = (parameters.create == Some(true)).then(|| match ttl_ms {
+        None => TreeOperation::create(path, data.clone(), kind),
+        Some(_) => TreeOperation::write(path, data.clone(), WriteMode::Create(kind), ttl_ms),
+    });
+    let set = match (ttl_ms, parameters.remove_ttl == Some(true)) {
+        (None, false) => TreeOperation::set(path, data, expected),
+        (Some(_), true) => {
+            let problem = "the request has both `ttl_ms` and `remove_ttl`: remove one";
+            return Err(ApiError::bad_request(problem));
+        }
+        _ => TreeOperation::write(path, data, WriteMode::Set { expected }, ttl_ms),
+    };
+    let Some(create) = create else {
+        return write(caller, numbered, set.into(), parameters.guards).await;
+    };
+    if expected.is_some() {
+        let text = "only an existing node has a `version`: remove it, or `create` and `parents`";
+        return Err(Code::BadArguments.because(text).into());
+    }
+    let compound = Compound::begin(caller, numbered, parameters.guards).await?;
+    compound
+        .put(Some(set), create, parameters.parents == Some(true))
+        .await
 }
 
 /// Takes the conditions from the query, because a proxy may drop the body of this method.
@@ -101,30 +236,21 @@ async fn delete(
     caller: Caller,
     numbered: Option<Numbered>,
     NodePath(path): NodePath,
-    Query(query): Query<Vec<(String, String)>>,
+    query: Pairs,
     body: Body,
 ) -> Result<Response, ApiError> {
-    const CONDITIONS: &str = "put `version=N` once, and `guard=PATH=TOKEN`, into the query";
     if body.into_data_stream().next().await.is_some() {
-        return Err(ApiError::bad_request(format!(
-            "DELETE takes no body: {CONDITIONS}"
-        )));
+        return Err(ApiError::bad_request(
+            "DELETE takes no body: put `version=N` and `guard=PATH=TOKEN` into the query",
+        ));
     }
-    let (mut version, mut guards) = (None, Guards::default());
-    for (key, text) in &query {
-        let invalid = || ApiError::bad_request(format!("cannot use `{key}={text}`: {CONDITIONS}"));
-        let number = |digits: &str| digits.parse::<u64>().map_err(|_| invalid());
-        match (key.as_str(), text.rsplit_once('=')) {
-            ("version", _) if version.is_none() => version = Some(number(text)?),
-            ("guard", Some((path, token))) => guards.0.push(Guard {
-                path: path.to_owned(),
-                token: Zxid(number(token)?),
-            }),
-            _ => return Err(invalid()),
-        }
+    let query = Parameters::parse(query, &["recursive=true", "version=N", "guard=PATH=TOKEN"])?;
+    if query.recursive == Some(true) {
+        let compound = Compound::begin(&caller, numbered, query.guards).await?;
+        return compound.delete(&path, query.version).await;
     }
-    let operation = TreeOperation::delete(path, version);
-    write(&caller, numbered, operation.into(), guards).await
+    let operation = TreeOperation::delete(path, query.version);
+    write(&caller, numbered, operation.into(), query.guards).await
 }
 
 async fn multi(

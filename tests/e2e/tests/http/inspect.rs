@@ -164,14 +164,29 @@ fn a_map_shows_where_each_partition_is_and_why_it_moves() {
     assert_eq!(*memberships, json!([{"group": "g", "member": "w2"}]));
 
     let partitions = one_by_one(&http, "/v1/groups/g/map?", "partitions");
-    assert_eq!(partitions, cli.ask(&words("partition map g"))["partitions"]);
+    let with_texts = |printed: &Value| {
+        let mut printed = printed.clone();
+        let range = &mut printed["key"]["range"];
+        for bound in ["first", "last"] {
+            if range[bound] != 0 {
+                range[format!("{bound}_text")] = json!(range[bound].to_string());
+            }
+        }
+        printed
+    };
+    let printed = cli.ask(&words("partition map g"));
+    let printed = printed["partitions"].as_array().unwrap().iter();
+    assert_eq!(partitions, Value::from_iter(printed.map(with_texts)));
     let moving = http.get("/v1/groups/g/map?moving=true&member=w2").ok();
     assert_eq!(moving["partitions"], json!([partitions[3]]));
     let cells = &http.get("/v1/groups/g/map/overview?cells=2").ok()["cells"];
     assert_eq!(column(cells, "/owned"), json!([3, 2]));
     assert_eq!(column(cells, "/target"), json!([null, "w2"]));
     let route = http.get("/v1/groups/g/route?key=user:17").ok();
-    assert_eq!(route, cli.ask(&words("partition route g user:17"))[0]);
+    assert_eq!(
+        route,
+        with_texts(&cli.ask(&words("partition route g user:17"))[0])
+    );
     let explained = http.get("/v1/groups/g/explain?partition=3").ok();
     for (pointer, part) in [
         ("/why_here/0", "w1 got it with token"),

@@ -165,7 +165,7 @@ fn large_slow_and_idle_requests_are_refused_while_others_are_served() {
     let slow_body = begin(&cluster, &format!("{json}content-length: 9\r\n\r\n{{"));
 
     let http = Http::of(&cluster, 1);
-    let largest = 4 << 20;
+    let largest = 10 << 20;
     http.send("GET", WHOAMI, json!("x".repeat(largest - 2)))
         .ok();
     let announced = format!("{json}content-length: {}\r\n\r\n", largest + 1);

@@ -35,6 +35,12 @@ fn writes_obey_versions_and_guards_and_read_like_the_command_line() {
     ] {
         let written = http.send(method, "/v1/nodes/ttl", body);
         assert_eq!(cli.ask(&["stat", "/ttl"])["ttl_ms"], ttl_ms, "{written:?}");
+        let page = http.get("/v1/children?stat=true&after=t").ok();
+        for node in [&http.get("/v1/nodes/ttl").ok(), &page["nodes"][0]] {
+            let changed = node["stat"]["mtime_ms"].as_u64().unwrap();
+            let end = json!(ttl_ms.as_u64().map(|ms| changed + ms));
+            assert_eq!((&node["ttl_ms"], &node["expires_ms"]), (&ttl_ms, &end));
+        }
     }
     cli.run_ok(&["delete", "/ttl"]);
 
@@ -159,6 +165,110 @@ fn pages_of_children_have_each_name_once_and_the_beginnings_of_values() {
     );
     assert_eq!(large["nodes"][3]["data"], value[..1023]);
     assert_eq!(large["nodes"][3]["truncated"], true);
+
+    // This takes two transactions.
+    let deleted = http.send("DELETE", "/v1/nodes/many?recursive=true", Value::Null);
+    assert_eq!(deleted.ok()["deleted"], 1002);
+    http.get("/v1/nodes/many").refused(404, "no-node");
+}
+
+#[test]
+fn a_put_creates_nodes_with_their_parents_and_a_delete_removes_their_subtree() {
+    let cluster = cluster(1);
+    let http = Http::of(&cluster, 1);
+    let send = |method: &str, rest: &str, body: Value| {
+        http.send(method, &format!("/v1/nodes/{rest}"), body)
+    };
+    let put = |rest: &str| send("PUT", rest, json!({"data": "x"}));
+    put("a").refused(404, "no-node");
+    put("a/b?create=true").refused(409, "no-parent");
+    let guarded =
+        |token: &Value| json!({"data": "", "guards": [{"path": "/a", "token": token.to_string()}]});
+    send("PUT", "a/b?parents=true", guarded(&json!(1))).refused(409, "guard-failed");
+    send("PUT", "a?create=true", json!({"data": "", "version": 0})).refused(400, "bad-arguments");
+    put(&format!("{}z?parents=true", "a/".repeat(129))).refused(413, "too-large");
+    http.get("/v1/nodes/a").refused(404, "no-node");
+    let created = put(&format!("{}z?parents=true", "a/".repeat(128))).ok();
+    send("PUT", "a/b?create=true", guarded(&created["zxid"])).ok();
+    let job = send("POST", "a/jobs/?parents=true", json!({"sequential": true}));
+    assert_eq!(job.ok()["path"], "/a/jobs/00000000000000000000");
+
+    let mut statuses = std::thread::scope(|scope| {
+        let puts = [(); 4].map(|()| scope.spawn(|| put("a/c/d?parents=true").status));
+        puts.map(|thread| thread.join().unwrap())
+    });
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 200, 200, 201]);
+
+    let opened = http
+        .send("POST", "/v1/sessions", json!({"timeout_ms": 300_000}))
+        .ok();
+    let numbered = http.with("folkmoot-session", opened["session"].as_str().unwrap());
+    let numbered = numbered.with("folkmoot-request", 1);
+    for (method, path) in [
+        ("PUT", "/v1/raw/a/c/d"),
+        ("DELETE", "/v1/nodes/a?recursive=true"),
+    ] {
+        numbered
+            .send(method, path, Value::Null)
+            .refused(400, "bad-arguments");
+    }
+    for _ in 0..2 {
+        let set = numbered.send("PUT", "/v1/raw/a/c/d?create=false", Value::Null);
+        assert_eq!(set.ok()["version"], 4);
+    }
+
+    let delete = |rest: &str| send("DELETE", rest, Value::Null);
+    delete("a").refused(409, "not-empty");
+    delete("?recursive=true").refused(409, "undeletable");
+    delete("a?recursive=true&version=1").refused(409, "bad-version");
+    delete("a?recursive=true&guard=/a=1").refused(409, "guard-failed");
+    assert_eq!(delete("a?recursive=true&version=0").ok()["deleted"], 134);
+    delete("a?recursive=true").refused(404, "no-node");
+}
+
+#[test]
+fn binary_values_pass_raw_and_in_a_transaction_but_not_from_other_sites() {
+    let cluster = cluster(1);
+    let http = Http::of(&cluster, 1);
+    let send = |http: &Http, method: &str, path: &str, body: &[u8]| {
+        let request = http.request(method, path, &Value::Null).body(body.to_vec());
+        RUNTIME.block_on(async { request.timeout(PATIENCE).send().await.unwrap() })
+    };
+    let (path, value) = ("/v1/raw/a/b", b"<script>\xff\0".as_slice());
+    let form = http.with("content-type", "application/x-www-form-urlencoded");
+    let foreign = form.with("sec-fetch-site", "cross-site");
+    assert_eq!(send(&foreign, "PUT", path, value).status(), 403);
+    assert_eq!(send(&form, "POST", "/v1/nodes/a", b"{}").status(), 415);
+    assert_eq!(
+        send(&form, "PUT", "/v1/raw/a/b?ttl_ms=600000", value).status(),
+        201
+    );
+    assert_eq!(
+        send(&form, "PUT", "/v1/raw/a/b?version=1", b"").status(),
+        409
+    );
+    let read = send(&http, "GET", path, b"");
+    for (name, expected) in [
+        ("content-type", "application/octet-stream"),
+        ("content-disposition", "attachment"),
+        ("x-content-type-options", "nosniff"),
+        ("folkmoot-version", "0"),
+        ("folkmoot-ttl-ms", "600000"),
+    ] {
+        assert_eq!(read.headers()[name], expected);
+    }
+    assert_eq!(RUNTIME.block_on(read.bytes()).unwrap(), value);
+
+    let set = |path: &str| json!({"op": "set", "path": path, "data_hex": "ff".repeat(1 << 20)});
+    http.send(
+        "POST",
+        "/v1/multi",
+        json!({"operations": [set("/a"), set("/a/b")]}),
+    )
+    .ok();
+    let read = RUNTIME.block_on(send(&http, "GET", path, b"").bytes());
+    assert!(read.unwrap() == vec![0xff_u8; 1 << 20]);
 }
 
 #[test]
@@ -192,6 +302,9 @@ fn a_token_reaches_only_its_subtree() {
         ("PUT", "nodes/teams/shop", json!({"data": ""})),
         ("POST", "nodes/teams/shop/a", json!({})),
         ("DELETE", "nodes/teams/shop", Value::Null),
+        ("DELETE", "nodes/teams?recursive=true", Value::Null),
+        ("GET", "raw/teams/shop", Value::Null),
+        ("PUT", "raw/teams/shop/a/b", Value::Null),
         ("POST", "call/teams/shop", json!({"operation": "read"})),
     ] {
         pay.send(method, &format!("/v1/{path}"), body)
@@ -200,6 +313,13 @@ fn a_token_reaches_only_its_subtree() {
         pay.send("PUT", "/v1/nodes/teams/pay", json!({"data": "own"}))
             .ok();
     }
+    pay.send("PUT", "/v1/raw/teams/pay/a/b", Value::Null).ok();
+    pay.send(
+        "DELETE",
+        "/v1/nodes/teams/pay/a?recursive=true",
+        Value::Null,
+    )
+    .ok();
     let refused = pay
         .send("POST", "/v1/multi", delete)
         .refused(409, "multi-refused");

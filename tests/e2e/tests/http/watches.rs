@@ -21,8 +21,12 @@ struct Event {
 impl Stream {
     /// Begins a watch, and repeats that while the server has no leader.
     fn open(http: &Http, watch: &str) -> Self {
+        Self::at(http, &format!("/v1/watch/{watch}"))
+    }
+
+    fn at(http: &Http, path: &str) -> Self {
         let attempt = || {
-            let request = http.request("GET", &format!("/v1/watch/{watch}"), &Value::Null);
+            let request = http.request("GET", path, &Value::Null);
             let response = RUNTIME.block_on(async { request.timeout(PATIENCE).send().await });
             let response = response.unwrap();
             if response.status() != 503 {
@@ -126,7 +130,12 @@ fn a_watch_resumes_on_a_server_that_is_behind_and_ends_on_one_that_is_cut_off() 
     assert_eq!(seen.last().unwrap().data, json!({}));
 
     let stream = Stream::open(&other, "a");
+    let of_map = "/v1/groups/g/map/events";
+    let map = Stream::at(&other, of_map);
     cluster.kill(leader);
+    // The server has a copy of the map, which may be outdated by now.
+    let late = other.request("GET", of_map, &Value::Null);
+    let late = RUNTIME.spawn(async { late.send().await });
     let request = other.request("PUT", "/v1/nodes/a", &json!({"data": "lost"}));
     let lost = RUNTIME.spawn(async { request.send().await?.text().await });
     // The write stays without a reply, and must not delay the reads that share its session.
@@ -143,6 +152,9 @@ fn a_watch_resumes_on_a_server_that_is_behind_and_ends_on_one_that_is_cut_off() 
     assert_eq!(flags, (&json!(true), &json!(false)), "{lost}");
     let end = stream.rest().pop().unwrap();
     assert_eq!(end.data["error"]["retryable"], true, "{end:?}");
+    let end = map.rest().pop().unwrap();
+    assert_eq!(end.data["error"]["code"], "no-leader", "{end:?}");
+    assert_eq!(RUNTIME.block_on(late).unwrap().unwrap().status(), 503);
 }
 
 #[test]

@@ -1,29 +1,17 @@
 //! Partition maps.
 
-use std::convert::Infallible;
-use std::time::Duration;
-
-use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse as _, Response};
 use folkmoot_admin::inspect::explain::{self, Explained};
 use folkmoot_admin::inspect::maps::{self, Filter, FullMap, Page, Routed};
 use folkmoot_admin::inspect::overview::{self, Overview};
-use folkmoot_client::{MapChanges, PartitionId, PluginInfo};
+use folkmoot_client::{PartitionId, PluginInfo};
 use folkmoot_server::MoveStep;
-use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-use tokio::time::{sleep, timeout};
 
 use super::{Count, Limit, copies};
 use crate::api::caller::Caller;
 use crate::api::error::ApiError;
 use crate::api::input::{Json, Path, Query};
-
-/// The shortest time between two events of a map that changes continuously.
-const EVENT_EVERY: Duration = Duration::from_millis(100);
-/// The longest silence of a stream, so that proxies keep it open.
-const COMMENT_EVERY: Duration = Duration::from_secs(10);
 
 /// The parameters of a page and of an overview.
 #[derive(Default, Deserialize)]
@@ -91,37 +79,6 @@ pub(super) async fn overview(
         overview::overview(full, plugins, &query.filter(), query.cells.0 as usize)
     });
     overview.await
-}
-
-pub(super) async fn events(
-    caller: Caller,
-    Path(group): Path<String>,
-) -> Result<Response, ApiError> {
-    let map = copies::map(&caller, &group).await?;
-    let first = stream::iter([changed(&map)]);
-    let later = stream::unfold(Some(map), |map| async move {
-        let mut map = map?;
-        sleep(EVENT_EVERY).await;
-        Some(match timeout(COMMENT_EVERY, map.changed()).await {
-            Ok(Ok(())) => (changed(&map), Some(map)),
-            Ok(Err(error)) => {
-                let data = json!({ "error": ApiError::from(error) }).to_string();
-                (Event::default().event("end").data(data), None)
-            }
-            Err(_) => (Event::default().comment(""), Some(map)),
-        })
-    });
-    let events = Sse::new(first.chain(later).map(Ok::<_, Infallible>));
-    // Without this header, nginx holds events back.
-    Ok(([("x-accel-buffering", "no")], events).into_response())
-}
-
-fn changed(map: &MapChanges) -> Event {
-    let position = map.read(|full| Some((full.through, full.layout)));
-    let (zxid, layout) = position.unwrap_or_default();
-    let data = json!({ "zxid": zxid, "layout": layout }).to_string();
-    let event = Event::default().event("changed");
-    event.id(zxid.to_string()).data(data)
 }
 
 #[derive(Deserialize)]

@@ -2,6 +2,7 @@
 //! command line prints too.
 
 mod copies;
+mod events;
 mod groups;
 mod maps;
 mod mounts;
@@ -30,7 +31,7 @@ pub(super) fn routes() -> Router {
         .route("/v1/groups/{group}", get(groups::get))
         .route("/v1/groups/{group}/map", get(maps::page))
         .route("/v1/groups/{group}/map/overview", get(maps::overview))
-        .route("/v1/groups/{group}/map/events", get(maps::events))
+        .route("/v1/groups/{group}/map/events", get(events::follow))
         .route("/v1/groups/{group}/route", get(maps::route))
         .route("/v1/groups/{group}/explain", get(maps::explain))
 }

@@ -5,8 +5,9 @@ use folkmoot_admin::Code;
 use folkmoot_proto::client::{AttachRefused, NotAdmitted};
 use folkmoot_relay::{Failure, Response, Unavailable};
 
-use super::heartbeat::Grant;
 use crate::api::error::ApiError;
+use crate::api::fields::Grant;
+use crate::api::numbers::Id;
 
 impl From<Failure> for ApiError {
     fn from(failure: Failure) -> Self {
@@ -82,7 +83,7 @@ fn unavailable(reason: Unavailable) -> ApiError {
             let revoked = demands.grants.into_iter();
             let revoked = revoked.map(|grant| Grant {
                 path: grant.path,
-                token: grant.token,
+                token: Id(grant.token),
             });
             error(Code::NotRenewed, problem)
                 .with("expiring", demands.expiring)

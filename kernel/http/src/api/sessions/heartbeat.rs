@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::failures;
 use super::headers::Held;
 use crate::api::error::ApiError;
-use crate::api::fields::NoParameters;
+use crate::api::fields::{Grant, Guards, NoParameters};
 use crate::api::input::{Json, Query};
+use crate::api::numbers::Id;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -18,7 +19,7 @@ pub(super) struct Heartbeat {
     #[serde(default)]
     members: Vec<Named>,
     #[serde(default)]
-    grants: Vec<Grant>,
+    grants: Guards,
 }
 
 #[derive(Deserialize)]
@@ -26,13 +27,6 @@ pub(super) struct Heartbeat {
 struct Named {
     group: String,
     member: String,
-}
-
-#[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Grant {
-    pub(super) path: String,
-    pub(super) token: Zxid,
 }
 
 #[derive(Serialize)]
@@ -116,16 +110,18 @@ pub(super) async fn heartbeat(
     Json(body): Json<Heartbeat>,
 ) -> Result<Json<Renewed>, ApiError> {
     let member = |Named { group, member: id }| Member { group, id };
-    let guard = |Grant { path, token }| Guard { path, token };
     let interests = Interests {
         members: body.members.into_iter().map(member).collect(),
-        grants: body.grants.into_iter().map(guard).collect(),
+        grants: body.grants.into(),
     };
     let renewal = match held.ask(Ask::Heartbeat(interests)).await? {
         Response::Renewed(renewal) => renewal,
         other => failures::unexpected(&other),
     };
-    let grant = |Guard { path, token }| Grant { path, token };
+    let grant = |Guard { path, token }| Grant {
+        path,
+        token: Id(token),
+    };
     Ok(Json(Renewed {
         lease: renewal.terms.into(),
         revoked: renewal.revoked.into_iter().map(grant).collect(),

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use axum::Router;
 use axum::response::Response;
 use axum::routing::{post, put};
-use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
-use folkmoot_proto::group_call::{Decline, DeclinePartitions};
+use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions};
 use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionLoad, PartitionReport};
 use folkmoot_relay::Ask;
 use serde::Deserialize;
@@ -19,6 +18,7 @@ use crate::api::caller::Caller;
 use crate::api::error::ApiError;
 use crate::api::fields::{NoParameters, present};
 use crate::api::input::{Json, Path, Query};
+use crate::api::numbers::Id;
 use crate::api::replies;
 use crate::api::writes::reply_of;
 
@@ -149,15 +149,15 @@ struct Reports {
 #[serde(deny_unknown_fields)]
 struct Ready {
     partition: PartitionId,
-    r#move: Zxid,
+    r#move: Id,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Released {
     partition: PartitionId,
-    r#move: Zxid,
-    token: Zxid,
+    r#move: Id,
+    token: Id,
 }
 
 async fn report(
@@ -168,12 +168,12 @@ async fn report(
 ) -> Result<Response, ApiError> {
     let ready = body.ready.iter().map(|of| PartitionReport::Ready {
         partition: of.partition,
-        movement: of.r#move,
+        movement: of.r#move.0,
     });
     let released = body.released.iter().map(|of| PartitionReport::Released {
         partition: of.partition,
-        movement: of.r#move,
-        token: of.token,
+        movement: of.r#move.0,
+        token: of.token.0,
     });
     let reports = ready.chain(released).collect();
     let operation = MapOperation::Report { member, reports };
@@ -184,7 +184,15 @@ async fn report(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Declines {
-    declines: Vec<Decline>,
+    declines: Vec<Declined>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Declined {
+    partition: PartitionId,
+    kind: DeclineKind,
+    token: Option<Id>,
 }
 
 async fn decline(
@@ -193,10 +201,15 @@ async fn decline(
     _: Query<NoParameters>,
     Json(Declines { declines }): Json<Declines>,
 ) -> Result<Response, ApiError> {
+    let declines = declines.into_iter().map(|of| Decline {
+        partition: of.partition,
+        kind: of.kind,
+        token: of.token.map(|token| token.0),
+    });
     let call = DeclinePartitions {
         group,
         member,
-        declines,
+        declines: declines.collect(),
     };
     let operation = KernelOperation::DeclinePartitions(call).into();
     numbered.respond(operation, Vec::new()).await
@@ -213,7 +226,7 @@ struct Loads {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct MemberLoad {
-    incarnation: Zxid,
+    incarnation: Id,
     load: u64,
 }
 
@@ -221,7 +234,7 @@ struct MemberLoad {
 #[serde(deny_unknown_fields)]
 struct Load {
     partition: PartitionId,
-    token: Zxid,
+    token: Id,
     load: u64,
 }
 
@@ -234,12 +247,12 @@ async fn loads(
 ) -> Result<Json<Empty>, ApiError> {
     let loads = body.loads.iter().map(|of| PartitionLoad {
         partition: of.partition,
-        token: of.token,
+        token: of.token.0,
         load: of.load,
     });
     let own = body
         .member
-        .map(|it| PartitionLoad::for_member(it.incarnation, it.load));
+        .map(|it| PartitionLoad::for_member(it.incarnation.0, it.load));
     let loads = loads.chain(own).collect();
     held.ask(Ask::Loads { group, loads }).await?;
     Ok(Json(Empty {}))

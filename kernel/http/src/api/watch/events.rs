@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use folkmoot_admin::Code;
 use folkmoot_admin::nodes::{At, Change, Changes};
 use folkmoot_client::{Stat, WatchEnd, WatchError};
-use folkmoot_proto::Zxid;
 use folkmoot_proto::client::ServerFrame;
 use serde::Serialize;
 
 use super::session::interrupted;
 use crate::api::error::ApiError;
+use crate::api::streams::{event, with_id};
 
 /// The least time between two events of progress. The kernel reports it with each heartbeat.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
@@ -48,11 +48,6 @@ struct Existing<'a> {
     node: Change<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stat: Option<Stat>,
-}
-
-#[derive(Serialize)]
-struct Failed<'a> {
-    error: &'a ApiError,
 }
 
 #[derive(Serialize)]
@@ -140,22 +135,4 @@ fn ended(reason: WatchEnd) -> ApiError {
         WatchEnd::SessionEnded => interrupted("its session has ended"),
         reason => WatchError::Ended(reason).into(),
     }
-}
-
-/// Returns the last event of a stream.
-pub(super) fn end(error: Option<&ApiError>) -> String {
-    match error {
-        Some(error) => event("end", &Failed { error }),
-        None => event("end", &Nothing {}),
-    }
-}
-
-fn with_id(name: &str, zxid: Zxid, facts: impl Serialize) -> String {
-    format!("id: {zxid}\n{}", event(name, &At { zxid, facts }))
-}
-
-fn event(name: &str, document: &impl Serialize) -> String {
-    // Only a key that is not text can fail. JSON escapes line breaks, so the data is one line.
-    let data = serde_json::to_string(document).unwrap_or_default();
-    format!("event: {name}\ndata: {data}\n\n")
 }

@@ -7,22 +7,20 @@
 mod events;
 mod session;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
-use axum::http::{HeaderMap, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::http::HeaderMap;
+use axum::response::Response;
 use axum::routing::get;
 use folkmoot_admin::Code;
 use folkmoot_client::{WatchEnd, WatchError};
 use folkmoot_proto::client::{ServerFrame, Watch, WatchScope};
 use folkmoot_proto::{WatchId, Zxid};
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream;
 use serde::Deserialize;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::events::{Events, Kind};
 use self::session::{WatchSession, interrupted};
@@ -30,11 +28,11 @@ use super::caller::Caller;
 use super::error::ApiError;
 use super::fields::{NodePath, for_each_path};
 use super::input::Query;
+use super::streams;
 
 /// The time within which a watch must have its first event.
 const BEGIN_WITHIN: Duration = Duration::from_secs(10);
-/// The silence after which a comment is sent. It keeps proxies from closing the connection, and
-/// fails if the reader has gone.
+/// The silence after which a comment is due.
 const COMMENT_AFTER: Duration = Duration::from_secs(15);
 /// The time after which a watch ends if its reader takes no event.
 const UNREAD_MAX: Duration = Duration::from_secs(30);
@@ -83,7 +81,7 @@ async fn watch(
     let from = last_event_id(&headers)?.or(options.from).map(Zxid);
     let watch = Watch {
         id: WatchId::ZERO.next(),
-        path,
+        path: path.clone(),
         scope: match options.scope {
             Scope::Node => WatchScope::Node,
             Scope::Children => WatchScope::Children,
@@ -94,26 +92,28 @@ async fn watch(
         with_data: options.data,
     };
     let (sink, mut events) = mpsc::channel(1);
-    tokio::spawn(serve(caller, watch, options, sink));
+    tokio::spawn(serve(caller.clone(), watch, options, sink));
     // Until the first event, a failure can still be the status of the response.
     let first = timeout(BEGIN_WITHIN, events.recv()).await.ok().flatten();
     let after = BEGIN_WITHIN;
     let first = first.ok_or(WatchError::TimedOut { after })??;
-    let rest = stream::unfold(events, |mut events| async {
-        let text = match timeout(COMMENT_AFTER, events.recv()).await {
-            Ok(event) => event?.unwrap_or_else(|error| events::end(Some(&error))),
-            Err(_) => ":\n\n".to_owned(),
+    let rest = stream::unfold(Some((caller, path, events)), |state| async move {
+        let (caller, path, mut events) = state?;
+        let comment = async {
+            sleep(COMMENT_AFTER).await;
+            streams::comment(&caller, &path).await
         };
-        Some((text, events))
+        let text = tokio::select! {
+            biased;
+            event = events.recv() => event?,
+            comment = comment => comment,
+        };
+        Some(match text {
+            Ok(text) => (text, Some((caller, path, events))),
+            Err(error) => (streams::end(Some(&error)), None),
+        })
     });
-    let texts = stream::iter([first]).chain(rest).map(Ok::<_, Infallible>);
-    let headers = [
-        (header::CONTENT_TYPE.as_str(), "text/event-stream"),
-        (header::CACHE_CONTROL.as_str(), "no-store"),
-        // Otherwise nginx holds events back until its buffer is full.
-        ("x-accel-buffering", "no"),
-    ];
-    Ok((headers, Body::from_stream(texts)).into_response())
+    Ok(streams::respond(first, rest))
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
@@ -135,7 +135,7 @@ async fn serve(caller: Caller, watch: Watch, options: Options, sink: Sink) {
         ended = run(&session, frames, watch, options, &sink) => ended,
     };
     let last = async move {
-        let last = ended.map(|()| events::end(None));
+        let last = ended.map(|()| streams::end(None));
         let _ = sink.send_timeout(last, UNREAD_MAX).await;
     };
     tokio::join!(last, session.close());

@@ -19,6 +19,7 @@ use super::BEGIN_WITHIN;
 use crate::api::caller::Caller;
 use crate::api::error::ApiError;
 use crate::api::sessions::{RelayHandle, random_secret, unexpected};
+use crate::api::streams::no_leader;
 
 /// The timeout of the session, unless the cluster's limits exclude it. A watch ends after two thirds
 /// of it without a leader, which is time enough for several elections.
@@ -152,9 +153,4 @@ pub(super) fn interrupted(reason: &str) -> ApiError {
     let message = format!("the watch was interrupted ({reason}): resume it, on any server");
     let code = Code::WatchEnded;
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code.name(), message).retryable()
-}
-
-fn no_leader() -> ApiError {
-    let message = "this server has no contact with a leader: watch on another one";
-    Code::NoLeader.because(message).into()
 }

@@ -1,0 +1,237 @@
+//! The writes whose operations depend on the tree: setting or creating a node, creating it with its
+//! parents, and deleting a subtree.
+//!
+//! They cannot have a number in a client's session. A number stands for one fixed transaction, and
+//! a repetition would find another tree.
+
+use axum::response::Response;
+use folkmoot_admin::{Code, Failure};
+use folkmoot_client::{ReadError, ReadRefusal, Session};
+use folkmoot_core::state::is_within;
+use folkmoot_proto::client::{Guard, NodeKind, Operation, TreeOperation};
+use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::{ErrorKind, Zxid};
+use serde::Serialize;
+
+use super::caller::Caller;
+use super::error::ApiError;
+use super::fields::Guards;
+use super::reads::stats;
+use super::replies::{at, refused, respond};
+use super::sessions::Numbered;
+use super::writes::reply_of;
+
+/// The attempts of a request that other clients can defeat by changing the tree.
+const ATTEMPTS_MAX: usize = 32;
+/// The parents that one request creates. The bytes of their paths grow with the square.
+const PARENTS_MAX: usize = 128;
+/// The deletions in a transaction. The leader executes that many within a few milliseconds.
+const DELETIONS_MAX: u32 = 1000;
+/// The bytes of paths after which a transaction is full. It then fits the lowest `txn_bytes_max`.
+const PATHS_BYTES: usize = 256 * 1024;
+
+/// Writes in the caller's shared session, each time with the guards of the request.
+pub(super) struct Compound {
+    session: Session,
+    guards: Vec<Guard>,
+}
+
+#[derive(Serialize)]
+struct Deleted<'a> {
+    path: &'a str,
+    deleted: usize,
+}
+
+impl Compound {
+    pub(super) async fn begin(
+        caller: &Caller,
+        numbered: Option<Numbered>,
+        guards: Guards,
+    ) -> Result<Self, ApiError> {
+        if numbered.is_some() {
+            let text = "a numbered write is one fixed transaction, so it cannot have `create`, \
+                        `parents` or `recursive`: set them to false, or omit the session's headers";
+            return Err(Code::BadArguments.because(text).into());
+        }
+        let (session, guards) = (caller.session().await?.unordered(), guards.into());
+        Ok(Self { session, guards })
+    }
+
+    async fn send(&self, operation: Operation) -> Result<(Zxid, Reply), ApiError> {
+        reply_of(
+            self.session
+                .request_with(operation, self.guards.clone())
+                .await,
+        )
+    }
+
+    /// Executes `set` if there is one and its node exists, and otherwise `create`. At most one
+    /// transaction takes effect, so a refusal leaves no parents behind.
+    pub(super) async fn put(
+        &self,
+        set: Option<TreeOperation>,
+        create: TreeOperation,
+        with_parents: bool,
+    ) -> Result<Response, ApiError> {
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(set) = &set {
+                let (zxid, reply) = self.send(set.clone().into()).await?;
+                if !matches!(reply, Err(Refusal::NoNode { .. })) {
+                    return Ok(respond(&set.clone().into(), None, zxid, reply));
+                }
+            }
+            let (zxid, reply) = match self.send(create.clone().into()).await? {
+                (_, Err(Refusal::NodeExists { .. })) if set.is_some() => continue,
+                (_, Err(Refusal::NoParent { .. })) if with_parents => {
+                    match self.create_with_parents(&create).await? {
+                        Some(created) => created,
+                        None => continue,
+                    }
+                }
+                replied => replied,
+            };
+            return Ok(respond(&create.into(), None, zxid, reply));
+        }
+        let path = create.path();
+        let text =
+            format!("other clients keep creating and deleting {path} or its parents: try again");
+        Err(ApiError::from(Code::NodeExists.because(text)).retryable())
+    }
+
+    /// Returns the reply to `create`, or `None` if other clients have changed the tree.
+    async fn create_with_parents(
+        &self,
+        create: &TreeOperation,
+    ) -> Result<Option<(Zxid, Reply)>, ApiError> {
+        let (mut operations, mut path) = (vec![create.clone()], create.path());
+        while let Some((parent, _)) = path.rsplit_once('/')
+            && !parent.is_empty()
+            && self.session.exists(parent).await?.is_none()
+        {
+            if operations.len() > PARENTS_MAX {
+                let text = format!(
+                    "more than {PARENTS_MAX} parents are missing: create the upper ones first"
+                );
+                return Err(Code::TooLarge.because(text).into());
+            }
+            operations.push(TreeOperation::create(parent, "", NodeKind::PERSISTENT));
+            path = parent;
+        }
+        operations.reverse();
+        match self.send(Operation::Multi(operations)).await? {
+            (zxid, Ok(Outcome::Multi(mut outcomes))) => {
+                Ok(outcomes.pop().map(|last| (zxid, Ok(Outcome::Tree(last)))))
+            }
+            (_, Err(refusal)) if has_cause(&refusal, ErrorKind::NodeExists) => Ok(None),
+            (_, Err(refusal)) if has_cause(&refusal, ErrorKind::NoParent) => Ok(None),
+            (_, Err(refusal)) => Err(operation_error(refusal)),
+            replied => Ok(Some(replied)),
+        }
+    }
+
+    /// Deletes a subtree from its leaves up, so that the rest is a valid tree at every moment.
+    pub(super) async fn delete(
+        &self,
+        path: &str,
+        version: Option<u64>,
+    ) -> Result<Response, ApiError> {
+        // The kernel thus checks the path and the right on the top, before anything is lost.
+        match self
+            .send(TreeOperation::delete(path, version).into())
+            .await?
+        {
+            (zxid, Ok(_)) => return Ok(at(zxid, Deleted { path, deleted: 1 })),
+            (_, Err(Refusal::NotEmpty { .. })) => {}
+            (_, Err(refusal)) => return Err(refused(refusal)),
+        }
+        for mount in self.session.mounts().await? {
+            let mount = &mount.path;
+            if is_within(mount, path) || is_within(path, mount) {
+                let text = format!(
+                    "the nodes of {mount} belong to its plugin: run `folkmoot mount remove {mount}` first"
+                );
+                return Err(Code::Undeletable.because(text).into());
+            }
+        }
+        let mut deleted = 0;
+        let result = self.delete_all(path, version, &mut deleted).await;
+        let zxid = result.map_err(|error| error.with("deleted", deleted))?;
+        Ok(at(zxid, Deleted { path, deleted }))
+    }
+
+    async fn delete_all(
+        &self,
+        top: &str,
+        version: Option<u64>,
+        deleted: &mut usize,
+    ) -> Result<Zxid, ApiError> {
+        let (mut limit, mut attempts) = (DELETIONS_MAX, 0);
+        while attempts < ATTEMPTS_MAX {
+            let deletions = self.next_deletions(top, limit).await?;
+            let Some(is_last) = deletions.last().map(|last| last.path() == top) else {
+                // Another client has deleted the rest.
+                return Ok(self.session.sync().await?);
+            };
+            let count = deletions.len();
+            let mut operations = vec![TreeOperation::check(top, version)];
+            operations.extend(deletions);
+            match self.send(Operation::Multi(operations)).await? {
+                (zxid, Ok(_)) => {
+                    *deleted += count;
+                    if is_last {
+                        return Ok(zxid);
+                    }
+                    limit = DELETIONS_MAX.min(2 * limit);
+                }
+                // Nodes expire, or others delete them too. A smaller transaction meets fewer of them.
+                (_, Err(refusal)) if has_cause(&refusal, ErrorKind::NoNode) => {
+                    limit = limit.div_ceil(2)
+                }
+                (_, Err(refusal)) if has_cause(&refusal, ErrorKind::NotEmpty) => attempts += 1,
+                (_, Err(refusal)) => return Err(operation_error(refusal)),
+            }
+        }
+        let text = format!("other clients keep creating nodes below {top}: stop them first");
+        Err(Code::NotEmpty.because(text).into())
+    }
+
+    /// Returns at most `limit` deletions, each node after its children. It reads pages, because a
+    /// snapshot would copy the whole subtree within this server's memory.
+    async fn next_deletions(&self, top: &str, limit: u32) -> Result<Vec<TreeOperation>, ReadError> {
+        let (mut deletions, mut bytes) = (Vec::new(), 0);
+        let mut stack = vec![(top.to_owned(), true)];
+        while deletions.len() < limit as usize
+            && bytes < PATHS_BYTES
+            && let Some((path, has_children)) = stack.pop()
+        {
+            if !has_children {
+                bytes += path.len();
+                deletions.push(TreeOperation::delete(path, None));
+                continue;
+            }
+            // If there are more children, the transaction is full before their parent's turn.
+            let mut names = match self.session.children_page(&path, None, limit).await {
+                Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => continue,
+                listed => listed?.names,
+            };
+            let children = stats(&self.session, &path, &mut names, false).await?;
+            stack.push((path, false));
+            for child in children {
+                stack.push((child.path, child.stat.num_children > 0));
+            }
+        }
+        Ok(deletions)
+    }
+}
+
+fn has_cause(refusal: &Refusal, cause: ErrorKind) -> bool {
+    matches!(refusal, Refusal::MultiRefused { code, .. } if code == cause.code())
+}
+
+/// Returns the refusal of a transaction as that of its operation: the client has sent no `multi`.
+fn operation_error(refusal: Refusal) -> ApiError {
+    match refusal {
+        Refusal::MultiRefused { reason, code, .. } => Failure::rejected(&code, reason).into(),
+        refusal => refused(refusal),
+    }
+}

@@ -1,0 +1,82 @@
+//! The stream that reports the changes of a partition map.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use folkmoot_client::{MapChanges, Zxid};
+use folkmoot_proto::group::GROUPS;
+use futures_util::stream;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::copies;
+use crate::api::caller::Caller;
+use crate::api::error::ApiError;
+use crate::api::input::{Path, Query};
+use crate::api::numbers::to_json;
+use crate::api::streams;
+
+/// The shortest time between two events of a map that changes continuously.
+const EVENT_EVERY: Duration = Duration::from_millis(100);
+/// The silence after which a comment is due.
+const COMMENT_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Deserialize)]
+pub(super) struct Options {
+    duration_ms: Option<u32>,
+}
+
+#[derive(Serialize)]
+struct Changed {
+    zxid: Zxid,
+    layout: Zxid,
+}
+
+pub(super) async fn follow(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(Options { duration_ms }): Query<Options>,
+) -> Result<Response, ApiError> {
+    let map = copies::map(&caller, &group).await?;
+    let path = format!("{GROUPS}/{group}");
+    // The session receives the changes of its maps before a reply that reflects them.
+    streams::catch_up(&caller, &path).await?;
+    let until = duration_ms.map(|ms| Instant::now() + Duration::from_millis(ms.into()));
+    let first = changed(&map);
+    let rest = stream::unfold(Some((caller, path, map)), move |state| async move {
+        let (caller, path, mut map) = state?;
+        let text = match until {
+            Some(until) => timeout_at(until, next(&caller, &path, &mut map)).await,
+            None => Ok(next(&caller, &path, &mut map).await),
+        };
+        Some(match text {
+            Ok(Ok(text)) => (text, Some((caller, path, map))),
+            Ok(Err(error)) => (streams::end(Some(&error)), None),
+            Err(_) => (streams::end(None), None),
+        })
+    });
+    Ok(streams::respond(first, rest))
+}
+
+/// Waits for the next event or comment.
+async fn next(caller: &Caller, path: &str, map: &mut MapChanges) -> Result<String, ApiError> {
+    sleep(EVENT_EVERY).await;
+    let comment = async {
+        sleep(COMMENT_AFTER).await;
+        streams::comment(caller, path).await
+    };
+    tokio::select! {
+        // A comment must not overtake a change.
+        biased;
+        result = map.changed() => result?,
+        comment = comment => return comment,
+    }
+    Ok(changed(map))
+}
+
+fn changed(map: &MapChanges) -> String {
+    let position = map.read(|full| Some((full.through, full.layout)));
+    let (zxid, layout) = position.unwrap_or_default();
+    let data = to_json(&Changed { zxid, layout }).unwrap_or_default();
+    format!("event: changed\nid: {zxid}\ndata: {data}\n\n")
+}
