@@ -181,6 +181,19 @@ test('the command that deletes a node spares a later one with the same path', as
   await assert.rejects(cluster.shell(command), ({ stderr }) => stderr.includes('guard'));
 });
 
+test('a node shows its time to live, and its commands have a large token exactly', async () => {
+  await cluster.run('put', '/brief', 'on', '--ttl', '10m');
+  const token = String(2n ** 61n + 1n);
+  await page.route('**/v1/nodes/brief*', async (route) => {
+    const text = await (await route.fetch()).text();
+    await route.fulfill({ body: text.replace(/"czxid":\d+/, `"czxid":${token},"czxid_text":"${token}"`) });
+  });
+  await visit(page, '#/nodes/brief');
+  for (const fact of ['With a time to live of 10', 'Expires', `/brief=${token}`])
+    await shows(page.locator('main'), fact);
+  await page.unrouteAll({ behavior: 'wait' });
+});
+
 test('a queue shows its ready, delayed and dead items', async () => {
   await cluster.run('mount', 'add', '/jobs', 'queue');
   const put = (name, items, more) => cluster.run('call', '/jobs', 'put', JSON.stringify({ name, items, ...more }));

@@ -1,5 +1,8 @@
 // The fields of the API's documents that the dashboard reads. `../openapi` describes them.
 
+/** A zxid, a token or the id of a session. It is text if a number would be rounded. */
+export type Id = number | string;
+
 /** `next` is the `after` of the following page. */
 export interface Paged<Cursor> {
   next: Cursor | null;
@@ -37,7 +40,7 @@ export interface Report {
   term: number;
   commit_index: number;
   applied_index: number;
-  applied_zxid: number;
+  applied_zxid: Id;
   state_hash: string;
   sessions: number;
   nodes: number;
@@ -64,7 +67,7 @@ export interface Process {
 }
 
 export interface Session extends Process {
-  id: number;
+  id: Id;
   identity: string | null;
   server: number;
   timeout_ms: number;
@@ -81,7 +84,7 @@ export interface OpenSession extends Session {
 
 export interface EndedSession extends Session {
   ended: number;
-  zxid: number;
+  zxid: Id;
   cause: string;
   explanation: string;
   paths: string[];
@@ -91,7 +94,7 @@ export interface SessionNode {
   path: string;
   mount: string;
   name: string | null;
-  token: number;
+  token: Id;
   ctime_ms: number;
 }
 
@@ -121,9 +124,9 @@ export interface MountTables extends Paged<string> {
 }
 
 export interface FormerHolder {
-  token: number;
+  token: Id;
   path: string;
-  session: number;
+  session: Id;
   identity: string | null;
   process: Process | null;
   since_ms: number;
@@ -141,9 +144,9 @@ export interface MountTable extends Paged<string> {
 export interface MountRow {
   path: string;
   name: unknown;
-  token: number;
+  token: Id;
   ctime_ms: number;
-  session: number | null;
+  session: Id | null;
   identity: string | null;
   process: Process | null;
   revoked: boolean;
@@ -211,7 +214,7 @@ export interface Member {
   state: string;
   since: number;
   why: string;
-  session: number | null;
+  session: Id | null;
   draining: boolean;
   healthy: boolean;
   zone: string;
@@ -222,9 +225,9 @@ export interface Member {
 export interface Partition {
   partition: number;
   key: { name?: string };
-  owner: { member: string; token: number; lives: boolean } | null;
+  owner: { member: string; token: Id; lives: boolean } | null;
   replicas: { member: string; ready: boolean; lives: boolean }[];
-  movement: { id: number; phase: string; target: string[]; reason: string } | null;
+  movement: { id: Id; phase: string; target: string[]; reason: string } | null;
   why: string;
   weights: number[];
   move_cost: number;
@@ -236,8 +239,8 @@ export interface Partition {
 
 export interface MapPage extends Paged<number> {
   group: string;
-  zxid: number;
-  members: { id: string; zone: string; incarnation: number | null }[];
+  zxid: Id;
+  members: { id: string; zone: string; incarnation: Id | null }[];
   partitions: Partition[];
   total: number;
 }
@@ -257,7 +260,7 @@ export interface Explanation {
 }
 
 export interface MoveStep {
-  zxid: number;
+  zxid: Id;
   at_ms: number;
   step: string;
   from: string | null;
@@ -267,12 +270,12 @@ export interface MoveStep {
 }
 
 export interface Stat {
-  czxid: number;
-  mzxid: number;
+  czxid: Id;
+  mzxid: Id;
   ctime_ms: number;
   mtime_ms: number;
   version: number;
-  ephemeral_owner: number | null;
+  ephemeral_owner: Id | null;
   num_children: number;
   data_length: number;
 }
@@ -281,6 +284,8 @@ export interface Node {
   data?: string;
   data_hex?: string;
   stat: Stat;
+  ttl_ms?: number;
+  expires_ms?: number;
 }
 
 export interface Children extends Paged<string> {

@@ -57,7 +57,7 @@ const escaped = (/** @type {string} */ character) => `\\u{${character.charCodeAt
 /** @param {Child} text */
 export const faint = (text) => h('span.faint', {}, text);
 
-/** @param {number | null | undefined} id */
+/** @param {import('./api.js').Id | null | undefined} id */
 export const sessionLink = (id) => (id ? link(page(['sessions', id]), `session\u00a0${id}`) : null);
 
 /**

@@ -21,6 +21,8 @@ const TIMEOUT_MS = 20_000;
 const KEEP_MS = 30_000;
 /** Several clusters can share the origin of a proxy. */
 const TOKEN = `folkmoot-token ${location.pathname}`;
+/** The keys with the type `Id`. */
+const IDS = /^(.*zxid|id|token|session|incarnation|ephemeral_owner|next)$/;
 
 /** @type {Map<string, Entry>} */
 const entries = new Map();
@@ -133,6 +135,18 @@ async function load(url, entry) {
 export const canPass = ({ status }) => status === 0 || status === 429 || status >= 500;
 
 /**
+ * Replaces a rounded id by its text. A command or a link would otherwise name another grant or session.
+ * @this {Record<string, unknown>}
+ * @param {string} key
+ * @param {unknown} value
+ */
+function exact(key, value) {
+  const isRounded = (/** @type {unknown} */ value) => Number(value) > Number.MAX_SAFE_INTEGER;
+  if (key.endsWith('_text') && typeof value === 'string' && isRounded(value)) return undefined;
+  return typeof value === 'number' && isRounded(value) && IDS.test(key) ? (this[`${key}_text`] ?? value) : value;
+}
+
+/**
  * @param {string} url
  * @param {AbortSignal} signal
  * @returns {Promise<{data?: unknown, failure?: Failure}>}
@@ -145,7 +159,7 @@ async function get(url, signal) {
     // The header has whole seconds, so a small difference says nothing.
     const ahead = Date.parse(response.headers.get('date') ?? '') + 500 - Date.now();
     if (Math.abs(ahead - aheadMs) > 2000) aheadMs = ahead;
-    if (response.ok) return { data: await response.json() };
+    if (response.ok) return { data: JSON.parse(await response.text(), exact) };
     const { error } = await response.json().catch(() => ({}));
     if (error?.code) return { failure: { status: response.status, code: error.code, message: error.message } };
     return { failure: { status: 0, code: 'proxy', message: `a proxy answered with status ${response.status}` } };

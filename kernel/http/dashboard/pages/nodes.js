@@ -2,7 +2,7 @@
 
 import { read } from '../documents.js';
 import { h } from '../dom.js';
-import { bytes, count, number, shortened } from '../format.js';
+import { bytes, count, duration, number, shortened, utc } from '../format.js';
 import {
   ROWS,
   actions,
@@ -23,6 +23,7 @@ import {
 } from '../parts.js';
 import { here, names, page } from '../route.js';
 import { folkmoot, quote } from '../shell.js';
+import { now } from '../store.js';
 import { GRANTS } from './recipes.js';
 
 /** @import { Node } from '../api.js' */
@@ -60,6 +61,7 @@ export function nodes({ parts, query }) {
                   (data || data_hex) && faint(data ? name(shortened(data.replace(/\s+/g, ' '), 44)) : 'binary'),
               ],
               ['Ephemeral', ({ stat }) => sessionLink(stat.ephemeral_owner)],
+              ['Expires', expiry],
               ['Children', ({ stat }) => stat.num_children || null, 'number'],
               ['Size', ({ stat }) => stat.data_length > 0 && bytes(stat.data_length), 'number'],
               ['Changed', ({ stat }) => age(stat.mtime_ms), 'number'],
@@ -84,7 +86,7 @@ export function nodes({ parts, query }) {
         ]
       : loaded(node, (node) => [
           (node.stat.num_children > 0 || parts.length === 0) && list(),
-          node.stat.czxid > 0 && h('div.beside', {}, value(node), about(node)),
+          node.stat.czxid !== 0 && h('div.beside', {}, value(node), about(node)),
           actions([
             node.stat.data_length > 0 && ['Print its value.', folkmoot('get', [path])],
             ['Follow its changes, and those below it.', folkmoot('watch', [path], '--recursive')],
@@ -137,12 +139,27 @@ function value({ data, data_hex, stat }) {
 }
 
 /** @param {Node} node */
-const about = ({ stat }) =>
-  section(
+function expiry({ stat, expires_ms }) {
+  if (!expires_ms) return null;
+  if (stat.num_children > 0) return 'not while it has children';
+  return h('time', { title: utc(expires_ms) }, expires_ms > now() ? `in ${duration(expires_ms - now())}` : 'now');
+}
+
+/** @param {Node} node */
+function kind({ stat, ttl_ms }) {
+  if (stat.ephemeral_owner) return ['Ephemeral: it ends with ', sessionLink(stat.ephemeral_owner)];
+  return ttl_ms ? `With a time to live of ${duration(ttl_ms)}` : 'Persistent';
+}
+
+/** @param {Node} node */
+function about(node) {
+  const { stat } = node;
+  return section(
     'Node',
     null,
     facts([
-      ['Kind', stat.ephemeral_owner ? ['Ephemeral: it ends with ', sessionLink(stat.ephemeral_owner)] : 'Persistent'],
+      ['Kind', kind(node)],
+      ['Expires', expiry(node)],
       ['Version', number(stat.version)],
       ['Created', moment(stat.ctime_ms)],
       ['Changed', stat.version > 0 && moment(stat.mtime_ms)],
@@ -156,3 +173,4 @@ const about = ({ stat }) =>
       ],
     ]),
   );
+}

@@ -98,7 +98,7 @@ export function queue(mount, own, trail, waiting) {
   // Nodes have a name with slashes in another form.
   const stored = own.includes('/') ? `#${own.replaceAll('%', '%25').replaceAll('~', '%7E').replaceAll('/', '~')}` : own;
   const hidden = (all?.nodes ?? []).filter((node) => node.data?.startsWith(`{"queue":${JSON.stringify(stored)},`));
-  const worker = (/** @type {{name: string}} */ node) => Number(node.name.split('#')[1]);
+  const worker = (/** @type {{name: string}} */ node) => node.name.split('#')[1]?.replace(/^0+/, '');
   const item = (/** @type {{data?: string}} */ node) => parts(/,"item":(.*)\}$/s.exec(node.data ?? '')?.[1]);
   const delivered = hidden.filter(worker).length;
   const atLeast = isWhole ? '' : 'At least ';

@@ -95,7 +95,7 @@ function list(query) {
   const q = query.get('q');
   // A search must find a session however it has ended.
   const isAll = query.has('closed') ? query.get('closed') === 'true' : Boolean(q);
-  const nothing = (/** @type {number | null} */ next, /** @type {string} */ title, /** @type {string} */ text) =>
+  const nothing = (/** @type {unknown} */ next, /** @type {string} */ title, /** @type {string} */ text) =>
     next !== null
       ? empty('None so far', 'The search continues on the next page.')
       : q
