@@ -115,4 +115,6 @@ def valid_request_is_read(context, response, case):
     """The kernel can refuse a request that matches the document, but the API must understand it."""
     if response.status_code == 400 and case.meta and case.meta.generation.mode.is_positive:
         error = response.json()["error"]
-        assert error["code"] != "bad-request", error["message"]
+        # A schema cannot say that two parameters of a query exclude each other.
+        is_excluded = "ttl_ms" in (case.query or {}) and "both `ttl_ms`" in error["message"]
+        assert error["code"] != "bad-request" or is_excluded, error["message"]
