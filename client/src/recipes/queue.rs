@@ -1,9 +1,10 @@
 //! Work queues, which use the standard plugin `queue`.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{Guard, Operation};
+use folkmoot_proto::client::Guard;
 use folkmoot_proto::released::Refusal;
 use folkmoot_proto::reply::Outcome;
 use serde::Serialize;
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::error::{CallError, WriteError};
 use crate::plugins::call::{json, parse};
-use crate::recipes::grant::{Grant, invoke, pause_before_repeat, release_again, within};
+use crate::recipes::grant::{Grant, invoke, pause_before_repeat, within};
 use crate::session::Session;
 use crate::session::driver::Command;
 use crate::session::multi::{Multi, MultiResult};
@@ -38,6 +39,7 @@ pub struct Queue {
     session: Session,
     mount: String,
     name: String,
+    ack_timeout: Option<Duration>,
 }
 
 /// How items are put into a [`Queue`].
@@ -64,6 +66,8 @@ struct Take<'a> {
     wait_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ack: Option<&'a Grant>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout_ms: Option<u64>,
 }
 
 #[derive(serde::Deserialize)]
@@ -87,7 +91,16 @@ impl Queue {
             session: session.clone(),
             mount: mount.to_owned(),
             name: name.to_owned(),
+            ack_timeout: None,
         }
+    }
+
+    /// Sets the time after which an item that this handle has taken is delivered again, unless it is
+    /// acknowledged. The default is the `timeout_ms` of the mount.
+    #[must_use]
+    pub fn with_ack_timeout(mut self, timeout: Duration) -> Self {
+        self.ack_timeout = Some(timeout);
+        self
     }
 
     /// Adds an item to the end of the queue. It can be anything that JSON can represent.
@@ -131,7 +144,7 @@ impl Queue {
     /// Waits for an item, without a time limit.
     ///
     /// Cancel safe: if the future is dropped, the request is cancelled, and an item that was
-    /// delivered in the meantime is given back.
+    /// delivered in the meantime is given back. That delivery does not count as an attempt.
     ///
     /// # Errors
     ///
@@ -206,6 +219,7 @@ impl Queue {
             max,
             wait_ms,
             ack,
+            timeout_ms: self.ack_timeout.map(millis),
         });
         // This must not hold a handle of the session, which would keep the session's task alive.
         let mount = self.mount.clone();
@@ -213,7 +227,9 @@ impl Queue {
             let Ok((_, Outcome::Invoked(reply))) = result else {
                 return None;
             };
-            give_all_back(mount, parse::<Deliveries>(&reply).ok()?.deliveries)
+            let deliveries = parse::<Deliveries>(&reply).ok()?.deliveries.into_iter();
+            let grants = deliveries.map(|Delivered { token, guard, .. }| Grant { token, guard });
+            give_all_back(mount, "return", grants.collect(), Duration::ZERO)
         });
         let operation = invoke(&self.mount, "take", take);
         let mut call = self.session.submit_call(operation, Some(give_back)).await?;
@@ -229,18 +245,31 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn release_of(mount: &str, grant: &Grant) -> Operation {
-    invoke(mount, "release", json(grant))
-}
-
-/// Returns the requests that give back what a dropped future was granted, one after the other. If
-/// one fails, its item is delivered again after its timeout.
-fn give_all_back(mount: String, mut deliveries: Vec<Delivered>) -> Option<FollowUp> {
-    let Delivered { token, guard, .. } = deliveries.pop()?;
+/// Returns the requests that give deliveries back with this operation, one after the other.
+fn give_all_back(
+    mount: String,
+    operation: &'static str,
+    mut grants: Vec<Grant>,
+    after: Duration,
+) -> Option<FollowUp> {
     Some(FollowUp {
-        after: Duration::ZERO,
-        operation: release_of(&mount, &Grant { token, guard }),
-        on_abandoned: Box::new(move |_| give_all_back(mount, deliveries)),
+        after,
+        operation: invoke(&mount, operation, json(grants.last()?)),
+        on_abandoned: Box::new(move |result| {
+            let error = result.map_err(CallError::from).err();
+            // Earlier versions of the plugin lack `return`.
+            if let Some(CallError::Rejected { code, .. }) = &error
+                && code == "unknown-operation"
+                && operation == "return"
+            {
+                return give_all_back(mount, "release", grants, Duration::ZERO);
+            }
+            let pause = error.as_ref().and_then(pause_before_repeat);
+            if pause.is_none() {
+                grants.pop();
+            }
+            give_all_back(mount, operation, grants, pause.unwrap_or_default())
+        }),
     })
 }
 
@@ -262,6 +291,7 @@ pub struct Delivery {
     grant: Grant,
     attempt: u32,
     ended: bool,
+    is_seen: AtomicBool,
 }
 
 impl Delivery {
@@ -278,7 +308,15 @@ impl Delivery {
             grant: Grant { token, guard },
             attempt,
             ended: false,
+            is_seen: AtomicBool::new(true),
         }
+    }
+
+    /// Sets whether the program has got this delivery, so that a drop counts as an attempt. A binding
+    /// for another language holds deliveries before its program does.
+    #[doc(hidden)]
+    pub fn set_seen(&self, is_seen: bool) {
+        self.is_seen.store(is_seen, Ordering::Relaxed);
     }
 
     /// Returns the item.
@@ -442,10 +480,17 @@ impl Drop for Delivery {
         if self.ended {
             return;
         }
-        let operation = release_of(&self.queue.mount, &self.grant);
+        let operation = match *self.is_seen.get_mut() {
+            true => "release",
+            false => "return",
+        };
+        let (mount, grants) = (self.queue.mount.clone(), vec![self.grant.clone()]);
+        let Some(first) = give_all_back(mount, operation, grants, Duration::ZERO) else {
+            return;
+        };
         let command = Command::Request {
-            pending: PendingRequest::detached(release_again(operation.clone(), None)),
-            operation,
+            pending: PendingRequest::detached(first.on_abandoned),
+            operation: first.operation,
             guards: Vec::new(),
         };
         // This fails only if the session has ended, which gives the item back.
@@ -454,157 +499,4 @@ impl Drop for Delivery {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::sync::mpsc::UnboundedReceiver;
-
-    use super::*;
-    use crate::session::tests::unattended;
-
-    async fn request(inbox: &mut UnboundedReceiver<Command>) -> (String, PendingRequest) {
-        match inbox.recv().await {
-            Some(Command::Request {
-                operation:
-                    Operation::Invoke {
-                        operation, payload, ..
-                    },
-                pending,
-                ..
-            }) => {
-                let payload = String::from_utf8_lossy(&payload).into_owned();
-                (format!("{operation} {payload}"), pending)
-            }
-            _ => panic!("not a call"),
-        }
-    }
-
-    fn delivered(items: &[u64]) -> crate::session::driver::RequestResult {
-        let deliveries: Vec<_> = items
-            .iter()
-            .map(|item| {
-                let guard = format!("hidden/{item}");
-                serde_json::json!({"item": item, "token": 9, "guard": guard, "attempt": 1})
-            })
-            .collect();
-        let reply = json(&serde_json::json!({"deliveries": deliveries}));
-        Ok((Zxid(9), Outcome::Invoked(reply)))
-    }
-
-    #[tokio::test]
-    async fn a_dropped_delivery_is_given_back() {
-        let (session, mut inbox) = unattended(None);
-        let queue = Queue::new(&session, "/queues/", "mail");
-        let taking = tokio::spawn(async move { queue.take().await });
-        let (asks, take) = request(&mut inbox).await;
-        assert_eq!(asks, r#"take {"name":"mail","max":1,"wait_ms":null}"#);
-        take.answer(delivered(&[7]));
-        let delivery = taking.await.unwrap().unwrap();
-        assert_eq!(delivery.item::<u64>(), Ok(7));
-        assert!(delivery.item::<String>().is_err());
-        assert_eq!(delivery.guard().path, "/queues/hidden/7");
-        drop(delivery);
-        let (asks, release) = request(&mut inbox).await;
-        assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
-        let bug = Err(folkmoot_proto::reply::Refusal::internal_error().into());
-        assert!(release.answer(bug).is_some(), "the release is repeated");
-    }
-
-    #[tokio::test]
-    async fn an_acknowledged_delivery_is_not_given_back() {
-        let (session, mut inbox) = unattended(None);
-        let queue = Queue::new(&session, "/queues", "mail");
-        let working = tokio::spawn(async move { queue.take().await?.ack().await });
-        request(&mut inbox).await.1.answer(delivered(&[7]));
-        // A temporary refusal is repeated.
-        let (_, ack) = request(&mut inbox).await;
-        ack.answer(Err(Refusal::DiskFull.into()));
-        let (asks, ack) = request(&mut inbox).await;
-        assert_eq!(asks, r#"ack {"token":9,"guard":"hidden/7"}"#);
-        ack.answer(Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec()))));
-        assert_eq!(working.await.unwrap(), Ok(()));
-        assert!(inbox.try_recv().is_err(), "nothing follows");
-    }
-
-    #[tokio::test]
-    async fn an_item_is_given_back_if_its_acknowledgement_is_dropped() {
-        let (session, mut inbox) = unattended(None);
-        let queue = Queue::new(&session, "/queues", "mail");
-        let working = tokio::spawn(async move { queue.take().await?.ack().await });
-        request(&mut inbox).await.1.answer(delivered(&[7]));
-        let (_, ack) = request(&mut inbox).await;
-        ack.answer(Err(Refusal::DiskFull.into()));
-        // The worker begins its pause before the repeat.
-        tokio::task::yield_now().await;
-        working.abort();
-        assert!(working.await.is_err());
-        assert!(!inbox.is_empty(), "a request follows");
-        let (asks, _) = request(&mut inbox).await;
-        assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
-    }
-
-    #[tokio::test]
-    async fn a_release_is_repeated_after_a_bug_of_the_leader() {
-        let (session, mut inbox) = unattended(None);
-        let queue = Queue::new(&session, "/queues", "mail");
-        let releasing = async move { queue.take().await?.release(Duration::ZERO).await };
-        let releasing = tokio::spawn(releasing);
-        request(&mut inbox).await.1.answer(delivered(&[7]));
-        let bug = Err(folkmoot_proto::reply::Refusal::internal_error().into());
-        request(&mut inbox).await.1.answer(bug);
-        let done = Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec())));
-        request(&mut inbox).await.1.answer(done);
-        assert_eq!(releasing.await.unwrap(), Ok(()));
-    }
-
-    #[tokio::test]
-    async fn an_item_is_given_back_if_the_call_for_the_next_meets_a_bug() {
-        let (session, mut inbox) = unattended(None);
-        let queue = Queue::new(&session, "/queues", "mail");
-        let working = tokio::spawn(async move { queue.take().await?.next().await });
-        request(&mut inbox).await.1.answer(delivered(&[7]));
-        let bug = Err(folkmoot_proto::reply::Refusal::internal_error().into());
-        request(&mut inbox).await.1.answer(bug);
-        let error = working.await.unwrap().unwrap_err();
-        assert_eq!(error.kind(), crate::ErrorKind::InternalError);
-        let (asks, _) = request(&mut inbox).await;
-        assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
-    }
-
-    #[tokio::test]
-    async fn an_item_is_given_back_if_the_call_for_the_next_is_dropped_after_a_refusal() {
-        let (session, mut inbox) = unattended(None);
-        let queue = Queue::new(&session, "/queues", "mail");
-        let working = tokio::spawn(async move { queue.take().await?.next().await });
-        request(&mut inbox).await.1.answer(delivered(&[7]));
-        let (_, next) = request(&mut inbox).await;
-        next.answer(Err(Refusal::DiskFull.into()));
-        working.abort();
-        assert!(working.await.is_err());
-        let is_release = |command| matches!(command, Command::Request { operation: Operation::Invoke { operation, .. }, .. } if operation == "release");
-        assert!(std::iter::from_fn(|| inbox.try_recv().ok()).any(is_release));
-    }
-
-    #[tokio::test]
-    async fn the_items_of_a_dropped_take_are_given_back() {
-        let (session, mut inbox) = unattended(None);
-        let queue = Queue::new(&session, "/queues", "mail");
-        let taking = tokio::spawn(async move { queue.take_up_to(2).await });
-        let (_, take) = request(&mut inbox).await;
-        taking.abort();
-        assert!(taking.await.is_err());
-        let first = take.answer(delivered(&[7, 8])).expect("a release");
-        let second = (first.on_abandoned)(Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec()))));
-        let second = second.expect("another release");
-        let payloads = [first.operation, second.operation].map(|operation| match operation {
-            Operation::Invoke { payload, .. } => String::from_utf8_lossy(&payload).into_owned(),
-            other => panic!("{other:?}"),
-        });
-        assert_eq!(
-            payloads,
-            [
-                r#"{"token":9,"guard":"hidden/8"}"#,
-                r#"{"token":9,"guard":"hidden/7"}"#
-            ]
-        );
-        assert!((second.on_abandoned)(delivered(&[])).is_none());
-    }
-}
+mod tests;

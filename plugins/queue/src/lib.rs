@@ -208,6 +208,14 @@ impl Recipe for Queue {
                  delivered again after `delay_ms`.",
             )
             .takes(receipt(&token, &guard, Some(("delay_ms", &millis))))
+            .replies(empty.clone())
+            .rejects("not-holder")
+            .operation(
+                "return",
+                "Does the same as `release`, but the delivery does not count as an attempt. It is \
+                 for an item that no worker has seen, as after a cancelled `take`.",
+            )
+            .takes(receipt(&token, &guard, Some(("delay_ms", &millis))))
             .replies(empty)
             .rejects("not-holder")
             .operation(
@@ -244,7 +252,7 @@ impl Recipe for Queue {
                 done()
             }
             "extend" => self.extend(cx, operation.arguments()?),
-            "release" => self.give_back(cx, operation.arguments()?),
+            "release" | "return" => self.give_back(cx, &operation),
             "redrive" => self.redrive(cx, operation.argument("name")?),
             _ => Err(operation.unknown()),
         }
@@ -410,11 +418,15 @@ impl Queue {
         done()
     }
 
-    fn give_back(&self, cx: &mut Context, release: Release) -> Result<Outcome, Rejection> {
+    fn give_back(&self, cx: &mut Context, operation: &Operation) -> Result<Outcome, Rejection> {
+        let release: Release = operation.arguments()?;
         let (token, guard) = (release.token, release.guard);
         let receipt = Grant { token, guard };
         hidden::check(cx, &receipt)?;
-        if let Some(hidden) = hidden::read(cx, &receipt.guard)? {
+        if let Some(mut hidden) = hidden::read(cx, &receipt.guard)? {
+            if operation.name() == "return" {
+                hidden.item.attempts = hidden.item.attempts.saturating_sub(1);
+            }
             let name = self.reveal(cx, &receipt.guard, hidden, release.delay_ms)?;
             self.settle(cx, &name)?;
         }

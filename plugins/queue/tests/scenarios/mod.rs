@@ -278,9 +278,12 @@ fn an_item_that_always_fails_becomes_a_dead_letter(mut mount: Mount) {
     let session = mount.open_session();
     put(&mut mount, session, json!(["poison", "fine"]));
     for attempt in 1..=3 {
-        let delivery = take(&mut mount, session);
-        assert_eq!(delivery["attempt"], attempt);
-        mount.call(session, "release", receipt_of(&delivery));
+        // Only `release` counts as an attempt.
+        for operation in ["return", "release"] {
+            let delivery = take(&mut mount, session);
+            assert_delivers(&delivery, json!("poison"), attempt);
+            mount.call(session, operation, receipt_of(&delivery));
+        }
     }
     assert_eq!(take(&mut mount, session)["item"], "fine");
     assert_eq!(try_take(&mut mount, session), Vec::<Value>::new());
