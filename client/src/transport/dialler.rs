@@ -105,8 +105,13 @@ impl Dialler {
             let after = ADDRESSES_TIMEOUT;
             let silence = AttemptError::NoAnswer { after };
             // A server's rejection is more helpful than an address that cannot be reached.
-            let rank =
-                |error: &AttemptError| (error.is_retryable(), !error.is_busy(), *error == silence);
+            let rank = |error: &AttemptError| {
+                (
+                    error.is_retryable(),
+                    !error.is_busy(),
+                    error.is_unanswered(),
+                )
+            };
             Err(failed.into_iter().min_by_key(rank).unwrap_or(silence))
         })
     }
@@ -237,6 +242,26 @@ mod tests {
             Ok(Some(failed("reached".to_owned())))
         );
         assert_eq!(dialler.sockets.bound().count(), 1, "none for IPv6");
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_is_named_as_the_cause() {
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let dialler = Connector::new(credentials()).unwrap().dialler(Urgency::New);
+        let dial = Dial {
+            address: closed.local_addr().unwrap(),
+            socket: None,
+            settings: dialler.renewal.settings(),
+            urgency: dialler.urgency,
+            patience: dialler.patience.clone(),
+            cluster: None,
+            closing: dialler.closing.subscribe(),
+        };
+        let failed = dial
+            .run(Instant::now() + ADDRESSES_TIMEOUT, ADDRESSES_TIMEOUT)
+            .await;
+        assert_eq!(failed.err(), Some(AttemptError::closed_port()));
     }
 
     #[tokio::test]
