@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use folkmoot_client_core::{SessionState, WatchError};
-use folkmoot_proto::Zxid;
+use folkmoot_client_core::WatchError;
 use folkmoot_proto::client::{Change, ChangeKind, Guard, Operation, SnapshotNode};
 use folkmoot_proto::group::{
     GroupOperation, MemberRecord, MemberSpec, MemberState, group_path, live_path, members_path,
 };
 use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::{Tick, Zxid};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::error::WriteError;
-use crate::session::{Session, unexpected_reply};
+use crate::partitions::owner::Handover;
+use crate::session::{Session, clock, unexpected_reply};
 use crate::watch::{Watch, WatchOptions};
 
 /// The pause before another attempt to watch a group again.
@@ -190,16 +191,18 @@ impl Group {
     pub async fn discover(&self) -> Result<Discovery, WatchError> {
         let (nodes, changes) = self.snapshot().await?;
         let (sender, views) = watch::channel(nodes.view());
+        let broken_at = watch::Sender::new(None);
         let follower = Follower {
             group: self.clone(),
             nodes,
             sender,
+            broken_at: broken_at.clone(),
         };
         let task = tokio::spawn(follower.follow(changes));
         Ok(Discovery {
             session: self.session.clone(),
             views,
-            inactive_since: None,
+            broken_at,
             task,
         })
     }
@@ -308,15 +311,20 @@ impl Member {
 
     /// Leaves the group. The member's partitions do not wait for it.
     ///
-    /// This process stops owning partitions of the group immediately: before the request is sent,
-    /// and even if it fails. To hand partitions over in an orderly way, drain the member first
-    /// ([`Group::drain`]).
+    /// First, [`revoked`](crate::PartitionHandler::revoked) is called for each partition, whose guard
+    /// still holds. The request is sent when all callbacks have returned, even if the future is dropped
+    /// before. After the session timeout, the remaining leases end, and those partitions are `lost`. So
+    /// is the partition of a callback that calls this.
     ///
     /// # Errors
     ///
     /// The member has already left, or its session ended.
     pub async fn leave(&self) -> Result<Zxid, WriteError> {
-        self.group.ask(&self.id, GroupOperation::Leave).await
+        let (group, id) = (self.group.clone(), Arc::clone(&self.id));
+        let leave = move |_: bool| async move { group.ask(&id, GroupOperation::Leave).await };
+        Handover::begin(&self.group.session, Some(self))
+            .then(leave)
+            .await
     }
 }
 
@@ -334,7 +342,7 @@ pub struct GroupView {
 pub struct Discovery {
     session: Session,
     views: watch::Receiver<GroupView>,
-    inactive_since: Option<Instant>,
+    broken_at: watch::Sender<Option<Tick>>,
     task: JoinHandle<WatchError>,
 }
 
@@ -346,15 +354,16 @@ impl Discovery {
     }
 
     /// Returns how old the copy may be: zero while the session is active, and otherwise the time
-    /// since the first call that found it inactive.
+    /// since the last acknowledged heartbeat was sent. It also grows while the group cannot be watched.
     pub fn age(&mut self) -> Duration {
-        if self.session.state() == SessionState::Active {
-            self.inactive_since = None;
-            return Duration::ZERO;
-        }
-        self.inactive_since
-            .get_or_insert_with(Instant::now)
-            .elapsed()
+        self.age_reader()()
+    }
+
+    /// Returns [`Discovery::age`] as a function, for use while another task waits for changes.
+    #[doc(hidden)]
+    pub fn age_reader(&self) -> impl Fn() -> Duration + Send + Sync + use<> {
+        let (session, broken_at) = (self.session.clone(), self.broken_at.clone());
+        move || session.age_of_copy(*broken_at.borrow())
     }
 
     /// Waits until the copy has changed since the last call. Cancel safe.
@@ -376,6 +385,8 @@ impl Discovery {
 impl Drop for Discovery {
     fn drop(&mut self) {
         self.task.abort();
+        self.broken_at
+            .send_modify(|at| _ = at.get_or_insert_with(clock::now));
     }
 }
 
@@ -384,6 +395,8 @@ struct Follower {
     group: Group,
     nodes: Nodes,
     sender: watch::Sender<GroupView>,
+    /// The time since which the group is not watched.
+    broken_at: watch::Sender<Option<Tick>>,
 }
 
 impl Follower {
@@ -400,6 +413,7 @@ impl Follower {
                     Err(_) => break,
                 }
             }
+            self.broken_at.send_replace(Some(clock::now()));
             match self.read_again().await {
                 Ok(resumed) => changes = resumed,
                 Err(error) => return error,
@@ -421,6 +435,7 @@ impl Follower {
             match self.group.snapshot().await {
                 Ok((nodes, changes)) => {
                     self.nodes = nodes;
+                    self.broken_at.send_replace(None);
                     let _ = self.sender.send(self.nodes.view());
                     return Ok(changes);
                 }
@@ -500,6 +515,24 @@ mod tests {
 
     fn put(nodes: &mut Nodes, path: &str, value: &impl serde::Serialize) {
         nodes.put(path, Some(&serde_json::to_vec(value).unwrap()));
+    }
+
+    #[tokio::test]
+    async fn a_view_ages_from_the_loss_of_its_lease_or_its_watch() {
+        use crate::session::tests::{unattended, without_lease};
+        let passed = Duration::from_micros(clock::now().0);
+        for (session, broken_at) in [
+            (without_lease(None).0, None),
+            (unattended(None).0, Some(Tick::ZERO)),
+        ] {
+            let mut discovery = Discovery {
+                session,
+                views: watch::channel(Nodes::new("g", Zxid(9)).view()).1,
+                broken_at: watch::Sender::new(broken_at),
+                task: tokio::spawn(std::future::pending()),
+            };
+            assert!(discovery.age() >= passed);
+        }
     }
 
     #[test]

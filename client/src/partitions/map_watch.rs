@@ -1,14 +1,16 @@
 //! Watches of partition maps. The session's task keeps the copies up to date.
 
+use std::time::Duration;
+
 use folkmoot_client_core::{MapEvent, MapKey, SharedCopy};
-use folkmoot_proto::Zxid;
 use folkmoot_proto::partition::MapDetail;
+use folkmoot_proto::{Tick, Zxid};
 use tokio::sync::watch;
 
 use crate::error::MapError;
 use crate::groups::group::Group;
-use crate::session::Session;
 use crate::session::driver::{Command, Key};
+use crate::session::{Session, clock};
 
 /// The state of a watched map.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +20,8 @@ pub(crate) struct MapState {
     pub(crate) through: Option<Zxid>,
     /// The reason the watch ended.
     pub(crate) end: Option<MapError>,
+    /// The time at which the server stopped sending the map.
+    pub(crate) refused_at: Option<Tick>,
 }
 
 impl MapState {
@@ -25,6 +29,7 @@ impl MapState {
         match event {
             MapEvent::Through(zxid) => self.through = Some(*zxid),
             MapEvent::Refused { reason } => {
+                self.refused_at = Some(clock::now());
                 self.end = Some(MapError::Refused {
                     group: map.group.clone(),
                     reason: reason.clone(),
@@ -107,6 +112,11 @@ impl MapWatch {
                     .map_err(|_| MapError::RuntimeStopped)?,
             }
         }
+    }
+
+    /// Returns how old the copy may be.
+    pub(crate) fn age(&self) -> Duration {
+        self.session.age_of_copy(self.updates.borrow().refused_at)
     }
 
     /// Waits until the copy has changed since the last call. Cancel safe.

@@ -317,7 +317,6 @@ impl PartitionMap {
         let (session, group) = (self.group.session(), self.group.name());
         let (watch, copy) = MapWatch::begin(session, group, MapDetail::Full).await?;
         Ok(MapChanges {
-            session: session.clone(),
             group: group.to_owned(),
             watch,
             copy,
@@ -364,7 +363,6 @@ impl PartitionMap {
 /// A local copy of a map, which is kept up to date until this is dropped.
 #[derive(Debug)]
 pub struct MapChanges {
-    session: Session,
     group: String,
     watch: MapWatch,
     copy: SharedCopy,
@@ -392,7 +390,7 @@ impl MapChanges {
     /// Returns how old the copy may be, as [`Router::age`](crate::Router::age) does.
     #[must_use]
     pub fn age(&self) -> Duration {
-        self.session.unacknowledged_for()
+        self.watch.age()
     }
 
     /// Waits until the map has changed since the last call. Cancel safe.

@@ -9,7 +9,6 @@ use folkmoot_proto::partition::{MapDetail, PartitionId, PartitionKey};
 use crate::error::MapError;
 use crate::groups::group::Group;
 use crate::partitions::map_watch::MapWatch;
-use crate::session::Session;
 
 /// A member that has a replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -59,7 +58,6 @@ pub struct Route {
 /// [`PartitionOwner::owns`]: crate::PartitionOwner::owns
 #[derive(Debug)]
 pub struct Router {
-    session: Session,
     watch: MapWatch,
     copy: SharedCopy,
 }
@@ -76,11 +74,7 @@ impl Group {
     pub async fn router(&self) -> Result<Router, MapError> {
         let (watch, copy) =
             MapWatch::begin(self.session(), self.name(), MapDetail::Routing).await?;
-        Ok(Router {
-            session: self.session().clone(),
-            watch,
-            copy,
-        })
+        Ok(Router { watch, copy })
     }
 }
 
@@ -129,10 +123,11 @@ impl Router {
     }
 
     /// Returns how old the copy may be: zero while the session is active, and otherwise the time
-    /// since the last acknowledged heartbeat was sent.
+    /// since the last acknowledged heartbeat was sent. It also grows once the server has stopped
+    /// sending the map.
     #[must_use]
     pub fn age(&self) -> Duration {
-        self.session.unacknowledged_for()
+        self.watch.age()
     }
 
     /// Waits until the map has changed since the last call. Cancel safe.

@@ -2,6 +2,7 @@
 
 mod duration;
 mod guard;
+mod holders;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::duration::TimedReplies;
 pub use self::guard::GrantGuard;
+pub(crate) use self::holders::Holders;
 use crate::error::{CallError, NoResponse};
 use crate::plugins::call::{Call, json, parse};
 use crate::session::Session;
@@ -25,6 +27,8 @@ use crate::session::pending::{FollowUp, OnAbandoned};
 const RELEASE_PAUSE: Duration = Duration::from_millis(250);
 /// The same after a bug of the leader, because each panic costs it the instances of all plugins.
 const BUG_PAUSE: Duration = Duration::from_secs(5);
+/// The time after the end of a limited wait in which the reply of the cluster must arrive.
+const REPLY_GRACE: Duration = Duration::from_secs(1);
 
 /// A request for something that a recipe grants to a session: a lock, permits, or whatever your own
 /// plugin grants. [`Lock`](crate::Lock), [`Semaphore`](crate::Semaphore) and
@@ -49,7 +53,6 @@ pub struct GrantRequest {
     session: Session,
     mount: String,
     arguments: Map<String, Value>,
-    turns: Option<Turns>,
 }
 
 /// The turns in which the tasks of a session request the same grant.
@@ -119,7 +122,6 @@ impl GrantRequest {
             session: session.clone(),
             mount: mount.to_owned(),
             arguments: Map::new(),
-            turns: None,
         }
     }
 
@@ -130,12 +132,13 @@ impl GrantRequest {
         self
     }
 
-    /// Lets the tasks of the session take turns.
-    pub(crate) fn in_turns(self, turns: Turns) -> Self {
-        Self {
-            turns: Some(turns),
-            ..self
+    /// Returns the turns of the session's tasks, if this asks for an exclusive lock.
+    fn turns(&self) -> Option<Turns> {
+        if self.arguments.get("shared") == Some(&Value::Bool(true)) {
+            return None;
         }
+        let name = self.arguments.get("name")?.as_str()?;
+        self.session.lock_turns().for_lock(&self.mount, name)
     }
 
     /// Waits for the grant, without a time limit.
@@ -150,11 +153,11 @@ impl GrantRequest {
     /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout) that the request is
     /// queued, the call fails with [`NoResponse::TimedOut`], and the request is cancelled.
     pub async fn acquire(&self) -> Result<GrantGuard, GrantError> {
-        let turn = match &self.turns {
+        let turn = match self.turns() {
             None => None,
             Some(turns) => tokio::select! {
                 biased;
-                turn = Arc::clone(turns).lock_owned() => Some(Arc::new(turn)),
+                turn = turns.lock_owned() => Some(Arc::new(turn)),
                 // An abandoned request keeps its turn until the cluster has answered it.
                 unanswered = self.session.unreachable() => {
                     return Err(CallError::from(unanswered).into());
@@ -178,9 +181,8 @@ impl GrantRequest {
     /// given up. For this, `acquire` must have the argument `wait_ms`, which is 0 if the request
     /// cannot wait. It then rejects the request with the code `held`.
     ///
-    /// If the cluster does not answer because it has no quorum, the call gives up after `patience`
-    /// plus [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout) (or plus the
-    /// session timeout, if there is no such limit). Cancel safe, like [`GrantRequest::acquire`].
+    /// If the cluster does not answer, the call gives up one second after `patience`, and is cancelled
+    /// in the background. Cancel safe, like [`GrantRequest::acquire`].
     ///
     /// # Errors
     ///
@@ -189,11 +191,11 @@ impl GrantRequest {
         &self,
         patience: Duration,
     ) -> Result<Option<GrantGuard>, GrantError> {
-        let Some(turns) = &self.turns else {
+        let Some(turns) = self.turns() else {
             return self.acquire_in_turn(None, patience).await;
         };
         let begun = Instant::now();
-        match tokio::time::timeout(patience, Arc::clone(turns).lock_owned()).await {
+        match tokio::time::timeout(patience, turns.lock_owned()).await {
             Ok(turn) => {
                 let patience = patience.saturating_sub(begun.elapsed());
                 self.acquire_in_turn(Some(Arc::new(turn)), patience).await
@@ -209,7 +211,7 @@ impl GrantRequest {
     ///
     /// See [`GrantRequest::try_acquire_for`].
     pub async fn try_acquire(&self) -> Result<Option<GrantGuard>, GrantError> {
-        let turn = match self.turns.clone().map(Mutex::try_lock_owned) {
+        let turn = match self.turns().map(Mutex::try_lock_owned) {
             None => None,
             Some(Ok(turn)) => Some(Arc::new(turn)),
             Some(Err(_)) => return Ok(None),
@@ -223,14 +225,10 @@ impl GrantRequest {
         patience: Duration,
     ) -> Result<Option<GrantGuard>, GrantError> {
         let millis = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
-        let mut call = self.ask(Some(millis), &turn).await?;
-        match within(&self.session, patience, call.reply()).await {
-            Ok(reply) => Ok(Some(GrantGuard::in_turn(
-                &self.session,
-                &self.mount,
-                &reply,
-                turn,
-            )?)),
+        let asking = async { self.ask(Some(millis), &turn).await?.reply().await };
+        let reply = within(&self.session, patience, asking).await;
+        match reply.and_then(|it| GrantGuard::in_turn(&self.session, &self.mount, &it, turn)) {
+            Ok(guard) => Ok(Some(guard)),
             Err(CallError::Refused(Refusal::DeadlineExceeded)) => Ok(None),
             Err(CallError::Rejected { code, .. }) if code == "held" => Ok(None),
             Err(error) => Err(error.into()),
@@ -247,11 +245,15 @@ impl GrantRequest {
         let operation = invoke(&self.mount, "acquire", json(&arguments));
         // This must not hold a handle of the session, which would keep the session's task alive.
         let (mount, turn) = (self.mount.clone(), turn.clone());
+        let holders = self.session.holders().clone();
         let release_grant: OnAbandoned = Box::new(move |result| {
             let Ok((_, Outcome::Invoked(reply))) = result else {
                 return None;
             };
             let grant: Grant = parse(&reply).ok()?;
+            if holders.contains(grant.guard(&mount)) {
+                return None;
+            }
             let operation = release_of(&mount, &grant);
             Some(FollowUp {
                 after: Duration::ZERO,
@@ -266,14 +268,14 @@ impl GrantRequest {
 }
 
 /// Waits for a reply that the cluster sends within `patience`. If the cluster does not answer, this
-/// gives up after `patience` plus the request timeout.
+/// gives up soon afterwards.
 pub(crate) async fn within<T>(
     session: &Session,
     patience: Duration,
     reply: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, CallError> {
-    let grace = session.request_timeout().unwrap_or(session.timeout());
-    let after = patience.saturating_add(grace);
+    let grace = session.request_timeout().unwrap_or(REPLY_GRACE);
+    let after = patience.saturating_add(grace.min(REPLY_GRACE));
     let reply = tokio::time::timeout(after, reply).await;
     reply.unwrap_or(Err(NoResponse::TimedOut { after }.into()))
 }

@@ -1,6 +1,6 @@
 //! Locks, which use the standard plugin `lock`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -8,6 +8,8 @@ use tokio::sync::Mutex;
 
 use crate::recipes::grant::{GrantError, GrantGuard, GrantRequest, Turns};
 use crate::session::Session;
+
+const STANDARD_MOUNT: &str = "/locks";
 
 /// A named lock at a mount of the `lock` plugin. It is granted in the order of the requests.
 ///
@@ -40,11 +42,9 @@ impl Lock {
     #[must_use]
     pub fn new(session: &Session, mount: &str, name: &str) -> Self {
         // The plugin returns the same grant to a session that already holds the lock.
-        let turns = session.lock_turns().for_lock(mount, name);
+        session.lock_turns().add_mount(mount);
         let request = GrantRequest::new(session, mount).with("name", name);
-        Self {
-            request: request.in_turns(turns),
-        }
+        Self { request }
     }
 
     /// Creates a handle that shares the lock with others, as readers do: several sessions can hold
@@ -92,15 +92,26 @@ impl Lock {
 /// The turns for the exclusive locks of a session.
 #[derive(Debug, Default)]
 pub(crate) struct LockTurns {
+    /// The mounts at which the session has used a [`Lock`].
+    mounts: HashSet<String>,
     by_lock: HashMap<(String, String), Weak<Mutex<()>>>,
     prune_at: usize,
 }
 
 impl LockTurns {
-    fn for_lock(&mut self, mount: &str, name: &str) -> Turns {
+    fn add_mount(&mut self, mount: &str) {
+        self.mounts.insert(mount.trim_end_matches('/').to_owned());
+    }
+
+    /// Returns the turns for a name, if the mount is known to have locks.
+    pub(crate) fn for_lock(&mut self, mount: &str, name: &str) -> Option<Turns> {
+        let mount = mount.trim_end_matches('/');
+        if mount != STANDARD_MOUNT && !self.mounts.contains(mount) {
+            return None;
+        }
         let lock = (mount.to_owned(), name.to_owned());
         if let Some(turns) = self.by_lock.get(&lock).and_then(Weak::upgrade) {
-            return turns;
+            return Some(turns);
         }
         if self.by_lock.len() >= self.prune_at {
             self.by_lock.retain(|_, turns| turns.strong_count() > 0);
@@ -108,7 +119,7 @@ impl LockTurns {
         }
         let turns = Arc::default();
         self.by_lock.insert(lock, Arc::downgrade(&turns));
-        turns
+        Some(turns)
     }
 }
 
@@ -119,11 +130,14 @@ mod tests {
     #[test]
     fn turns_of_unused_locks_are_removed() {
         let mut turns = LockTurns::default();
-        let kept = turns.for_lock("/locks", "kept");
+        let kept = turns.for_lock("/locks", "kept").unwrap();
         for name in 0..1000 {
             turns.for_lock("/locks", &name.to_string());
         }
         assert!(turns.by_lock.len() <= 65, "{}", turns.by_lock.len());
-        assert!(Arc::ptr_eq(&kept, &turns.for_lock("/locks", "kept")));
+        assert!(Arc::ptr_eq(
+            &kept,
+            &turns.for_lock("/locks", "kept").unwrap()
+        ));
     }
 }

@@ -16,13 +16,14 @@ use std::time::Duration;
 use folkmoot_client_core::{Guards, LeaseView, SessionState};
 use folkmoot_proto::client::{Guard, KernelOperation, Operation, Query};
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::{SessionId, Zxid};
+use folkmoot_proto::{SessionId, Tick, Zxid};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 pub use self::nodes::{Children, Created, Node, SetResult};
 use crate::error::{CallError, NoResponse, WriteError};
+use crate::partitions::owner::{Handover, Owners};
 use crate::plugins::call::Call;
-use crate::recipes::grant::TimedReplies;
+use crate::recipes::grant::{Holders, TimedReplies};
 use crate::recipes::lock::LockTurns;
 use crate::session::driver::{BACKLOG_MAX, Command, Key, Opened, ReadResult, RequestResult};
 use crate::session::pending::{OnAbandoned, PendingRequest, ReplyHandle};
@@ -84,6 +85,8 @@ struct Shared {
     next_key: AtomicU64,
     lock_turns: Mutex<LockTurns>,
     timed_replies: TimedReplies,
+    holders: Holders,
+    owners: Owners,
 }
 
 impl Session {
@@ -105,6 +108,8 @@ impl Session {
             next_key: AtomicU64::new(1),
             lock_turns: Mutex::default(),
             timed_replies: TimedReplies::default(),
+            holders: Holders::default(),
+            owners: Owners::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -200,6 +205,13 @@ impl Session {
         let part = self.shared.timeout * 2 / 3;
         let since = Duration::from_micros(view.jeopardy_at.0).saturating_sub(part);
         Duration::from_micros(now.0).saturating_sub(since)
+    }
+
+    /// Returns how old a copy may be that a watch updates, or has updated until `broken_at`.
+    pub(crate) fn age_of_copy(&self, broken_at: Option<Tick>) -> Duration {
+        let broken_for = broken_at.map_or(0, |at| clock::now().0.saturating_sub(at.0));
+        self.unacknowledged_for()
+            .max(Duration::from_micros(broken_for))
     }
 
     /// Returns a receiver for the lease. Partitions are owned only while it is valid.
@@ -317,14 +329,33 @@ impl Session {
 
     /// Closes the session. The cluster deletes its ephemeral nodes in the same transaction.
     ///
-    /// The lease ends when this is called, before the request is sent: from then on, the session's
-    /// members own no partitions.
+    /// The work on partitions ends first, as in [`Member::leave`](crate::Member::leave), even if the
+    /// future is dropped. Then the lease ends, before the request is sent. All grants are lost with it,
+    /// so end their work before you call this.
     ///
     /// # Errors
     ///
     /// The session had already expired, or no reply arrived in time. If the cluster refuses the
-    /// request, the session expires after its timeout.
+    /// request, or a callback still runs after the session timeout, the session is left to expire.
     pub async fn close(&self) -> Result<(), WriteError> {
+        let session = self.clone();
+        let close = move |is_idle| session.end(is_idle);
+        Handover::begin(self, None).then(close).await
+    }
+
+    /// Ends the work on partitions, which is the first step of [`Session::close`].
+    #[doc(hidden)]
+    pub async fn stop_owners(&self) {
+        Handover::begin(self, None).wait().await;
+    }
+
+    async fn end(self, is_idle: bool) -> Result<(), WriteError> {
+        // A callback that still runs can rely on any lock of the session.
+        if !is_idle {
+            self.command(Command::Abandon)?;
+            let after = self.timeout();
+            return Err(NoResponse::TimedOut { after }.into());
+        }
         // It needs no permit, so that unanswered requests cannot keep a session open.
         let mut handle = self.submit(Operation::CloseSession, Vec::new())?;
         match handle.reply(self.request_timeout()).await {
@@ -494,6 +525,14 @@ impl Session {
 
     pub(crate) fn timed_replies(&self) -> &TimedReplies {
         &self.shared.timed_replies
+    }
+
+    pub(crate) fn holders(&self) -> &Holders {
+        &self.shared.holders
+    }
+
+    pub(crate) fn owners(&self) -> &Owners {
+        &self.shared.owners
     }
 
     /// Returns a new key for a call or a watch.

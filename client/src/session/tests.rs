@@ -1,7 +1,5 @@
 //! Tests of sessions without a task.
 
-use folkmoot_proto::Tick;
-
 use super::*;
 use crate::ReadError;
 use crate::WatchOptions;

@@ -1,6 +1,6 @@
 //! The partitions of a member, which the session's task and the owner's handles share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -74,6 +74,10 @@ pub struct Table {
     pub(super) readiness: bool,
     /// Whether the owner has changed what it may serve, since the leases were last checked.
     pub(super) is_changed: bool,
+    /// The time beyond which no lease is extended, once the owner stops.
+    stops_by: Option<Tick>,
+    /// The partitions on which a stopping owner still works. It owns no others.
+    unfinished: Option<BTreeSet<PartitionId>>,
 }
 
 /// A table that the session's task writes and the handles read.
@@ -134,6 +138,24 @@ impl Table {
             movement: revoke.movement,
             token,
         });
+    }
+
+    /// Ends all leases at `deadline` at the latest. Returns the deadline of the first call, which holds.
+    pub fn stop_by(&mut self, deadline: Tick) -> Tick {
+        self.is_changed = true;
+        *self.stops_by.get_or_insert(deadline)
+    }
+
+    /// Limits the ownership to these partitions, each until its [`Self::end_work`].
+    pub fn keep_only(&mut self, unfinished: BTreeSet<PartitionId>) {
+        self.unfinished = Some(unfinished);
+    }
+
+    /// Ends the ownership of a partition of [`Self::keep_only`].
+    pub fn end_work(&mut self, partition: PartitionId) {
+        if let Some(unfinished) = &mut self.unfinished {
+            unfinished.remove(&partition);
+        }
     }
 
     /// Reports that a replica is up to date. This ends an `Unready` from the time of the preparation.
@@ -291,12 +313,15 @@ impl Table {
         let revoke = held
             .revoke
             .filter(|_| !mutation::is_on(Mutation::LeaseThroughRevoke));
-        revoke.map_or(self.lease_end, |of| of.lease_end)
+        let end = revoke.map_or(self.lease_end, |of| of.lease_end)?;
+        Some(self.stops_by.map_or(end, |deadline| end.min(deadline)))
     }
 
     pub(super) fn is_live(&self, held: &Held, now: Tick) -> bool {
+        let (partition, unfinished) = (held.grant.partition, self.unfinished.as_ref());
         self.lease_of(held).is_some_and(|over| now < over)
-            && !self.replicas.has_failed(held.grant.partition)
+            && !self.replicas.has_failed(partition)
+            && unfinished.is_none_or(|it| it.contains(&partition))
     }
 
     pub(super) fn remove(&mut self, partition: PartitionId) -> Option<Held> {

@@ -10,7 +10,7 @@ use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group_call::{DeclineKind, DeclinePartitions};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use super::{PartitionHandler, PrepareError, State};
@@ -28,6 +28,20 @@ const UNSERVED_AFTER: u32 = 3;
 /// The pause after a cluster has refused to take declines, before failed partitions are assigned again.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
+/// An order from a handle to the engine.
+#[derive(Debug)]
+pub(super) enum Order {
+    /// Sends the declines that are due.
+    Report,
+    /// Counts the `assigned` with this token as failed.
+    Unserved(PartitionId, Zxid),
+    /// Ends all work, and then drops `done`. A callback that is the `caller` cannot be waited for.
+    Stop {
+        caller: Option<tokio::task::Id>,
+        done: oneshot::Sender<()>,
+    },
+}
+
 /// A callback to run.
 #[derive(Clone, Debug)]
 enum Call {
@@ -38,6 +52,10 @@ enum Call {
     },
     /// With the number of attempts that have failed.
     Assign(Grant, u32),
+    /// Fails, without a callback, in the place of an `Assign` that has returned.
+    Fail(Grant, u32),
+    /// Calls `revoked`, because the owner stops.
+    Stop,
     Follow(PartitionKey),
     Dropped(PartitionKey),
     Split(PartitionKey, Vec<(PartitionId, PartitionKey)>),
@@ -83,8 +101,13 @@ pub(super) struct Engine<H> {
     member: String,
     table: SharedTable,
     queues: HashMap<PartitionId, CallbackQueue>,
-    /// The partitions whose `assigned` has begun, and whose work no callback has ended since.
-    working: HashSet<PartitionId>,
+    /// The partitions whose `assigned` has begun, and whose work no callback has ended since. Each has
+    /// the arguments of its `Assign`.
+    working: HashMap<PartitionId, (Grant, u32)>,
+    /// The waits for the end of all work. `None` until the owner stops.
+    stops: Option<Vec<oneshot::Sender<()>>>,
+    /// The tasks that have asked for the stop.
+    stoppers: HashSet<tokio::task::Id>,
     calls: JoinSet<Result<(), PrepareError>>,
     called: HashMap<tokio::task::Id, PartitionId>,
     state: watch::Sender<State>,
@@ -109,7 +132,9 @@ impl<H: PartitionHandler> Engine<H> {
             member: member.id().to_owned(),
             table,
             queues: HashMap::new(),
-            working: HashSet::new(),
+            working: HashMap::new(),
+            stops: None,
+            stoppers: HashSet::new(),
             calls: JoinSet::new(),
             called: HashMap::new(),
             state,
@@ -121,7 +146,7 @@ impl<H: PartitionHandler> Engine<H> {
     pub(super) async fn run(
         mut self,
         mut events: mpsc::UnboundedReceiver<OwnerEvent>,
-        declined: Arc<Notify>,
+        mut orders: mpsc::UnboundedReceiver<Order>,
     ) {
         let mut reporting = None;
         let mut end = None;
@@ -142,11 +167,59 @@ impl<H: PartitionHandler> Engine<H> {
                     reporting = None;
                     self.reported(result);
                 }
-                () = declined.notified() => {}
+                Some(order) = orders.recv() => self.obey(order),
                 () = clock::sleep_until(wake.flatten()) => {}
             }
+            if let Some(stops) = &mut self.stops
+                && self.called.keys().all(|id| self.stoppers.contains(id))
+            {
+                stops.clear();
+            }
         }
+        // From now on, the member can have another owner.
+        drop(orders);
         self.state.send_modify(|state| state.end = end);
+    }
+
+    fn obey(&mut self, order: Order) {
+        match order {
+            Order::Report => {}
+            Order::Unserved(partition, token) => {
+                let attempt = self.working.get(&partition).cloned();
+                let queue = self.queues.entry(partition).or_default();
+                if let Some((grant, failed)) = attempt
+                    && grant.token == token
+                    && queue.calls().all(|call| matches!(call, Call::Assign(..)))
+                {
+                    queue.waiting.push_back(Call::Fail(grant, failed));
+                }
+                self.advance(partition);
+            }
+            Order::Stop { caller, done } => {
+                let is_first = self.stops.is_none();
+                self.stops.get_or_insert_default().push(done);
+                self.stoppers.extend(caller);
+                if is_first {
+                    self.stop();
+                }
+            }
+        }
+    }
+
+    /// Revokes all partitions. As in a move, a running `assigned` returns first.
+    fn stop(&mut self) {
+        for queue in self.queues.values_mut() {
+            queue.stop(|call| matches!(call, Call::Prepare { .. } | Call::Pause(..)));
+        }
+        let working = Vec::from_iter(self.working.keys().copied());
+        self.table
+            .write()
+            .keep_only(working.iter().copied().collect());
+        for partition in working {
+            let queue = self.queues.entry(partition).or_default();
+            queue.waiting.push_back(Call::Stop);
+            self.advance(partition);
+        }
     }
 
     fn error(&self, why: HolderEnd) -> MapError {
@@ -241,14 +314,18 @@ impl<H: PartitionHandler> Engine<H> {
                 self.queues.remove(&partition);
                 return;
             };
-            let is_working = self.working.contains(&partition);
+            let is_working = self.working.contains_key(&partition);
             match (&call, is_working) {
                 (Call::Release { token, gains }, _)
                 | (Call::Revoke { token, gains } | Call::Lost { token, gains }, false) => {
                     self.table.write().release(partition, *token, *gains);
                     continue;
                 }
-                (Call::Assign(..), _) => _ = self.working.insert(partition),
+                (Call::Stop, false) => continue,
+                _ if self.stops.is_some() && call.begins_work() => continue,
+                (Call::Assign(grant, failed), _) => {
+                    self.working.insert(partition, (grant.clone(), *failed));
+                }
                 _ => {}
             }
             let handler = Arc::clone(&self.handler);
@@ -302,10 +379,13 @@ impl<H: PartitionHandler> Engine<H> {
                     self.working.remove(&partition);
                     self.table.write().release(partition, token, gains);
                 }
-                Call::Undo => _ = self.working.remove(&partition),
+                Call::Undo | Call::Stop => _ = self.working.remove(&partition),
                 Call::Assign(..) if result.is_ok() => self.table.write().end_unserved(partition),
-                Call::Assign(..) if queue.is_revoked() => queue.waiting.push_front(Call::Undo),
-                Call::Assign(grant, failed) => {
+                Call::Assign(..) | Call::Fail(..) if queue.is_revoked() => {
+                    queue.waiting.push_front(Call::Undo);
+                }
+                Call::Assign(grant, failed) | Call::Fail(grant, failed) => {
+                    queue.waiting.retain(|call| !matches!(call, Call::Fail(..)));
                     // The work on the whole can be in the way of a part, which is not its fault.
                     let counts = !self.table.read().is_splitting(partition);
                     let failed = failed.saturating_add(u32::from(counts));
@@ -318,6 +398,9 @@ impl<H: PartitionHandler> Engine<H> {
                 Call::Pause(grant, failed) => queue.waiting.push_front(Call::Assign(grant, failed)),
                 Call::Split(..) => self.table.write().end_split(partition),
                 _ => {}
+            }
+            if !self.working.contains_key(&partition) {
+                self.table.write().end_work(partition);
             }
             if self.table.read().is_changed() {
                 // This fails only if the session has ended.
@@ -419,6 +502,7 @@ async fn run<H: PartitionHandler>(
             handler.prepare(partition, &key).await?;
         }
         Call::Assign(grant, _) => handler.try_assigned(&grant).await?,
+        Call::Fail(..) => return Err("the partition is reported as unserved".into()),
         Call::Pause(_, failed) => {
             let factor = 2_u32.saturating_pow(failed.saturating_sub(1));
             tokio::time::sleep(PAUSE_LAST.min(PAUSE_FIRST * factor)).await;
@@ -426,7 +510,7 @@ async fn run<H: PartitionHandler>(
         Call::Follow(key) => handler.keep_following(partition, &key).await,
         Call::Dropped(key) => handler.replica_dropped(partition, &key).await,
         Call::Split(key, parts) => handler.replica_split(partition, &key, &parts).await,
-        Call::Revoke { .. } => handler.revoked(partition).await,
+        Call::Revoke { .. } | Call::Stop => handler.revoked(partition).await,
         Call::Lost { .. } | Call::Undo => handler.lost(partition).await,
         Call::Release { .. } => {}
     }
@@ -434,22 +518,34 @@ async fn run<H: PartitionHandler>(
 }
 
 impl Call {
+    fn begins_work(&self) -> bool {
+        matches!(
+            self,
+            Self::Prepare { .. } | Self::Assign(..) | Self::Pause(..) | Self::Follow(_)
+        )
+    }
+
     fn ends_with_loss(&self) -> bool {
         matches!(
             self,
-            Self::Prepare { .. } | Self::Assign(..) | Self::Pause(..) | Self::Revoke { .. }
+            Self::Prepare { .. }
+                | Self::Assign(..)
+                | Self::Fail(..)
+                | Self::Pause(..)
+                | Self::Revoke { .. }
+                | Self::Stop
         )
     }
 
     fn name(&self) -> &'static str {
         match self {
             Self::Prepare { .. } => "prepare",
-            Self::Assign(..) => "assigned",
+            Self::Assign(..) | Self::Fail(..) => "assigned",
             Self::Pause(..) => "pause",
             Self::Follow(_) => "keep_following",
             Self::Dropped(_) => "replica_dropped",
             Self::Split(..) => "replica_split",
-            Self::Revoke { .. } => "revoked",
+            Self::Revoke { .. } | Self::Stop => "revoked",
             Self::Lost { .. } | Self::Undo => "lost",
             Self::Release { .. } => "release",
         }
@@ -469,9 +565,14 @@ impl CallbackQueue {
         }
     }
 
+    fn calls(&self) -> impl Iterator<Item = &Call> {
+        let running = self.running.iter().map(|running| &running.call);
+        running.chain(&self.waiting)
+    }
+
     fn is_revoked(&self) -> bool {
         self.waiting
             .iter()
-            .any(|call| matches!(call, Call::Revoke { .. }))
+            .any(|call| matches!(call, Call::Revoke { .. } | Call::Stop))
     }
 }

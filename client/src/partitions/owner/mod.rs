@@ -1,6 +1,7 @@
 //! Ownership of partitions by a member of a group.
 
 mod engine;
+mod owners;
 #[cfg(test)]
 mod tests;
 
@@ -12,10 +13,12 @@ use folkmoot_proto::client::Guard;
 use folkmoot_proto::group_call::DeclineKind;
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
 use folkmoot_proto::{Tick, Zxid};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
-use self::engine::Engine;
+use self::engine::{Engine, Order};
+use self::owners::Stop;
+pub(crate) use self::owners::{Handover, Owners};
 use crate::error::MapError;
 use crate::groups::group::Member;
 use crate::session::Session;
@@ -69,7 +72,7 @@ pub trait PartitionHandler: Send + Sync + 'static {
     /// The partition will move to another member. Finish or reject the requests in progress, and
     /// hand over the data. The partition is released when this returns, and
     /// [`PartitionOwner::owns`] is false from then on. The time for this is limited by the map's
-    /// `revoke_timeout_ms` and by the lease.
+    /// `revoke_timeout_ms` and by the lease. [`Member::leave`] and [`Session::close`] call this too.
     ///
     /// You must implement this. The default calls the method by its former name.
     fn revoked(&self, partition: PartitionId) -> impl Future<Output = ()> + Send {
@@ -175,8 +178,7 @@ struct Inner {
     lease: watch::Receiver<LeaseView>,
     state: watch::Receiver<State>,
     engine: AbortHandle,
-    /// Tells the engine of a decline.
-    declined: Arc<Notify>,
+    orders: mpsc::UnboundedSender<Order>,
 }
 
 /// The state of the engine.
@@ -197,13 +199,16 @@ impl Member {
     ///
     /// The server refused to send the map, it did not arrive within
     /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout), the member has left
-    /// the group, or the session ended.
+    /// the group, or the session ended. [`MapError::Refused`] also if the member has an owner that was
+    /// neither dropped nor has ended: clone that one.
     pub async fn partitions(
         &self,
         handler: impl PartitionHandler,
     ) -> Result<PartitionOwner, MapError> {
         let session = self.group().session().clone();
         let (table, key) = (SharedTable::default(), session.key());
+        let (orders, ordered) = mpsc::unbounded_channel();
+        session.owners().add(self, &table, &orders)?;
         let (sender, events) = mpsc::unbounded_channel();
         session.command(Command::Hold {
             key,
@@ -217,8 +222,7 @@ impl Member {
         })?;
         let (published, mut state) = watch::channel(State::default());
         let engine = Engine::new(handler, self, table.clone(), published);
-        let declined = Arc::new(Notify::new());
-        let engine = tokio::spawn(engine.run(events, Arc::clone(&declined))).abort_handle();
+        let engine = tokio::spawn(engine.run(events, ordered)).abort_handle();
         let lease = session.lease();
         let owner = PartitionOwner {
             inner: Arc::new(Inner {
@@ -228,7 +232,7 @@ impl Member {
                 lease,
                 state: state.clone(),
                 engine,
-                declined,
+                orders,
             }),
         };
         let began = state.wait_for(|state| state.began || state.end.is_some());
@@ -368,10 +372,28 @@ impl PartitionOwner {
         self.decline(partition, DeclineKind::Unready);
     }
 
+    /// Reports that the work which `assigned` has started for this grant has failed. That counts as an
+    /// error of [`PartitionHandler::try_assigned`]. This does nothing if the work is already being ended.
+    pub fn unserved(&self, grant: &Grant) {
+        // This fails only if the owner has ended.
+        let _ = self
+            .inner
+            .orders
+            .send(Order::Unserved(grant.partition, grant.token));
+    }
+
+    /// Ends all work as [`Member::leave`] does, but stays in the group. Returns when the callbacks have.
+    #[doc(hidden)]
+    pub async fn stop(&self) {
+        let inner = &self.inner;
+        let stop = Stop::begin(&inner.session, &inner.table, &inner.orders);
+        let _ = stop.done.await;
+    }
+
     fn decline(&self, partition: PartitionId, kind: DeclineKind) {
         self.inner.table.write().decline(partition, kind);
-        self.inner.declined.notify_one();
-        // This fails only if the session has ended.
+        // These fail only if the owner or the session has ended.
+        let _ = self.inner.orders.send(Order::Report);
         let _ = self.inner.session.command(Command::Wake);
     }
 

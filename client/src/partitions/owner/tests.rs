@@ -1,5 +1,7 @@
 //! An owner, in a cluster that the test simulates.
 
+mod ends;
+
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 

@@ -69,7 +69,8 @@ impl GrantGuard {
     ///
     /// # Errors
     ///
-    /// [`CallError::BadReply`] if the reply contains no token and no guard.
+    /// [`CallError::BadReply`] if the reply contains no token and no guard. A rejection `held` if
+    /// the grant already has a guard in this session.
     pub fn new(session: &Session, mount: &str, reply: &[u8]) -> Result<Self, CallError> {
         Self::in_turn(session, mount, reply, None)
     }
@@ -82,6 +83,7 @@ impl GrantGuard {
     ) -> Result<Self, CallError> {
         let grant: Grant = parse(reply)?;
         let guard = grant.guard(mount);
+        session.holders().add(&guard)?;
         let release = release_of(mount, &grant);
         let timeout_ms = u64::try_from(session.timeout().as_millis()).unwrap_or(u64::MAX);
         let duration = session.timed_replies().duration_of(reply);
@@ -199,6 +201,7 @@ impl GrantGuard {
 
 impl Drop for GrantGuard {
     fn drop(&mut self) {
+        self.session.holders().remove(self.guard());
         if self.released {
             return;
         }

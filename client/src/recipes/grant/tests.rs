@@ -325,3 +325,33 @@ async fn a_release_that_is_dropped_between_two_attempts_continues() {
     let ended: WriteError = NoResponse::RuntimeStopped.into();
     assert_eq!(pause_before_repeat(&ended.into()), None);
 }
+
+#[tokio::test]
+async fn a_limited_wait_does_not_last_for_the_request_timeout() {
+    let (session, _asked) = unattended(Some(Duration::from_secs(30)));
+    let error = Lock::new(&session, "/locks", "l")
+        .try_acquire()
+        .await
+        .unwrap_err();
+    let after = REPLY_GRACE;
+    assert_eq!(
+        error,
+        CallError::from(NoResponse::TimedOut { after }).into()
+    );
+}
+
+#[tokio::test]
+async fn a_grant_has_one_holder_through_any_type() {
+    let (session, mut inbox) = unattended(None);
+    let guard = acquired(&session, &mut inbox).await;
+    let plain = GrantRequest::new(&session, "/locks/").with("name", "l");
+    assert!(matches!(plain.try_acquire().await, Ok(None)));
+    let reply = br#"{"token":9,"guard":"holders/l"}"#;
+    assert!(GrantGuard::new(&session, "/locks", reply).is_err());
+    // Without a name, a request takes no turn. Its end must not release the grant of the holder.
+    let nameless = GrantRequest::new(&session, "/locks");
+    begin(&mut Box::pin(nameless.acquire())).await;
+    assert!(request(&mut inbox).await.1.answer(granted(9)).is_none());
+    drop(guard);
+    assert!(GrantGuard::new(&session, "/locks", reply).is_ok());
+}

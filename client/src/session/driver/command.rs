@@ -70,6 +70,8 @@ pub(crate) enum Command {
     },
     /// Makes the task check again whether there is something to send.
     Wake,
+    /// Ends the task without a close, so that the session expires.
+    Abandon,
 }
 
 /// A member whose partitions are to be tracked.
@@ -155,7 +157,7 @@ impl Driver {
                 updates.send_replace(MapState {
                     copy: Some(copy),
                     through,
-                    end: None,
+                    ..MapState::default()
                 });
                 self.maps.insert(key, (map, Some(updates)));
             }
@@ -174,6 +176,7 @@ impl Driver {
             Command::ForgetGrant { key } => self.forget_grant(key),
             // The frames are sent at the end of this turn.
             Command::Wake => {}
+            Command::Abandon => self.deadline = Some(now),
         }
     }
 }

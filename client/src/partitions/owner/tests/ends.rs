@@ -1,0 +1,108 @@
+//! The ends of an owner's work that its program asks for.
+
+use folkmoot_proto::group::GroupOperation;
+
+use super::*;
+
+fn member(world: &World) -> Member {
+    let group = Group::new(&world.owner.inner.session, "g");
+    Member::new(group, "me", INCARNATION)
+}
+
+async fn serving(gates: &[&str]) -> World {
+    let mut world = World::new(gates, &[]).await;
+    world.change(1, owned(21));
+    assert_eq!(world.call().await, "assigned 1");
+    world
+}
+
+async fn request(world: &mut World) -> Operation {
+    loop {
+        if let Command::Request { operation, .. } = world.inbox.recv().await.unwrap() {
+            return operation;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_leave_or_a_close_follows_revoked_even_if_its_caller_gives_up() {
+    for is_close in [false, true] {
+        let mut world = serving(&["revoked 1"]).await;
+        let member = member(&world);
+        let ending = tokio::spawn(async move {
+            match is_close {
+                true => member.group().session().close().await,
+                false => member.leave().await.map(drop),
+            }
+        });
+        assert_eq!(world.call().await, "revoked 1");
+        ending.abort();
+        assert!(ending.await.is_err());
+        world.change(2, owned(22));
+        assert!(world.owner.owns(PartitionId(1)) && !world.owner.owns(PartitionId(2)));
+        while let Ok(command) = world.inbox.try_recv() {
+            assert!(matches!(command, Command::Wake));
+        }
+        world.open("revoked 1");
+        match request(&mut world).await {
+            Operation::CloseSession => assert!(is_close),
+            Operation::Group {
+                operation: GroupOperation::Leave,
+                ..
+            } => assert!(!is_close),
+            other => panic!("{other:?}"),
+        }
+        assert_eq!(world.owner.owned(), []);
+        assert_eq!(world.calls.try_recv().ok(), None);
+    }
+}
+
+#[tokio::test]
+async fn the_lease_of_a_leaving_member_ends_after_the_session_timeout() {
+    let mut world = serving(&["revoked 1"]).await;
+    let member = member(&world);
+    tokio::spawn(async move { member.leave().await });
+    assert_eq!(world.call().await, "revoked 1");
+    world.core.handle_timeout(clock::now().plus_millis(10_000));
+    world.pass_on();
+    assert_eq!(world.call().await, "dropped revoked 1");
+    assert_eq!(world.call().await, "lost 1");
+    assert!(matches!(request(&mut world).await, Operation::Group { .. }));
+}
+
+#[tokio::test]
+async fn a_session_is_left_to_expire_while_a_callback_runs() {
+    let mut world = serving(&["revoked 1"]).await;
+    world.owner.inner.table.write().stop_by(Tick::ZERO);
+    assert!(world.owner.inner.session.close().await.is_err());
+    let commands = std::iter::from_fn(|| world.inbox.try_recv().ok());
+    let commands = Vec::from_iter(commands.filter(|it| !matches!(it, Command::Wake)));
+    assert!(matches!(commands.as_slice(), [Command::Abandon]));
+}
+
+#[tokio::test]
+async fn a_member_has_one_owner_at_a_time() {
+    let mut world = serving(&[]).await;
+    let (member, handler) = (member(&world), Arc::clone(&world.handler));
+    let second = member.partitions(Arc::clone(&handler)).await;
+    assert!(matches!(second, Err(MapError::Refused { .. })));
+    drop(world.owner);
+    tokio::spawn(async move { member.partitions(handler).await });
+    while !matches!(world.inbox.recv().await.unwrap(), Command::Hold { .. }) {}
+}
+
+#[tokio::test]
+async fn a_report_of_unserved_counts_as_one_failure_of_assigned() {
+    let mut world = serving(&["lost 1"]).await;
+    let grant = world.owner.grant(PartitionId(1)).unwrap();
+    for failed in 1..=3 {
+        world.owner.unserved(&grant);
+        assert_eq!(world.call().await, "lost 1");
+        world.owner.unserved(&grant);
+        let is_declined = world.owner.inner.table.read().reports_at().is_some();
+        assert_eq!(is_declined, failed == 3);
+        world.open("lost 1");
+        assert_eq!(world.call().await, "assigned 1");
+    }
+    world.settle().await;
+}
