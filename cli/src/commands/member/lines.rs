@@ -72,6 +72,7 @@ impl Display for Event<'_> {
 pub(super) enum Reply {
     Ready(PartitionId, u64),
     Released(PartitionId, u64),
+    Unserved(PartitionId, u64),
     Load(PartitionId, u64),
     MemberLoad(u64),
     Failed(PartitionId),
@@ -92,6 +93,10 @@ impl Reply {
                 Self::Released,
                 "write `released PARTITION TOKEN`, with the two numbers of `revoked` or `lost`",
             ),
+            Some(&"unserved") => (
+                Self::Unserved,
+                "write `unserved PARTITION TOKEN`, with the two numbers of `assigned`",
+            ),
             Some(&"load") => (
                 Self::Load,
                 "write `load PARTITION LOAD`, with two whole numbers",
@@ -110,7 +115,7 @@ impl Reply {
             Some(&"unready") => return about_replica(&words).map(Self::Unready),
             _ => {
                 return Err(
-                    "begin each line with `ready`, `released`, `failed`, `give-back`, `unready`, `load` or `member-load`",
+                    "begin each line with `ready`, `released`, `unserved`, `failed`, `give-back`, `unready`, `load` or `member-load`",
                 );
             }
         };
@@ -182,11 +187,16 @@ mod tests {
             Reply::Load(three, 0),
         ];
         assert_eq!(parsed, expected.map(Ok));
+        assert_eq!(
+            Reply::parse("unserved 3 57"),
+            Ok(Reply::Unserved(three, 57))
+        );
         for (line, advice) in [
             ("done 3 1", "begin each line"),
             ("ready 3", "`ready PARTITION TOKEN`"),
             ("released orders 57", "`released PARTITION TOKEN`"),
             ("released 3 57 orders", "`released PARTITION TOKEN`"),
+            ("unserved 3", "`unserved PARTITION TOKEN`"),
             ("failed", "number of a partition"),
             ("failed 3 57", "only the number"),
             ("unready orders", "number of a partition"),

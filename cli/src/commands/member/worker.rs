@@ -285,6 +285,14 @@ impl<'a> Worker<'a> {
                 self.served.remove(&partition);
                 self.released.push(done);
             }
+            Reply::Unserved(partition, token) => {
+                // The line can cross `revoked` or `lost`, so a former token is no error.
+                if let Some(grant) = self.served.get(&partition)
+                    && grant.token.0 == token
+                {
+                    self.owner.unserved(grant);
+                }
+            }
             Reply::Load(partition, load) => self.owner.report_load(partition, load),
             Reply::MemberLoad(load) => self.owner.report_member_load(load),
             Reply::Failed(partition) => self.owner.fail(partition),
