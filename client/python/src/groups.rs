@@ -1,6 +1,7 @@
 //! Groups, their members, and routers. Descriptions cross to Python as JSON.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use folkmoot_client as client;
 use folkmoot_client::{GroupView, MemberSpec};
@@ -55,7 +56,8 @@ impl Group {
         Operation::start(async move {
             let mut discovery = group.discover().await?;
             let view = Arc::new(Mutex::new(discovery.view()));
-            let copy = Discovery(Local::new(Arc::clone(&view)));
+            let age: Age = Box::new(discovery.age_reader());
+            let copy = Discovery(Local::new(Arc::clone(&view)), Local::new(age));
             let changes = Stream::new(Sink::default(), |sink| async move {
                 loop {
                     sink.replace(true);
@@ -112,7 +114,9 @@ impl Member {
 }
 
 #[pyclass(frozen, module = "folkmoot._native")]
-pub(crate) struct Discovery(Local<Arc<Mutex<GroupView>>>);
+pub(crate) struct Discovery(Local<Arc<Mutex<GroupView>>>, Local<Age>);
+
+type Age = Box<dyn Fn() -> Duration + Send + Sync>;
 
 #[pymethods]
 impl Discovery {
@@ -120,6 +124,11 @@ impl Discovery {
         let view = self.0.get()?;
         let members = Arc::clone(&lock(&view).members);
         Ok(json(&*members)?)
+    }
+
+    fn age(&self) -> Result<f64> {
+        let age = self.1.get()?;
+        Ok(age().as_secs_f64())
     }
 }
 

@@ -7,7 +7,7 @@ use folkmoot_client::{
     Grant, Member, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, PrepareError,
 };
 use pyo3::prelude::*;
-use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 
 use crate::error::Result;
 use crate::local::{Local, lock};
@@ -45,9 +45,17 @@ pub(crate) async fn begin(member: &Member) -> Result<(Owner, Stream)> {
         turns: Mutex::default(),
     };
     let owner = member.partitions(handler).await?;
-    let ending = owner.clone();
-    let events = Stream::new(sink, |_| async move { Err(ending.ended().await.into()) });
-    Ok((Owner(Local::new(owner)), events))
+    let stop = Arc::new(Notify::new());
+    let (ending, stopped) = (owner.clone(), Arc::clone(&stop));
+    let events = Stream::new(sink, |_| async move {
+        tokio::select! {
+            biased;
+            () = stopped.notified() => ending.stop().await,
+            error = ending.ended() => return Err(error.into()),
+        }
+        Ok(())
+    });
+    Ok((Owner(Local::new(owner), Local::new(stop)), events))
 }
 
 struct Handler {
@@ -180,7 +188,7 @@ impl Callback {
 
 /// After it was closed, it owns nothing.
 #[pyclass(frozen, module = "folkmoot._native")]
-pub(crate) struct Owner(Local<PartitionOwner>);
+pub(crate) struct Owner(Local<PartitionOwner>, Local<Arc<Notify>>);
 
 #[pymethods]
 impl Owner {
@@ -228,6 +236,11 @@ impl Owner {
         self.0
             .read(|owner| owner.report_member_load(load))
             .map(drop)
+    }
+
+    /// Revokes all partitions. The stream of callbacks ends when they have returned.
+    fn stop(&self) -> Result<()> {
+        self.1.read(|stop| stop.notify_one()).map(drop)
     }
 
     fn close(&self) -> Result<()> {

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::error::{Error, Result, duration};
 use crate::local::Local;
 use crate::operation::Operation;
-use crate::session::{Step, committed, multi, reply_until, sleep};
+use crate::session::{Step, committed, multi, reply_until, sleep, within};
 use crate::stream::{Sink, Stream};
 
 /// A session's access to one mount.
@@ -65,7 +65,7 @@ impl Recipes {
     /// Acquires a grant with an operation that is not named `acquire`.
     fn hold(&self, name: String, payload: Vec<u8>, timeout: Option<f64>) -> PyResult<Operation> {
         let (timeout, mount) = (timeout.map(duration).transpose()?, self.0.get()?);
-        Ok(Operation::start(async move {
+        Ok(Operation::start(within(timeout, async move {
             let call = mount
                 .session
                 .begin_call(&mount.path, &name, payload)
@@ -87,7 +87,7 @@ impl Recipes {
                 let _ = sender.send(grant);
             });
             granted.await.map_err(|_| Error::closed())?
-        })?)
+        }))?)
     }
 
     fn leaders(&self, name: String) -> Result<Operation> {
@@ -106,9 +106,18 @@ impl Recipes {
     }
 
     /// Takes at least one item and at most `max`. With a timeout, takes one item or none.
-    fn take(&self, name: &str, max: u32, timeout: Option<f64>) -> PyResult<Operation> {
+    fn take(
+        &self,
+        name: &str,
+        max: u32,
+        timeout: Option<f64>,
+        ack_timeout: Option<f64>,
+    ) -> PyResult<Operation> {
         let (timeout, mount) = (timeout.map(duration).transpose()?, self.0.get()?);
-        let queue = Queue::new(&mount.session, &mount.path, name);
+        let mut queue = Queue::new(&mount.session, &mount.path, name);
+        if let Some(ack_timeout) = ack_timeout {
+            queue = queue.with_ack_timeout(duration(ack_timeout)?);
+        }
         Ok(Operation::start(async move {
             let taken = match timeout {
                 None => queue.take_up_to(max).await,
@@ -116,6 +125,7 @@ impl Recipes {
             };
             let taken = taken.map_err(Error::from_grant_call)?;
             let describe = |delivery: client::Delivery| {
+                delivery.set_seen(false);
                 let item = delivery.item::<Box<RawValue>>()?.get().to_owned();
                 let (attempt, guard) = (delivery.attempt(), pair(delivery.guard()));
                 Ok((Delivery(Local::new(delivery)), item, attempt, guard))
@@ -197,6 +207,11 @@ pub(crate) struct Delivery(Local<client::Delivery>);
 
 #[pymethods]
 impl Delivery {
+    /// Records that the program has got the delivery.
+    fn accept(&self) -> Result<()> {
+        self.0.read(|delivery| delivery.set_seen(true)).map(drop)
+    }
+
     fn ack(&self) -> Result<Operation> {
         self.0
             .finish(|delivery| async { Ok(delivery.ack().await.map(|()| true)?) })

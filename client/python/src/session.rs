@@ -6,8 +6,9 @@ use std::time::Duration;
 use folkmoot_admin::Code;
 use folkmoot_client as client;
 use folkmoot_client::{
-    Call, CancelOutcome, ChangeKind, Client, ClientConfig, Context, ContextChoice, Guard, Multi,
-    MultiResult, NodeKind, SessionState, TreeOutcome, Watch, WatchOptions, Zxid,
+    Call, CallError, CancelOutcome, ChangeKind, Client, ClientConfig, Context, ContextChoice,
+    Guard, Multi, MultiResult, NoResponse, NodeKind, SessionState, TreeOutcome, Watch,
+    WatchOptions, Zxid,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -18,6 +19,9 @@ use crate::local::Local;
 use crate::operation::{Operation, ToPython};
 use crate::recipes::Recipes;
 use crate::stream::{Sink, Stream};
+
+/// The time after a timeout in which the cluster must confirm the cancellation.
+const CANCEL_GRACE: Duration = Duration::from_secs(1);
 
 /// The arguments of `folkmoot.connect`.
 #[derive(FromPyObject)]
@@ -190,6 +194,18 @@ pub(crate) async fn reply_until(
         CancelOutcome::Completed(reply) => Some(reply),
         CancelOutcome::Cancelled => None,
     })
+}
+
+/// Gives up on a call soon after its timeout, if the cluster does not answer.
+pub(crate) async fn within<T>(
+    timeout: Option<Duration>,
+    call: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let Some(after) = timeout.map(|timeout| timeout.saturating_add(CANCEL_GRACE)) else {
+        return call.await;
+    };
+    let result = tokio::time::timeout(after, call).await;
+    result.map_err(|_| CallError::from(NoResponse::TimedOut { after }))?
 }
 
 pub(crate) async fn sleep(time: Option<Duration>) {
@@ -397,23 +413,29 @@ impl Session {
         timeout: Option<f64>,
     ) -> PyResult<Operation> {
         let timeout = timeout.map(duration).transpose()?;
-        Ok(self.start(|session| async move {
-            let call = session.begin_call(&mount, &operation, payload).await?;
-            reply_until(call, sleep(timeout)).await?.ok_or_else(|| {
-                let text = format!("`{operation}` at {mount} still waited, and was cancelled");
-                Error::with_code(Code::WaitEnded, text)
+        Ok(self.start(|session| {
+            within(timeout, async move {
+                let call = session.begin_call(&mount, &operation, payload).await?;
+                reply_until(call, sleep(timeout)).await?.ok_or_else(|| {
+                    let text = format!("`{operation}` at {mount} still waited, and was cancelled");
+                    Error::with_code(Code::WaitEnded, text)
+                })
             })
         })?)
     }
 
     /// Closes the session and its connection, even if the operation is dropped. A session whose
-    /// cluster does not answer within `timeout` is left to expire, and the result is false.
-    fn close(&self, timeout: f64) -> PyResult<Operation> {
-        let (timeout, connected) = (duration(timeout)?, self.0.get()?);
+    /// cluster does not answer within `timeout` is left to expire, and the result is false. So it is
+    /// without a `timeout`. The time begins when the work on partitions has ended.
+    fn close(&self, timeout: Option<f64>) -> PyResult<Operation> {
+        let (timeout, connected) = (timeout.map(duration).transpose()?, self.0.get()?);
         Ok(Operation::start(async move {
             let closing = tokio::spawn(async move {
                 let Connected { client, session } = &*connected;
-                let _ = tokio::time::timeout(timeout, session.close()).await;
+                session.stop_owners().await;
+                if let Some(timeout) = timeout {
+                    let _ = tokio::time::timeout(timeout, session.close()).await;
+                }
                 client.close().await;
                 matches!(session.state(), SessionState::Ended { .. })
             });

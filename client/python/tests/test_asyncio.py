@@ -7,7 +7,8 @@ import pytest
 
 import folkmoot
 from folkmoot import Session, aio
-from support import PATIENCE, eventually, until, waiters
+from folkmoot.testing import Server
+from support import PATIENCE, eventually, paused, until, waiters
 
 
 def test_a_cancelled_wait_leaves_the_queue(other: Session, name: str) -> None:
@@ -102,3 +103,62 @@ def test_a_session_serves_many_loops_and_leaks_no_sockets(session: Session) -> N
         assert asyncio.run(shared.exists("/"))
     assert len(os.listdir("/dev/fd")) < before + 10
     asyncio.run(shared.close())
+
+
+def test_an_item_that_arrives_before_the_cancellation_keeps_its_attempt(
+    other: Session, name: str
+) -> None:
+    async def main() -> None:
+        async with aio.connect() as session:
+            waiting = asyncio.create_task(session.queue(name).take())
+            await eventually(lambda: session._connection.waiting)
+            other.queue(name).put("item")
+            (operation,) = session._connection.waiting
+            until(operation.is_done)
+            waiting.cancel()
+            await asyncio.wait([waiting])
+            first = await session.queue(name).take(PATIENCE, ack_timeout=0.05)
+            # The mount's own timeout is longer.
+            second = await session.queue(name).take(20)
+            assert (first.attempt, second.attempt) == (1, 2)
+
+    asyncio.run(main())
+
+
+def test_timeouts_hold_during_an_outage(
+    session: Session, folkmoot_server: Server, name: str
+) -> None:
+    async def main() -> None:
+        async with aio.connect(request_timeout=None, session_timeout=300) as session:
+            with paused(folkmoot_server):
+                ends = await asyncio.gather(
+                    session.lock(name).acquire(0.1),
+                    session.grant("/barriers", operation="enter").acquire(0.1),
+                    session.queue(name).take(0.1),
+                    session.call("/counter", "read", timeout=0.1),
+                    session.latch(name).wait(0.1),
+                    return_exceptions=True,
+                )
+            codes = [getattr(end, "code", end) for end in ends]
+            assert codes == ["held", "held", "wait-ended", "outcome-unknown", False]
+            await session.lock(name).acquire(PATIENCE)
+
+    asyncio.run(main())
+
+
+def test_close_waits_for_the_block_of_another_task(other: Session, name: str) -> None:
+    async def main() -> None:
+        async def work() -> None:
+            async with session.lock(name) as grant:
+                locked.set()
+                assert await grant.wait_jeopardy() and not grant.is_safe()
+                await grant.session.create(f"/{name}")
+
+        locked = asyncio.Event()
+        async with aio.connect() as session:
+            working = asyncio.create_task(work())
+            await locked.wait()
+        await working
+        assert other.exists(f"/{name}") and other.lock(name).try_acquire()
+
+    asyncio.run(main())

@@ -102,16 +102,16 @@ def test_ctrl_c_stops_the_work_on_partitions_before_the_member_leaves(
             def assigned(self, partition):
                 assert waiting.wait(60)
                 os.kill(os.getpid(), signal.SIGINT)
-            def lost(self, partition):
+            def revoked(self, partition):
                 time.sleep(0.2)
                 session.guarded_by(partition.guard).create("/{name}")
-        with folkmoot.connect() as session, session.group("{name}").join("a") as member:
-            with member.partitions(Worker()) as owner:
-                try:
+        try:
+            with folkmoot.connect() as session, session.group("{name}").join("a") as member:
+                with member.partitions(Worker()) as owner:
                     waiting.set()
                     owner.wait_ended()
-                except KeyboardInterrupt:
-                    pass
+        except KeyboardInterrupt:
+            pass
     """
     with Child(code) as child:
         assert child.end() == (0, "")
@@ -190,3 +190,20 @@ def test_exit_does_not_wait_for_a_silent_server(
         with paused(folkmoot_server):
             child.proceed()
             assert child.end() == (0, "")
+
+
+def test_waiting_threads_share_one_socket_even_without_poll(session: Session, name: str) -> None:
+    code = f"""
+        import resource, select, threading, time
+        del select.poll
+        resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+        session = folkmoot.connect()
+        with session.lock("{name}") as grant:
+            threads = [threading.Thread(target=grant.wait_lost) for _ in range(100)]
+            for thread in threads:
+                thread.start()
+            while len(session._connection.waiting) < sum(it.is_alive() for it in threads):
+                time.sleep(0.01)
+    """
+    with Child(code) as child:
+        assert child.end() == (0, "")

@@ -196,3 +196,23 @@ def test_times_to_live(session: Session, name: str) -> None:
     assert (session.ttl(f"{top}/a"), session.ttl(f"{top}/b")) == (None, 60)
     assert session.set_with_ttl(f"{top}/b", "", 0.01).version == 1
     until(lambda: session.children(top) == ["a"])
+
+
+def test_put_creates_or_sets(session: Session, name: str) -> None:
+    path = f"/{name}/a"
+    with pytest.raises(folkmoot.NoParent):
+        session.put(path, "one")
+    assert session.put(path, "one", parents=True, ttl=600).version == 0
+    assert (session.put(path, "two").version, session.ttl(path)) == (1, 600)
+    session.put(path, "three", ttl=900)
+    assert (session.get(path).text, session.ttl(path)) == ("three", 900)
+
+
+def test_habits_from_kazoo(session: Session, name: str) -> None:
+    path = session.create(f"/{name}").path
+    session.set(path, "", version=-1)
+    session.transaction().check(path, version=-1).commit()
+    with pytest.raises(ValueError, match="not a version"):
+        session.delete(path, version=-2)
+    with pytest.warns(FutureWarning, match="one second"):
+        session.lock(name).acquire(True)

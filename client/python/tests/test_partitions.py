@@ -43,6 +43,7 @@ def test_members(session: Session, other: Session, name: str) -> None:
     group = other.group(name)
     with group.discover() as discovery:
         assert discovery.next() == []
+        assert discovery.age() == 0
         with session.group(name).join("a", "a:1", zone="z", meta={"role": "db"}) as member:
             facts = ("a", "alive", True, "a:1", "z", {"role": "db"}, member.incarnation)
             assert discovery.next() == group.members() == [folkmoot.MemberInfo(*facts)]
@@ -55,6 +56,7 @@ def test_members(session: Session, other: Session, name: str) -> None:
             group.undrain("a")
             assert group.members()[0].state == "alive"
         assert [info.state for info in group.members() if info.state != "gone"] == []
+    until(discovery.age)
     with group.join("b") as member:
         member.announce_restart(5)
     assert group.members()[-1].state == "alive"
@@ -83,8 +85,9 @@ def test_a_partition_moves_after_its_callback_has_returned(
     assert owner.owned() == [] and successor.owns(0).token > owned.token
     with pytest.raises(folkmoot.GuardFailed):
         session.guarded_by(owned.guard).create(f"/{group}")
+    second.may_return.set()
     other.close()
-    assert second.calls[-2:] == ["assigned", "lost"] and successor.wait_ended(0)
+    assert second.calls[-2:] == ["revoked", "returns"] and successor.wait_ended(0)
     assert first.calls[-3:] == ["assigned", "revoked", "returns"]
 
 
@@ -150,8 +153,7 @@ def test_lost_waits_for_a_thread(
     assert handler.calls[-3:] == ["revoked", "returns", "lost"]
 
 
-@pytest.mark.parametrize("end", ["leave", "close"])
-def test_lost_cancels_a_task(session: Session, group: str, end: str) -> None:
+def test_lost_cancels_a_task_that_outlasts_the_leave(session: Session, group: str) -> None:
     calls = []
 
     class Slow(aio.PartitionHandler):
@@ -167,12 +169,13 @@ def test_lost_cancels_a_task(session: Session, group: str, end: str) -> None:
             calls.append("lost")
 
     async def main() -> None:
-        async with aio.connect() as session, session.group(group).join("a") as member:
+        async with aio.connect(session_timeout=3) as session:
+            member = await session.group(group).join("a")
             with pytest.raises(TypeError, match="async def"):
                 await member.partitions(Recorder())
             owner = await member.partitions(Slow())
             await eventually(lambda: calls)
-            await (member.leave() if end == "leave" else owner.close())
+            await member.leave()
             assert await owner.wait_ended(PATIENCE) and owner.owned() == []
 
     asyncio.run(main())
@@ -186,5 +189,53 @@ def test_a_callback_can_close_its_session(session: Session, group: str) -> None:
             self.calls.append("closed")
 
     handler = Quitter()
+    handler.may_return.set()
     assert session.group(group).join("a").partitions(handler).wait_ended(PATIENCE)
-    assert handler.calls[-2:] == ["closed", "lost"]
+    assert handler.calls[-3:] == ["closed", "revoked", "returns"]
+    until(lambda: session.state is folkmoot.SessionState.CLOSED)
+
+
+def test_a_member_has_one_owner_at_a_time(session: Session, name: str) -> None:
+    member = session.group(name).join("a")
+    with member.partitions(), pytest.raises(folkmoot.Refused, match="already has an owner"):
+        session.group(name).join("a").partitions()
+    member.partitions()
+
+
+def test_callbacks_share_their_threads(
+    session: Session, folkmoot_server: Server, name: str
+) -> None:
+    folkmoot_server.run("partition", "create", name, "--ranges", "16", "--readiness", "false")
+    threads, may_return = [], threading.Event()
+
+    class Slow(folkmoot.PartitionHandler):
+        def assigned(self, partition: OwnedPartition) -> None:
+            threads.append(threading.current_thread())
+            assert may_return.wait(PATIENCE)
+
+    owner = session.group(name).join("a").partitions(Slow(), threads=2)
+    until(lambda: len(threads) + len(owner._pools["assigned"]._waiting) == 16)
+    may_return.set()
+    until(lambda: len(threads) == 16)
+    assert len(set(threads)) <= 2
+
+
+def test_the_end_of_the_loop_revokes_partitions(session: Session, group: str) -> None:
+    serving = asyncio.Event()
+
+    async def main() -> aio.Session:
+        class Flushing(aio.PartitionHandler):
+            async def assigned(self, partition: OwnedPartition) -> None:
+                serving.set()
+
+            async def revoked(self, partition: OwnedPartition) -> None:
+                await own.guarded_by(partition.guard).create(f"/{group}")
+
+        own = await aio.connect()
+        await (await own.group(group).join("a")).partitions(Flushing())
+        await serving.wait()
+        return own
+
+    own = asyncio.run(main())
+    assert session.exists(f"/{group}")
+    asyncio.run(own.close())

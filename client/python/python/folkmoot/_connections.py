@@ -22,6 +22,8 @@ class Connection:
         self.held: set[Any] = set()
         """The grants, participants and owners, which must not end because no variable has them."""
         self.waiting: set[_native.Operation[Any]] = set()
+        self.closing = False
+        """Whether the session waits for the holders of its grants, and takes no new grants."""
         self.abandoned = False
         """Whether the session was closed without an answer from the cluster."""
 

@@ -206,6 +206,15 @@ def to_json(value: object) -> str:
     return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
 
+def expected(version: int | None) -> int | None:
+    """Returns the version that a write expects. As in ZooKeeper, -1 means any."""
+    if version is None or version == -1:
+        return None
+    if not 0 <= version < 2**64:
+        raise ValueError(f"{version} is not a version: pass that of the node, or `None` for any")
+    return version
+
+
 def checked(seconds: float) -> float:
     if not 0 <= seconds < math.inf:
         raise ValueError(f"{seconds} is not a time: pass a finite number of seconds, at least 0")

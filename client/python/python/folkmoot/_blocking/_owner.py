@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import logging
+import time
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -12,12 +13,15 @@ from folkmoot._values import Guard, OwnedPartition, Partition, to_bytes
 from folkmoot.errors import FolkmootError, MemberLeft
 
 from ._base import Scoped, Stream
-from ._style import Background
+from ._style import CANCELLATIONS, Dispatcher, Pool, caller
 
 if TYPE_CHECKING:
     from ._session import Session
 
 _log = logging.getLogger("folkmoot")
+
+_FOR_LOST = 0.5
+"""The seconds that `close` waits for `lost`, after the leases have ended."""
 
 
 class PartitionHandler:
@@ -42,7 +46,10 @@ class PartitionHandler:
         """
 
     def revoked(self, partition: OwnedPartition) -> None:
-        """Finishes the work on a partition. It moves to another member when this returns."""
+        """Finishes the work on a partition. It moves to another member when this returns.
+
+        Leaving the group, and closing the owner or the session, call this too.
+        """
 
     def lost(self, partition: OwnedPartition) -> None:
         """Stops serving a partition immediately, because another member may own it."""
@@ -83,18 +90,27 @@ class PartitionOwner(Scoped):
         native: _native.Owner,
         events: _native.Stream[_native._Call],
         handler: PartitionHandler,
+        member: Guard,
+        threads: int,
     ) -> None:
         self._session = session
         self._native = native
-        self._events: Stream[_native._Call] = Stream(session._connection, events, lambda it: it)
+        self._member = member
+        # The last callbacks must also arrive after the session has given up its other waits.
+        apart = _connections.Connection(session._native)
+        self._events: Stream[_native._Call] = Stream(apart, events, lambda it: it)
         self._handler = handler
         self._serving: dict[int, OwnedPartition] = {}
-        self._latest: dict[int, Background] = {}
-        """The last callback that has begun for each partition."""
-        self._spared: set[int] = set()
-        """The partitions whose callback `close` does not cancel: it is `lost`, or has called it."""
+        # Slow callbacks of one kind must not hold up the end of other work.
+        self._pools = {kind: Pool(threads) for kind in ("assigned", "revoked", "lost", "replica")}
+        self._callers: set[object] = set()
+        """The threads or tasks that are in a callback."""
+        self._deadline: float | None = None
+        """The end of all waits for callbacks, once the owner is being closed."""
+        self._interrupted = False
+        """Whether such a wait was interrupted, as by a second Ctrl-C."""
         self._error: FolkmootError | None = None
-        self._dispatcher = Background(self._dispatch, is_dispatcher=True)
+        self._dispatcher = Dispatcher(self._dispatch)
         session._connection.held.add(self)
         self._dispatcher.start()
 
@@ -156,67 +172,58 @@ class PartitionOwner(Scoped):
         return True
 
     def close(self) -> None:
-        """Stops owning, and calls `lost` for each partition, for at most the session's timeout.
+        """Calls `revoked` for each partition, and waits for that, unless a callback calls this.
 
-        Other members get the partitions once this one leaves, or its session ends.
+        Partitions that are unfinished after the session's timeout are lost. Other members get the
+        partitions once this one leaves, or its session ends.
         """
-        self._close(self._session.timeout)
-
-    def _close(self, timeout: float) -> None:
-        callers = {id for id, running in self._latest.copy().items() if running.is_caller()}
-        self._spared |= callers
-        self._stop()
-        if not callers:
-            self._dispatcher.join(timeout)
+        close_all([self], hurried=False)
 
     def _end(self, failed: bool) -> None:
         self.close()
 
     def _abandon(self) -> None:
-        # The member leaves next, so its work must have stopped.
-        self._close(_connections.CLOSE_IN_A_HURRY)
+        close_all([self], hurried=True)
 
-    def _stop(self) -> None:
-        self._native.close()
-        self._events.close()
+    def _stop(self) -> float:
+        """Begins to close the owner, and returns the deadline."""
+        self._native.stop()
+        if self._deadline is None:
+            self._deadline = time.monotonic() + self._session.timeout + _FOR_LOST
+        return self._deadline
 
     def _dispatch(self) -> None:
+        try:
+            self._serve()
+        except CANCELLATIONS:
+            # The end of `asyncio.run` cancels all tasks, and waits for them.
+            self._stop()
+            self._serve()
+            raise
+
+    def _serve(self) -> None:
         """Starts the callbacks. Rust sends the next one of a partition after the former's end."""
         try:
             for name, partition, guard, parts, callback in self._events:
                 if _connections.exiting:
-                    return
+                    break
                 if callback is None:
-                    self._latest[partition[0]].cancel()
+                    for pool in self._pools.values():
+                        pool.cancel(partition[0])
                 elif name in _OPTIONAL and not _overrides(self._handler, name):
                     callback.finish(True)
                 else:
                     work = partial(self._answer, name, partition, guard, parts, callback)
-                    self._latest[partition[0]] = Background(work)
-                    self._latest[partition[0]].start()
+                    pool = self._pools.get(name, self._pools["replica"])
+                    pool.start(partition[0], work, callback)
         except FolkmootError as error:
-            self._error = error
-        finally:
-            self._stop()
-        if not _connections.exiting:
-            self._lose_all()
+            if self._deadline is None:
+                self._error = error
+        for pool in self._pools.values():
+            pool.join()
+        self._native.close()
+        self._events.close()
         self._session._connection.held.discard(self)
-
-    def _lose_all(self) -> None:
-        losses = []
-        for id, before in self._latest.copy().items():
-            if id not in self._spared:
-                before.cancel()
-            self._latest[id] = Background(partial(self._lose, id, before))
-            self._latest[id].start()
-            losses.append(self._latest[id])
-        for loss in losses:
-            loss.join(None)
-
-    def _lose(self, id: int, before: Background) -> None:
-        before.join(None)
-        if id in self._serving:
-            self._run("lost", self._serving.pop(id))
 
     def _answer(
         self,
@@ -225,34 +232,54 @@ class PartitionOwner(Scoped):
         guard: _native._Guard | None,
         parts: list[_native._Partition],
         callback: _native.Callback,
-    ) -> None:
-        succeeded, id = False, partition[0]
-        try:
-            # After a pause of the interpreter, a partition can be lost before it is assigned here.
-            if callback.is_aborted():
-                return
-            if name == "replica_split":
-                self._run(name, Partition(*partition), [Partition(*it) for it in parts])
-            elif name == "prepare" or name in _OPTIONAL:
-                succeeded = self._run(name, Partition(*partition))
-            elif guard is not None:
-                self._serving[id] = _owned((partition, guard))
-                succeeded = self._run(name, self._serving[id])
-            elif name == "lost" and id in self._serving:
-                self._spared.add(id)
-                self._run(name, self._serving.pop(id))
-            elif id in self._serving:
-                self._run(name, self._serving[id])
-                if not callback.is_aborted():
-                    del self._serving[id]
-        finally:
-            self._spared.discard(id)
-            callback.finish(succeeded)
+    ) -> bool:
+        id = partition[0]
+        # The callback can have waited for a thread, or for a paused interpreter.
+        if callback.is_aborted() or (name == "assigned" and self._deadline is not None):
+            return False
+        if name == "replica_split":
+            return self._run(name, Partition(*partition), [Partition(*it) for it in parts])
+        if name == "prepare" or name in _OPTIONAL:
+            return self._run(name, Partition(*partition))
+        if guard is not None:
+            self._serving[id] = _owned((partition, guard))
+            return self._run(name, self._serving[id])
+        if name == "lost" and id in self._serving:
+            self._run(name, self._serving.pop(id))
+        elif id in self._serving:
+            self._run(name, self._serving[id])
+            if not callback.is_aborted():
+                del self._serving[id]
+        return True
 
     def _run(self, name: str, partition: Partition, *more: list[Partition]) -> bool:
+        self._callers.add(running := caller())
         try:
             getattr(self._handler, name)(partition, *more)
         except Exception:
             _log.exception("the callback `%s` of partition %d has failed", name, partition.id)
             return False
+        finally:
+            self._callers.discard(running)
         return True
+
+
+def owners_of(session: Session) -> list[PartitionOwner]:
+    return [it for it in session._connection.held.copy() if isinstance(it, PartitionOwner)]
+
+
+def close_all(owners: list[PartitionOwner], *, hurried: bool) -> bool:
+    """Closes owners, and waits for their callbacks. Returns false if the caller must not wait.
+
+    Either way, Rust holds a leave or a close back until the work or its lease has ended.
+    """
+    deadlines = [owner._stop() for owner in owners]
+    if any(caller() in it._callers or (hurried and it._interrupted) for it in owners):
+        return False
+    for owner, deadline in zip(owners, deadlines, strict=True):
+        try:
+            owner._dispatcher.join(max(deadline - time.monotonic(), 0))
+        except BaseException:
+            owner._interrupted = True
+            raise
+    return True

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from folkmoot import _native, codes
 from folkmoot._values import Guard, millis
-from folkmoot.errors import FolkmootError, NotHeld, WaitEnded
+from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, WaitEnded
 
 from ._base import Scoped
 from ._grants import Entered, name_at
@@ -33,15 +33,16 @@ class _Named:
     def _call_within(
         self, timeout: float | None, rejection: str, operation: str, **arguments: object
     ) -> bool:
-        """Returns false if the cluster has ended the wait, or has rejected it as too short."""
+        """Returns false if the time has passed, or the cluster has rejected it as too short."""
         wait_ms = None if timeout is None else millis(timeout)
         argument = {"name": self._name, "wait_ms": wait_ms, **arguments}
         # This limit only matters while the cluster does not answer.
-        limit = None if timeout is None else timeout + self._session.timeout
+        limit = None if timeout is None else timeout + 0.1
         try:
             self._session.call(self._mount, operation, argument, timeout=limit)
         except FolkmootError as error:
-            if error.code not in (rejection, codes.DEADLINE_EXCEEDED, WaitEnded.code):
+            is_over = error.code in (rejection, codes.DEADLINE_EXCEEDED, WaitEnded.code)
+            if not is_over and not self._session._has_timed_out(error, timeout):
                 raise
             return False
         return True
@@ -65,6 +66,7 @@ class Delivery(Scoped):
         """The number of deliveries of this item, including this one."""
         self.guard = guard
         """The guard for writes, which holds while this delivery is the current one."""
+        native.accept()
 
     @property
     def token(self) -> int:
@@ -120,19 +122,32 @@ class Queue(_Named):
         self._call("put", items=list(items), priority=priority, delay_ms=millis(delay))
 
     @opens
-    def take(self, timeout: float | None = None) -> Delivery:
-        """Waits for an item. Raises `WaitEnded` after `timeout` seconds."""
-        for delivery in self._take(1, timeout):
-            return delivery
+    def take(
+        self, timeout: float | None = None, *, ack_timeout: float | None = None
+    ) -> Delivery:
+        """Waits for an item. Raises `WaitEnded` after `timeout` seconds.
+
+        The item is delivered again unless it is acknowledged within `ack_timeout` seconds, or by
+        default within the mount's timeout. A cancelled call costs no item an attempt.
+        """
+        try:
+            for delivery in self._take(1, timeout, ack_timeout):
+                return delivery
+        except OutcomeUnknown as error:
+            if not self._session._has_timed_out(error, timeout):
+                raise
+            raise WaitEnded(f"no server has answered in time for {self._mount}") from error
         raise WaitEnded(f"the queue {self._name} had no item within {timeout} s")
 
-    def try_take(self, timeout: float = 0) -> Delivery | None:
+    def try_take(
+        self, timeout: float = 0, *, ack_timeout: float | None = None
+    ) -> Delivery | None:
         """Returns an item, or `None` if there is none within `timeout` seconds."""
-        return next(iter(self._take(1, timeout)), None)
+        return next(iter(self._take(1, timeout, ack_timeout)), None)
 
-    def take_up_to(self, count: int) -> list[Delivery]:
+    def take_up_to(self, count: int, *, ack_timeout: float | None = None) -> list[Delivery]:
         """Waits for an item, and takes as many as there are, up to `count` and at most 50."""
-        return self._take(count, None)
+        return self._take(count, None, ack_timeout)
 
     def redrive(self) -> int:
         """Moves all dead letters back to the queue, and returns their number."""
@@ -141,9 +156,11 @@ class Queue(_Named):
             total += moved
         return total
 
-    def _take(self, count: int, timeout: float | None) -> list[Delivery]:
+    def _take(
+        self, count: int, timeout: float | None, ack_timeout: float | None
+    ) -> list[Delivery]:
         session = self._session
-        taking = session._native.recipes(self._mount).take(self._name, count, timeout)
+        taking = session._native.recipes(self._mount).take(self._name, count, timeout, ack_timeout)
         taken = session._wait(taking)
         return [
             Delivery(session, native, item, attempt, Guard(*guard))

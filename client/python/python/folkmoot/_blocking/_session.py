@@ -5,21 +5,22 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Literal, TypeVar
 
 from folkmoot import _connections, _native, codes
-from folkmoot._values import Guard, Node, SessionState, Stat, Written, to_bytes, to_json
-from folkmoot.errors import NodeExists, NoNode, NoParent, OutcomeUnknown
+from folkmoot._values import Guard, Node, SessionState, Stat, Written, expected, to_bytes, to_json
+from folkmoot.errors import FolkmootError, NodeExists, NoNode, NoParent, OutcomeUnknown
 
 from ._base import Scoped, Stream, wait
-from ._grants import Election, GrantRequest, Lock, Semaphore, name_at
+from ._grants import Election, Grant, GrantRequest, Lock, Semaphore, name_at
 from ._groups import Group
 from ._nodes import Transaction, Watch
-from ._owner import PartitionOwner
+from ._owner import close_all, owners_of
 from ._recipes import Barrier, Counter, Latch, Queue, RateLimit
-from ._style import opens
+from ._style import opens, sleep
 
 _T = TypeVar("_T")
 
@@ -102,6 +103,12 @@ class Session(Scoped):
     def _wait(self, operation: _native.Operation[_T], timeout: float | None = None) -> _T:
         return wait(self._connection, operation, timeout)
 
+    def _has_timed_out(self, error: FolkmootError, timeout: float | None) -> bool:
+        """Returns whether a call with this timeout has failed only because no server answers."""
+        if timeout is None or error.code != codes.OUTCOME_UNKNOWN:
+            return False
+        return self.state not in (SessionState.CLOSED, SessionState.EXPIRED)
+
     @property
     def state(self) -> SessionState:
         """The current state. This reads the clock, and sends nothing."""
@@ -169,13 +176,30 @@ class Session(Scoped):
 
     def set(self, path: str, data: bytes | str, *, version: int | None = None) -> Written:
         """Sets a node's value. Raises `NoNode`, or `BadVersion` unless it has the given version."""
-        return Written(path, *self._wait(self._native.set(path, to_bytes(data), version)))
+        operation = self._native.set(path, to_bytes(data), expected(version))
+        return Written(path, *self._wait(operation))
+
+    def put(
+        self, path: str, data: bytes | str, *, parents: bool = False, ttl: float | None = None
+    ) -> Written:
+        """Sets a node's value, or creates the node as `create` does. A new node has version 0.
+
+        Without `ttl`, an existing node keeps its time to live.
+        """
+        # Another round follows only if another client has created the node in between.
+        while True:
+            with suppress(NoNode):
+                if ttl is None:
+                    return self.set(path, data)
+                return self.set_with_ttl(path, data, ttl)
+            with suppress(NodeExists):
+                return self.create(path, data, parents=parents, ttl=ttl)
 
     def set_with_ttl(
         self, path: str, data: bytes | str, ttl: float | None, *, version: int | None = None
     ) -> Written:
         """Sets a node's value and its time to live in seconds, which `None` removes."""
-        operation = self._native.set_ttl(path, to_bytes(data), version, ttl)
+        operation = self._native.set_ttl(path, to_bytes(data), expected(version), ttl)
         return Written(path, *self._wait(operation))
 
     def ttl(self, path: str) -> float | None:
@@ -189,6 +213,7 @@ class Session(Scoped):
 
         With `recursive`, it first deletes the nodes below, one at a time.
         """
+        version = expected(version)
         if recursive:
             if version is not None or not path.strip("/"):
                 raise ValueError("`recursive` works neither with `version` nor at the root")
@@ -238,6 +263,7 @@ class Session(Scoped):
 
         Raises `Rejected` with the plugin's code, or `WaitEnded` if the call still waits after
         `timeout` seconds. A cancellation does not undo its effect: use `grant` to acquire anything.
+        If no server confirms the cancellation within a second, this raises `OutcomeUnknown`.
         """
         payload = to_json({} if argument is None else argument)
         reply = self.call_bytes(mount, operation, payload, timeout=timeout)
@@ -307,30 +333,50 @@ class Session(Scoped):
     def close(self) -> None:
         """Closes the session for all its handles, which ends its grants and ephemeral nodes.
 
-        If no server answers within the session's timeout, the session is left to expire.
+        First, this closes the owners of partitions. Then the grants are no longer safe, and this
+        waits for their `with` blocks in other threads or tasks. If one of these steps or the reply
+        takes longer than the session's timeout, the session is left to expire.
         """
-        self._close(self.timeout)
+        self._close(hurried=False)
 
-    def _close(self, timeout: float) -> None:
+    def _close(self, *, hurried: bool) -> None:
         connection = self._connection
+        timeout = _connections.CLOSE_IN_A_HURRY if hurried else self.timeout
         try:
-            for held in connection.held.copy():
-                if isinstance(held, PartitionOwner):
-                    held._close(timeout)
+            if may_wait := close_all(owners_of(self), hurried=hurried):
+                self._stop_holders(hurried)
         finally:
-            closing = self._native.close(0 if connection.abandoned else timeout)
+            expires = connection.abandoned or self._has_holders(hurried)
+            closing = self._native.close(None if expires else timeout)
             _connections.OPEN.discard(connection)
+        if not may_wait:
+            return
         if not wait(None, closing):
             connection.abandoned = True
             for operation in connection.waiting.copy():
                 operation.close()
         connection.held.clear()
 
+    def _stop_holders(self, hurried: bool) -> None:
+        self._connection.closing = True
+        for grant in self._grants():
+            grant._warn()
+        deadline = time.monotonic() + self.timeout
+        # No event reports the end of a thread.
+        while self._has_holders(hurried) and time.monotonic() < deadline:
+            sleep(0.01)
+
+    def _has_holders(self, hurried: bool) -> bool:
+        return any(grant._is_in_use(hurried) for grant in self._grants())
+
+    def _grants(self) -> list[Grant]:
+        return [it for it in self._connection.held.copy() if isinstance(it, Grant)]
+
     def _end(self, failed: bool) -> None:
         self.close()
 
     def _abandon(self) -> None:
-        self._close(_connections.CLOSE_IN_A_HURRY)
+        self._close(hurried=True)
 
     def __repr__(self) -> str:
         return f"<Session {self.id}>"

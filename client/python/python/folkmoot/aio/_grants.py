@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping
 from contextlib import suppress
 from types import TracebackType
@@ -9,10 +10,10 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from folkmoot import _native
 from folkmoot._values import Guard, Leader, to_json
-from folkmoot.errors import GrantLost, Held, NotHeld, SessionEnded, WaitEnded
+from folkmoot.errors import GrantLost, Held, NotHeld, OutcomeUnknown, SessionEnded, WaitEnded
 
 from ._base import Scoped, Stream
-from ._style import caller, opens
+from ._style import caller, opens, runs_beside
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -37,6 +38,9 @@ class Grant(Scoped):
 
     def __init__(self, session: Session, native: _native.Grant) -> None:
         self._native = native
+        self._holder = caller()
+        self._has_block = False
+        self._jeopardy_waits: set[_native.Operation[bool]] = set()
         self.guard = Guard(*native.guard())
         """The guard for writes, which holds while this grant lasts."""
         self.session = session.guarded_by(self.guard)
@@ -52,11 +56,11 @@ class Grant(Scoped):
 
         This reads the clock, and sends nothing.
         """
-        return self._native.is_safe()
+        return self._native.is_safe() and not self.session._connection.closing
 
     def time_until_jeopardy(self) -> float:
         """Returns the seconds for which the grant is safe without another heartbeat."""
-        return self._native.time_until(False)
+        return self._native.time_until(False) if self.is_safe() else 0
 
     def time_until_lost(self) -> float:
         """Returns the seconds after which another session may have the grant."""
@@ -64,16 +68,36 @@ class Grant(Scoped):
 
     async def wait_jeopardy(self, timeout: float | None = None) -> bool:
         """Waits until the grant is not safe. Returns false if it still is after `timeout`."""
-        return await self._wait(False, timeout)
+        self._jeopardy_waits.add(waiting := self._native.wait(False))
+        try:
+            return not self.is_safe() or await self.session._wait(waiting, timeout)
+        except (WaitEnded, NotHeld):
+            return not self.is_safe()
+        finally:
+            self._jeopardy_waits.discard(waiting)
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Waits until another session may have the grant. Returns false after `timeout`."""
-        return await self._wait(True, timeout)
-
-    async def _wait(self, lost: bool, timeout: float | None) -> bool:
         with suppress(WaitEnded):
-            return await self.session._wait(self._native.wait(lost), timeout)
-        return self._native.time_until(lost) == 0
+            return await self.session._wait(self._native.wait(True), timeout)
+        return self.time_until_lost() == 0
+
+    def _warn(self) -> None:
+        """Wakes the holder, because the session is being closed."""
+        for waiting in self._jeopardy_waits.copy():
+            waiting.close()
+
+    def _is_in_use(self, hurried: bool) -> bool:
+        """Returns whether another thread or task may work under the grant.
+
+        Without a block, a program can have passed it on. But an interrupt can come at any time.
+        """
+        has_holder = (self._has_block or hurried) and runs_beside(self._holder)
+        return has_holder and self.time_until_lost() > 0
+
+    async def __aenter__(self) -> Grant:
+        self._holder, self._has_block = caller(), True
+        return self
 
     async def release(self) -> None:
         """Releases the grant. A second call does nothing.
@@ -168,6 +192,8 @@ class GrantRequest(Entered[Grant]):
         try:
             grant = Grant(self._session, native)
             self._session._connection.held.add(grant)
+            if self._session._connection.closing:
+                raise SessionEnded("the session is being closed")
         except BaseException:
             native.close()
             raise
@@ -176,17 +202,30 @@ class GrantRequest(Entered[Grant]):
     @opens
     async def acquire(self, timeout: float | None = None) -> Grant:
         """Waits for the grant, in the order of the requests. Raises `Held` after `timeout`."""
-        grant = await self._acquire(timeout)
+        if timeout is True:
+            text = "`acquire(True)` waits for one second: pass no timeout to wait without a limit"
+            warnings.warn(text, FutureWarning, stacklevel=2)
+        try:
+            grant = await self._acquire(timeout)
+        except OutcomeUnknown as error:
+            if not self._session._has_timed_out(error, timeout):
+                raise
+            raise Held(f"no server has answered in time for {self._mount}") from error
         if grant is None:
             raise Held(f"{self._mount} has not granted {self._arguments} within {timeout} s")
         return grant
 
     async def try_acquire(self, timeout: float = 0) -> Grant | None:
-        """Returns the grant, or `None` if it is not available within `timeout` seconds."""
+        """Returns the grant, or `None` if it is not available within `timeout` seconds.
+
+        Raises `OutcomeUnknown` a second later if no server answers. A late grant is released.
+        """
         return await self._acquire(timeout)
 
     async def _begin(self) -> Grant:
-        return await self.acquire()
+        grant = await self.acquire()
+        grant._has_block = True
+        return grant
 
 
 class Lock(GrantRequest):

@@ -12,7 +12,7 @@ from folkmoot._values import Guard, MemberInfo, Route, members_of, route_of, to_
 from folkmoot.errors import Forked, SessionEnded
 
 from ._base import Scoped, Stream
-from ._owner import PartitionHandler, PartitionOwner
+from ._owner import PartitionHandler, PartitionOwner, close_all, owners_of
 from ._style import check_handler, opens
 
 if TYPE_CHECKING:
@@ -36,12 +36,20 @@ class Member(Scoped):
         return self.guard.token
 
     @opens
-    async def partitions(self, handler: PartitionHandler | None = None) -> PartitionOwner:
-        """Begins to own partitions of the group's map, and calls `handler` when they change."""
+    async def partitions(
+        self, handler: PartitionHandler | None = None, *, threads: int = 32
+    ) -> PartitionOwner:
+        """Begins to own partitions of the group's map, and calls `handler` when they change.
+
+        Raises `Refused` while the member has another owner. Without asyncio, `assigned`, `revoked`,
+        `lost`, and all other callbacks together, each have at most `threads` threads.
+        """
+        if threads < 1:
+            raise ValueError("`threads` must be at least 1")
         handler = PartitionHandler() if handler is None else handler
         check_handler(handler)
         native, events = await self._session._wait(self._native.partitions())
-        return PartitionOwner(self._session, native, events, handler)
+        return PartitionOwner(self._session, native, events, handler, self.guard, threads)
 
     async def report(self, *, healthy: bool) -> None:
         """Reports whether the member can do its work. While it cannot, it gets no new work."""
@@ -56,9 +64,19 @@ class Member(Scoped):
         self._leaves_at_end = False
 
     async def leave(self) -> None:
-        """Leaves the group, and loses all partitions. To hand them over, drain the member first."""
+        """Closes the member's `PartitionOwner`, which calls `revoked`, and then leaves the group.
+
+        After an interrupt or a cancellation, or if a callback calls it, this continues in the
+        background.
+        """
+        await self._leave(hurried=False)
+
+    async def _leave(self, *, hurried: bool) -> None:
         self._leaves_at_end = False
-        await self._session._wait(self._native.leave())
+        owners = [it for it in owners_of(self._session) if it._member == self.guard]
+        leaving = self._native.leave()
+        if await close_all(owners, hurried=hurried) and not hurried:
+            await self._session._wait(leaving)
 
     async def _end(self, failed: bool) -> None:
         try:
@@ -71,7 +89,7 @@ class Member(Scoped):
 
     async def _abandon(self) -> None:
         if self._leaves_at_end:
-            self._native.leave()
+            await self._leave(hurried=True)
 
 
 class Discovery(Stream[list[MemberInfo]]):
@@ -86,6 +104,10 @@ class Discovery(Stream[list[MemberInfo]]):
     def members(self) -> list[MemberInfo]:
         """Returns the members, ordered by id, without asking the cluster."""
         return members_of(self._copy.members())
+
+    def age(self) -> float:
+        """Returns how many seconds old the copy may be: 0 while an active session updates it."""
+        return self._copy.age()
 
 
 class Router(Stream[list[Route]]):

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from folkmoot import _native
 from folkmoot._connections import Connection
-from folkmoot._values import Change, Event, Guard, Node, Written, to_bytes
+from folkmoot._values import Change, Event, Guard, Node, Written, expected, to_bytes
 
 from ._base import Scoped, Stream
 
@@ -37,7 +37,7 @@ class Transaction(Scoped):
 
     def check(self, path: str, *, version: int | None = None) -> Transaction:
         """Requires that a node exists and, if given, has this version."""
-        return self._add(("check", path, b"", version, False, False, None))
+        return self._add(("check", path, b"", expected(version), False, False, None))
 
     def create(
         self,
@@ -53,17 +53,17 @@ class Transaction(Scoped):
 
     def set(self, path: str, data: bytes | str, *, version: int | None = None) -> Transaction:
         """Sets a value, as `Session.set` does."""
-        return self._add(("set", path, to_bytes(data), version, False, False, None))
+        return self._add(("set", path, to_bytes(data), expected(version), False, False, None))
 
     def set_with_ttl(
         self, path: str, data: bytes | str, ttl: float | None, *, version: int | None = None
     ) -> Transaction:
         """Sets a value and a time to live, as `Session.set_with_ttl` does."""
-        return self._add(("set-ttl", path, to_bytes(data), version, False, False, ttl))
+        return self._add(("set-ttl", path, to_bytes(data), expected(version), False, False, ttl))
 
     def delete(self, path: str, *, version: int | None = None) -> Transaction:
         """Deletes a node without children."""
-        return self._add(("delete", path, b"", version, False, False, None))
+        return self._add(("delete", path, b"", expected(version), False, False, None))
 
     async def commit(self) -> list[Written]:
         """Executes the operations, and returns their results. You can call this only once.

@@ -16,6 +16,9 @@ from folkmoot import _native
 _P = ParamSpec("_P")
 _C = TypeVar("_C", bound=AbstractAsyncContextManager[Any, None])
 
+CANCELLATIONS = (asyncio.CancelledError,)
+sleep = asyncio.sleep
+
 
 class _Reader:
     """Wakes the tasks of one event loop when their operations have ended."""
@@ -103,6 +106,11 @@ def caller() -> object:
     return asyncio.current_task()
 
 
+def runs_beside(other: object) -> bool:
+    """Returns whether a former `caller` is another task, which has not ended."""
+    return other is not caller() and isinstance(other, asyncio.Task) and not other.done()
+
+
 def check_handler(handler: object) -> None:
     optional = ("keep_following", "replica_dropped", "replica_split")
     present = (name for name in optional if callable(getattr(handler, name, None)))
@@ -111,32 +119,45 @@ def check_handler(handler: object) -> None:
             raise TypeError(f"the handler's `{name}` must be `async def`")
 
 
-class Background:
-    """A coroutine that runs in a task of its own."""
+class Dispatcher:
+    """A coroutine of this package that runs in a task of its own."""
 
-    def __init__(
-        self, work: Callable[[], Coroutine[Any, Any, None]], *, is_dispatcher: bool = False
-    ) -> None:
+    def __init__(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._work = work
-        self._began = False
 
     def start(self) -> None:
-        self._task = asyncio.create_task(self._run(), name="folkmoot-partitions")
-
-    async def _run(self) -> None:
-        self._began = True
-        await self._work()
-
-    def cancel(self) -> None:
-        """Cancels the coroutine if it has begun. Before that, it would skip its `finally`."""
-        if self._began:
-            self._task.cancel()
-
-    def is_caller(self) -> bool:
-        return self._task is asyncio.current_task()
+        self._task = asyncio.create_task(self._work(), name="folkmoot-partitions")
 
     async def join(self, timeout: float | None) -> bool:
         """Returns whether the coroutine has ended within the timeout."""
         if not self._task.done():
             await asyncio.wait([self._task], timeout=timeout)
         return self._task.done()
+
+
+class Pool:
+    """Runs each callback in a task. Unlike threads, tasks need no limit."""
+
+    def __init__(self, threads: int) -> None:
+        self._tasks: dict[int, asyncio.Task[bool]] = {}
+
+    def start(
+        self,
+        partition: int,
+        work: Callable[[], Coroutine[Any, Any, bool]],
+        callback: _native.Callback,
+    ) -> None:
+        def finish(task: asyncio.Task[bool]) -> None:
+            del self._tasks[partition]
+            callback.finish(not task.cancelled() and not task.exception() and task.result())
+
+        self._tasks[partition] = asyncio.create_task(work(), name="folkmoot-partitions")
+        self._tasks[partition].add_done_callback(finish)
+
+    def cancel(self, partition: int) -> None:
+        if partition in self._tasks:
+            self._tasks[partition].cancel()
+
+    async def join(self) -> None:
+        if self._tasks:
+            await asyncio.wait(self._tasks.values())
