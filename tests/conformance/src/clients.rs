@@ -9,10 +9,12 @@ use std::time::Duration;
 use folkmoot_e2e::{Process, program};
 use tempfile::TempDir;
 
+use crate::proxy::Transport;
+
 /// The time limit for a build, which can include Go's standard library.
 const BUILD: Duration = Duration::from_secs(600);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     Rust,
     Python,
@@ -50,16 +52,6 @@ impl Language {
         }
     }
 
-    /// Builds the adapter.
-    #[must_use]
-    pub fn adapter(self) -> Program {
-        match self {
-            Self::Rust => Program::of([program("conformance").into(), "adapter".into()], None),
-            Self::Python => Program::python("tests/conformance/adapters/python/adapter.py"),
-            Self::Go => Program::go(GO_ADAPTER, None),
-        }
-    }
-
     /// Builds the worker of `examples/three-languages`.
     #[must_use]
     pub fn worker(self) -> Program {
@@ -67,6 +59,49 @@ impl Language {
             Self::Rust => Program::of([program("three-languages").into()], None),
             Self::Python => Program::python("examples/three-languages/worker.py"),
             Self::Go => Program::go("examples/three-languages/go", None),
+        }
+    }
+}
+
+/// A client that has an adapter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Api {
+    Rust,
+    /// Python with asyncio.
+    #[value(alias = "python")]
+    Asyncio,
+    /// Python with threads.
+    Blocking,
+    Go,
+}
+
+impl Api {
+    pub const ALL: [Self; 4] = [Self::Rust, Self::Asyncio, Self::Blocking, Self::Go];
+
+    #[must_use]
+    pub fn language(self) -> Language {
+        match self {
+            Self::Rust => Language::Rust,
+            Self::Asyncio | Self::Blocking => Language::Python,
+            Self::Go => Language::Go,
+        }
+    }
+
+    #[must_use]
+    pub fn transports(self) -> [Transport; 2] {
+        match self {
+            Self::Go => [Transport::Direct, Transport::Balanced],
+            _ => [Transport::Direct, Transport::Tcp],
+        }
+    }
+
+    /// Builds the adapter.
+    pub(crate) fn adapter(self) -> Program {
+        match self {
+            Self::Rust => Program::of([program("conformance").into(), "adapter".into()], None),
+            Self::Asyncio => Program::python("tests/conformance/adapters/python/adapter.py"),
+            Self::Blocking => Program::python("tests/conformance/adapters/python/blocking.py"),
+            Self::Go => Program::go(GO_ADAPTER, None),
         }
     }
 }

@@ -8,7 +8,7 @@ use folkmoot_e2e::{PATIENCE, Process, Signal};
 use serde_json::{Value, json};
 
 use crate::proxy::Proxy;
-use crate::verdict::{Fault, Verdict, given_time, same};
+use crate::verdict::{Fault, Verdict, ensure, given_time, same};
 
 /// The time between two checks of a condition.
 const POLL_EVERY: Duration = Duration::from_millis(10);
@@ -67,6 +67,7 @@ pub(crate) struct Driver {
     pub(crate) session: SessionId,
     /// The time at which the reply to `open` was read.
     pub(crate) opened: Instant,
+    pub(crate) has_thread_per_command: bool,
     transcript: Transcript,
     commands: Id,
     lines: Vec<Value>,
@@ -78,19 +79,21 @@ impl Driver {
         process: Process,
         proxy: Proxy,
         transcript: Transcript,
-        timeout: Duration,
+        open: Value,
     ) -> Verdict<Self> {
         let mut this = Self {
             process,
             proxy,
             session: SessionId(0),
             opened: Instant::now(),
+            has_thread_per_command: false,
             transcript,
             commands: 0,
             lines: Vec::new(),
             read_bytes: 0,
         };
-        let opened = this.ok(json!({"op": "open", "timeout_ms": timeout.as_millis()}))?;
+        let opened = this.ok(open)?;
+        this.has_thread_per_command = opened["thread_per_command"] == true;
         this.session = SessionId(number(&opened["session"])?);
         this.opened = Instant::now();
         Ok(this)
@@ -100,6 +103,12 @@ impl Driver {
         self.transcript
             .add(self.process.id(), '!', &format!("{signal:?}"));
         self.process.signal(signal);
+    }
+
+    /// Counts the entries of one of the adapter's directories in `/proc`.
+    pub(crate) fn resources(&self, directory: &str) -> usize {
+        let path = format!("/proc/{}/{directory}", self.process.id());
+        std::fs::read_dir(path).expect("a process").count()
     }
 
     /// Sends a command, and does not wait for its reply.
@@ -117,9 +126,15 @@ impl Driver {
         self.read_bytes += new.len();
         for line in new.lines() {
             self.transcript.add(self.process.id(), '>', line);
-            let line = serde_json::from_str(line);
-            self.lines
-                .push(line.map_err(|error| Fault::new("an adapter writes JSON", error))?);
+            let parsed = serde_json::from_str(line);
+            let parsed: Value =
+                parsed.map_err(|error| Fault::new("an adapter writes JSON", error))?;
+            ensure(
+                "an error has a code",
+                parsed["error"]["code"] != "adapter",
+                line,
+            )?;
+            self.lines.push(parsed);
         }
         match self.process.has_ended() {
             true => Err(Fault::new(

@@ -10,6 +10,7 @@ pub mod adapter;
 mod cases;
 mod clients;
 mod driver;
+pub mod matrix;
 mod proxy;
 mod runner;
 mod stage;
@@ -17,6 +18,7 @@ mod verdict;
 pub mod wrong;
 
 pub use cases::{CASES, Case};
-pub use clients::{Language, Program};
+pub use clients::{Api, Language, Program};
+pub use proxy::Transport;
 pub use runner::check;
 pub use stage::start_cluster;

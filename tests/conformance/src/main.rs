@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use folkmoot_conformance::{CASES, Case, Language, adapter, check, wrong};
+use folkmoot_conformance::{Api, CASES, Case, Language, Transport, adapter, check, matrix, wrong};
 
 /// Run the conformance suite.
 #[derive(Debug, Parser)]
@@ -14,9 +14,15 @@ struct Arguments {
     names: Vec<String>,
     /// Test only this client.
     #[arg(long)]
-    client: Option<Language>,
+    client: Option<Api>,
+    /// Use only this way to the servers.
+    #[arg(long)]
+    transport: Option<Transport>,
+    /// Run only the combinations that `cargo xtask test` runs.
+    #[arg(long)]
+    sample: bool,
     /// Run each case with a wrong client, and check that it fails for the expected reason.
-    #[arg(long, conflicts_with = "client")]
+    #[arg(long, conflicts_with_all = ["client", "transport", "sample"])]
     wrong: bool,
     /// Print the commands, replies and events of all cases, not only of those that fail.
     #[arg(long, conflicts_with = "wrong")]
@@ -36,6 +42,8 @@ fn main() -> ExitCode {
     let Arguments {
         names,
         client,
+        transport,
+        sample,
         wrong,
         verbose,
         role,
@@ -57,11 +65,29 @@ fn main() -> ExitCode {
     }
     let is_named =
         |case: &&Case| names.is_empty() || names.iter().any(|name| case.name.contains(name));
-    let cases: Vec<_> = CASES.iter().filter(is_named).collect();
-    let passed = match (wrong, client) {
-        (true, _) => wrong::check(&cases),
-        (false, Some(client)) => check(&[client], &cases, verbose),
-        (false, None) => check(&Language::installed(), &cases, verbose),
+    let passed = if wrong {
+        wrong::check(&Vec::from_iter(CASES.iter().filter(is_named)))
+    } else {
+        let installed = Language::installed();
+        let mut cells = if sample {
+            matrix::sample()
+        } else {
+            matrix::all()
+        };
+        cells.retain(|cell| {
+            is_named(&cell.case)
+                && client.map_or(installed.contains(&cell.api.language()), |api| {
+                    api == cell.api
+                })
+                && transport.is_none_or(|transport| transport == cell.transport)
+        });
+        if cells.is_empty() {
+            let message = "no combination matches these options: leave one out";
+            Arguments::command()
+                .error(clap::error::ErrorKind::ArgumentConflict, message)
+                .exit();
+        }
+        check(&cells, verbose)
     };
     ExitCode::from(u8::from(!passed))
 }

@@ -18,6 +18,17 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// The largest datagram.
 const BUFFER_BYTES: usize = 65_536;
 
+/// The way from a client to the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Transport {
+    /// An address for each server, with QUIC and HTTPS.
+    Direct,
+    /// The same without UDP, so that native clients fall back to TCP.
+    Tcp,
+    /// One address, which passes each TCP connection to the next of three servers.
+    Balanced,
+}
+
 /// The treatment of one direction. A change also applies to the traffic that waits in the proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Traffic {
@@ -26,6 +37,8 @@ pub(crate) enum Traffic {
     Delay(Duration),
     /// Delays the traffic until the next change.
     Hold,
+    /// Holds the connections that have traffic from before this time, and lets others overtake them.
+    HoldOlder(std::time::Instant),
     /// Discards the traffic. A TCP connection that has lost bytes is closed at the next change.
     Drop,
 }
@@ -36,6 +49,8 @@ struct Rules {
     replies: Traffic,
     /// The servers that refuse new connections and receive no datagrams.
     refused: Vec<u64>,
+    /// The servers whose open connections drop all traffic.
+    silent: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -63,20 +78,30 @@ async fn listen() -> (SocketAddr, UdpSocket, TcpListener) {
 }
 
 impl Proxy {
-    /// Listens on one port for each of the servers 1, 2 and so on.
-    pub(crate) fn start(runtime: &Handle, servers: &[SocketAddr]) -> Self {
+    /// Listens on one port for each of the servers 1, 2 and so on, or on one for all of them.
+    pub(crate) fn start(runtime: &Handle, servers: &[SocketAddr], transport: Transport) -> Self {
         let (rules, replied) = (watch::Sender::default(), watch::Sender::default());
         let (mut listeners, mut endpoints) = (JoinSet::new(), Vec::new());
-        for (server, address) in (1..).zip(servers) {
+        let routes = Vec::from_iter((1..).zip(servers).map(|(server, address)| Route {
+            server,
+            address: *address,
+            rules: rules.subscribe(),
+            replied: replied.clone(),
+        }));
+        let per_port = match transport {
+            Transport::Balanced => routes.len(),
+            _ => 1,
+        };
+        for routes in routes.chunks(per_port) {
             let (local, udp, tcp) = runtime.block_on(listen());
-            let route = Route {
-                server,
-                address: *address,
-                rules: rules.subscribe(),
-                replied: replied.clone(),
-            };
-            listeners.spawn_on(route.clone().serve_udp(udp), runtime);
-            listeners.spawn_on(route.serve_tcp(tcp), runtime);
+            if transport != Transport::Direct {
+                // The socket keeps its port, and the system refuses the datagrams of all others.
+                runtime
+                    .block_on(udp.connect(local))
+                    .expect("its own address");
+            }
+            listeners.spawn_on(routes[0].clone().serve_udp(udp), runtime);
+            listeners.spawn_on(serve_tcp(routes.to_vec(), tcp), runtime);
             endpoints.push(local.to_string());
         }
         Self {
@@ -119,11 +144,37 @@ impl Proxy {
         self.rules.send_modify(|rules| rules.refused = refused);
     }
 
+    /// Refuses exactly these servers, and also drops the traffic of their open connections.
+    pub(crate) fn silence(&self, servers: impl IntoIterator<Item = u64>) {
+        self.rules.send_modify(|rules| {
+            rules.silent = servers.into_iter().collect();
+            rules.refused.clone_from(&rules.silent);
+        });
+    }
+
     /// Waits until a server sends anything. Returns false after [`PATIENCE`].
     pub(crate) fn next_reply(&self) -> bool {
         let mut replied = self.replied.subscribe();
         let next = async { timeout(PATIENCE, replied.changed()).await };
         self.runtime.block_on(next).is_ok()
+    }
+}
+
+/// Passes each connection to the next server that accepts it, as a load balancer does.
+async fn serve_tcp(routes: Vec<Route>, listener: TcpListener) {
+    let (mut connections, mut turns) = (JoinSet::new(), routes.iter().cycle());
+    loop {
+        let Ok((client, _)) = listener.accept().await else {
+            continue;
+        };
+        for route in turns.by_ref().take(routes.len()) {
+            if !route.is_refused()
+                && let Ok(server) = TcpStream::connect(route.address).await
+            {
+                connections.spawn(route.clone().relay_tcp(client, server));
+                break;
+            }
+        }
     }
 }
 
@@ -157,6 +208,7 @@ impl Route {
         (
             Entrance { sender, arrived },
             Exit {
+                server: self.server,
                 waiting,
                 rules,
                 direction,
@@ -216,19 +268,7 @@ impl Route {
         tokio::join!(forward, receive, answer);
     }
 
-    async fn serve_tcp(self, listener: TcpListener) {
-        let mut connections = JoinSet::new();
-        loop {
-            if let Ok((client, _)) = listener.accept().await
-                && !self.is_refused()
-            {
-                connections.spawn(self.clone().relay_tcp(client));
-            }
-        }
-    }
-
-    async fn relay_tcp(self, client: TcpStream) -> std::io::Result<()> {
-        let server = TcpStream::connect(self.address).await?;
+    async fn relay_tcp(self, client: TcpStream, server: TcpStream) -> std::io::Result<()> {
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
         let (from_client, to_client) = client.into_split();
@@ -283,6 +323,7 @@ impl Entrance {
 
 /// The end of that queue.
 struct Exit {
+    server: u64,
     waiting: mpsc::UnboundedReceiver<(Instant, Vec<u8>)>,
     rules: watch::Receiver<Rules>,
     direction: Direction,
@@ -292,6 +333,7 @@ impl Exit {
     fn traffic(&mut self) -> Traffic {
         let rules = self.rules.borrow_and_update();
         match self.direction {
+            _ if rules.silent.contains(&self.server) => Traffic::Drop,
             Direction::Requests => rules.requests,
             Direction::Replies => rules.replies,
         }
@@ -312,7 +354,8 @@ impl Exit {
             match self.traffic() {
                 Traffic::Pass => return Some(bytes),
                 Traffic::Drop => return None,
-                Traffic::Hold => self.changed().await,
+                Traffic::HoldOlder(time) if arrived.into_std() >= time => return Some(bytes),
+                Traffic::Hold | Traffic::HoldOlder(_) => self.changed().await,
                 Traffic::Delay(delay) => tokio::select! {
                     () = sleep_until(arrived + delay) => return Some(bytes),
                     () = self.changed() => {}

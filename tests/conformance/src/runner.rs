@@ -3,13 +3,15 @@
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::cases::{Case, Servers};
-use crate::clients::{Language, Program};
+use crate::cases::{Case, Mark, Servers};
+use crate::clients::{Api, Program};
+use crate::matrix::Cell;
+use crate::proxy::Transport;
 use crate::stage::{Stage, World};
 use crate::verdict::{Fault, Kind};
 
-/// The cases that run at the same time on one server. They mostly wait.
-const PARALLEL: usize = 12;
+/// The cases that run at the same time on one cluster. They mostly wait.
+const PARALLEL: usize = 16;
 
 /// The session timeouts of a case's attempts, in seconds. See [`Kind`].
 const TIMEOUTS: [u64; 4] = [3, 3, 9, 27];
@@ -19,6 +21,16 @@ const TIMEOUTS: [u64; 4] = [3, 3, 9, 27];
 pub(crate) struct Trial<'a> {
     pub(crate) case: &'a Case,
     pub(crate) adapter: &'a Program,
+    pub(crate) transport: Transport,
+}
+
+impl Trial<'_> {
+    fn servers(&self) -> Servers {
+        match self.transport {
+            Transport::Balanced => Servers::Three,
+            _ => self.case.servers,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -32,20 +44,19 @@ pub(crate) struct Outcome {
 /// Runs the cases, prints the results, and returns whether all passed.
 /// The clients share their clusters, because compiling the plugins costs more than the cases.
 #[must_use]
-pub fn check(languages: &[Language], cases: &[&Case], verbose: bool) -> bool {
-    let adapters: Vec<_> = languages
-        .iter()
-        .map(|language| language.adapter())
-        .collect();
-    let cases = cases.iter();
-    let trials = cases.flat_map(|case| adapters.iter().map(move |adapter| Trial { case, adapter }));
-    let trials: Vec<_> = trials.collect();
-    let outcomes = run(&trials);
-    for ((trial, language), outcome) in trials.iter().zip(languages.iter().cycle()).zip(&outcomes) {
-        let (name, took) = (trial.case.name, outcome.took.as_secs_f64());
+pub fn check(cells: &[Cell], verbose: bool) -> bool {
+    let adapters = Api::ALL.map(|_| OnceLock::<Program>::new());
+    let trials = cells.iter().map(|cell| Trial {
+        case: cell.case,
+        adapter: adapters[cell.api as usize].get_or_init(|| cell.api.adapter()),
+        transport: cell.transport,
+    });
+    let outcomes = run(&trials.collect::<Vec<_>>());
+    for (cell, outcome) in cells.iter().zip(&outcomes) {
+        let name = format!("{}: {:?}, {:?}", cell.case.name, cell.api, cell.transport);
         match &outcome.fault {
-            None => println!("ok      {name}: {language:?} ({took:.1} s)"),
-            Some(fault) => println!("FAILED  {name}: {language:?} {fault}"),
+            None => println!("ok      {name} ({:.1} s)", outcome.took.as_secs_f64()),
+            Some(fault) => println!("FAILED  {name} {fault}"),
         }
         if verbose || outcome.fault.is_some() {
             println!("{}", outcome.transcript);
@@ -57,27 +68,37 @@ pub fn check(languages: &[Language], cases: &[&Case], verbose: bool) -> bool {
 /// Returns the outcome of each trial.
 pub(crate) fn run(trials: &[Trial]) -> Vec<Outcome> {
     let outcomes: Vec<_> = trials.iter().map(|_| OnceLock::new()).collect();
+    let waiting = |servers: Servers, is_large: bool| {
+        let all = trials.iter().zip(&outcomes);
+        Vec::from_iter(
+            all.filter(|(it, _)| it.servers() == servers && it.case.has(Mark::Large) == is_large),
+        )
+    };
     std::thread::scope(|scope| {
-        // The cases on three servers kill one, so they take turns.
-        for (servers, parallel) in [(Servers::One, PARALLEL), (Servers::Three, 1)] {
-            let waiting = trials.iter().zip(&outcomes);
-            let waiting: Vec<_> = waiting
-                .filter(|(trial, _)| trial.case.servers == servers)
-                .collect();
-            if !waiting.is_empty() {
-                scope.spawn(move || run_on(&World::start(servers as u64), parallel, waiting));
-            }
+        for servers in [Servers::One, Servers::Three] {
+            let waiting = waiting(servers, false);
+            scope.spawn(move || run_on(servers, waiting));
         }
     });
+    for servers in [Servers::One, Servers::Three] {
+        run_on(servers, waiting(servers, true));
+    }
     let outcomes = outcomes.into_iter().map(OnceLock::into_inner);
     outcomes.collect::<Option<_>>().expect("all cases have run")
 }
 
-fn run_on(world: &World, parallel: usize, waiting: Vec<(&Trial, &OnceLock<Outcome>)>) {
-    let waiting = Mutex::new(waiting.into_iter());
+fn run_on(servers: Servers, waiting: Vec<(&Trial, &OnceLock<Outcome>)>) {
+    if waiting.is_empty() {
+        return;
+    }
+    let world = &World::start(servers as u64);
+    let (alone, together): (Vec<_>, Vec<_>) = waiting
+        .into_iter()
+        .partition(|(trial, _)| trial.case.has(Mark::Alone));
+    let waiting = Mutex::new(together.into_iter());
     let next = || waiting.lock().expect("no earlier panic").next();
     std::thread::scope(|scope| {
-        for _ in 0..parallel {
+        for _ in 0..PARALLEL {
             scope.spawn(|| {
                 while let Some((trial, outcome)) = next() {
                     outcome.get_or_init(|| attempt(world, trial, &TIMEOUTS));
@@ -85,11 +106,19 @@ fn run_on(world: &World, parallel: usize, waiting: Vec<(&Trial, &OnceLock<Outcom
             });
         }
     });
+    for (trial, outcome) in alone {
+        outcome.get_or_init(|| attempt(world, trial, &TIMEOUTS));
+    }
 }
 
 fn attempt(world: &World, trial: &Trial, timeouts: &[u64]) -> Outcome {
     let begun = Instant::now();
-    let stage = Stage::new(world, trial.adapter, Duration::from_secs(timeouts[0]));
+    let stage = Stage::new(
+        world,
+        trial.adapter,
+        trial.transport,
+        Duration::from_secs(timeouts[0]),
+    );
     match (trial.case.run)(&stage).err() {
         Some(fault) if fault.kind != Kind::Certain && timeouts.len() > 1 => {
             println!(

@@ -12,13 +12,13 @@ use folkmoot_client::{
     CallError, Client, ContextChoice, Digest, NodeKind, ReadError, Session, SessionInfo, Zxid,
 };
 use folkmoot_e2e::{Cluster, LOADING, Process, guest, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::clients::Program;
 use crate::driver::{Driver, Id, Transcript, eventually};
-use crate::proxy::Proxy;
+use crate::proxy::{Proxy, Transport};
 use crate::verdict::{Verdict, same};
 
 /// A session timeout that no case reaches.
@@ -44,6 +44,11 @@ pub fn start_cluster(servers: u64) -> Cluster {
         }
     }
     cluster.start_all()
+}
+
+/// Returns the command that opens a session.
+pub(crate) fn open(timeout: Duration) -> Value {
+    json!({"op": "open", "timeout_ms": timeout.as_millis()})
 }
 
 /// A cluster that cases share.
@@ -93,6 +98,7 @@ impl World {
 pub(crate) struct Stage<'a> {
     world: &'a World,
     adapter: &'a Program,
+    transport: Transport,
     /// A name that no other run has: that of its node, and of its group.
     pub(crate) name: String,
     /// The session timeout for cases in which a lease ends.
@@ -102,11 +108,17 @@ pub(crate) struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    pub(crate) fn new(world: &'a World, adapter: &'a Program, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        world: &'a World,
+        adapter: &'a Program,
+        transport: Transport,
+        timeout: Duration,
+    ) -> Self {
         let session = world.runtime.block_on(world.direct.open_session());
         let this = Self {
             world,
             adapter,
+            transport,
             name: format!("case-{}", world.stages.fetch_add(1, Ordering::Relaxed)),
             timeout,
             direct: session.expect("a session"),
@@ -130,21 +142,22 @@ impl<'a> Stage<'a> {
     }
 
     pub(crate) fn client_with(&self, timeout: Duration) -> Verdict<Driver> {
-        self.start(timeout, Vec::new())
+        self.start(open(timeout), None)
     }
 
     /// Starts a client that can reach only this server.
     pub(crate) fn client_at(&self, server: u64) -> Verdict<Driver> {
-        let others = (1..=self.world.servers.len() as u64).filter(|id| *id != server);
-        self.start(LONG, others.collect())
+        self.start(open(LONG), Some(server))
     }
 
-    fn start(&self, timeout: Duration, refused: Vec<u64>) -> Verdict<Driver> {
-        let proxy = Proxy::start(&self.world.runtime, &self.world.servers);
-        proxy.refuse(refused);
+    /// Starts a client with this command `open`, and perhaps with only one server in reach.
+    pub(crate) fn start(&self, open: Value, only: Option<u64>) -> Verdict<Driver> {
+        let proxy = Proxy::start(&self.world.runtime, &self.world.servers, self.transport);
+        let servers = 1..=self.world.servers.len() as u64;
+        proxy.refuse(servers.filter(|id| only.is_some_and(|only| only != *id)));
         let mut command = self.adapter.command(&self.world.folder, &proxy.endpoints());
         let process = Process::start_waiting(&mut command);
-        Driver::open(process, proxy, self.transcript.clone(), timeout)
+        Driver::open(process, proxy, self.transcript.clone(), open)
     }
 
     pub(crate) fn cluster(&self) -> MutexGuard<'_, Cluster> {

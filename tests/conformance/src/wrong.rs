@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::cases::Case;
 use crate::clients::{GO_ADAPTER, Program, source};
+use crate::proxy::Transport;
 use crate::runner::{Trial, run};
 
 /// An entry of `wrong.toml`.
@@ -77,6 +78,7 @@ pub fn check(cases: &[&Case]) -> bool {
         Trial {
             case: case.expect(&client.case),
             adapter,
+            transport: Transport::Direct,
         }
     });
     let mut are_caught = true;

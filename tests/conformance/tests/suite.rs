@@ -1,12 +1,32 @@
 //! The conformance suite.
 
-use folkmoot_conformance::{CASES, Language, check, wrong};
+use folkmoot_conformance::{Api, CASES, Language, check, matrix, wrong};
 
 #[test]
 fn all_clients_conform() {
-    let cases: Vec<_> = CASES.iter().collect();
-    let passed = check(&Language::installed(), &cases, false);
+    let (installed, mut cells) = (Language::installed(), matrix::sample());
+    cells.retain(|cell| installed.contains(&cell.api.language()));
+    let passed = check(&cells, false);
     assert!(passed, "the output has the cases that failed");
+}
+
+#[test]
+fn the_sample_has_each_case_in_each_language_and_each_transport() {
+    let cells = matrix::sample();
+    for case in CASES.iter().filter(|case| !case.name.starts_with("many_")) {
+        let own = cells.iter().filter(|cell| cell.case.name == case.name);
+        let mut languages = Vec::from_iter(own.map(|cell| cell.api.language()));
+        languages.dedup();
+        assert_eq!(languages, Language::ALL, "{}", case.name);
+    }
+    for api in Api::ALL {
+        for transport in api.transports() {
+            let runs = cells
+                .iter()
+                .any(|it| (it.api, it.transport) == (api, transport));
+            assert!(runs, "{api:?} {transport:?}");
+        }
+    }
 }
 
 /// `cargo xtask conformance --wrong` builds and runs them.

@@ -11,8 +11,11 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"os/signal"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	folkmoot "github.com/folkmoot/folkmoot/client/go"
@@ -31,10 +34,12 @@ type command struct {
 	Recipe, Mount, Name, Operation      string
 	Argument                            json.RawMessage
 	Candidate, Item                     string
-	Amount                              int64
+	Busy                                bool
+	Amount, Failures                    int64
 	Permits, Count, Participants        int
 	Group, Member, Address, Key, Kind   string
 	Timeout                             time.Duration  `json:"timeout_ms"`
+	RequestTimeout                      time.Duration  `json:"request_timeout_ms"`
 	Wait                                *time.Duration `json:"wait_ms"`
 }
 
@@ -121,6 +126,14 @@ func (c command) options() (options []folkmoot.Option) {
 	return options
 }
 
+// limited returns the context for a call that can have `wait_ms`.
+func (c command) limited(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c.Wait == nil {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, *c.Wait*time.Millisecond)
+}
+
 func run(ctx context.Context, c command) (fields, error) {
 	switch c.Op {
 	case "open":
@@ -135,7 +148,15 @@ func run(ctx context.Context, c command) (fields, error) {
 		objects.Store(c.ID, object)
 		return fields{}, err
 	}
+	limited, cancel := c.limited(ctx)
+	defer cancel()
 	switch c.Op {
+	case "until_signal":
+		signalled, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		c.event("waiting", fields{})
+		<-signalled.Done()
+		return fields{}, s.Close()
 	case "close":
 		return fields{}, s.Close()
 	case "create":
@@ -159,10 +180,10 @@ func run(ctx context.Context, c command) (fields, error) {
 		return watch(ctx, s, c)
 	case "call":
 		var reply json.RawMessage
-		err := s.Call(ctx, c.Mount, c.Operation, c.Argument, &reply)
+		err := s.Call(limited, c.Mount, c.Operation, c.Argument, &reply)
 		return fields{"reply": reply}, err
 	case "acquire":
-		return acquire(ctx, s, c)
+		return acquire(ctx, limited, s, c)
 	case "safe":
 		return fields{"safe": stored[*folkmoot.Grant](c.Of).Err() == nil}, nil
 	case "release":
@@ -175,7 +196,7 @@ func run(ctx context.Context, c command) (fields, error) {
 	case "put":
 		return fields{}, folkmoot.NewQueue(s, c.Mount, c.Name).Put(ctx, c.Item)
 	case "take":
-		delivery, err := folkmoot.NewQueue(s, c.Mount, c.Name).Take(ctx)
+		delivery, err := folkmoot.NewQueue(s, c.Mount, c.Name).Take(limited)
 		if err != nil {
 			return nil, err
 		}
@@ -213,7 +234,7 @@ func run(ctx context.Context, c command) (fields, error) {
 	case "members":
 		return members(ctx, s, c)
 	case "own":
-		return keep(own(ctx, c))
+		return keep(own(ctx, s, c))
 	case "proceed":
 		stored[*owning](c.Of).proceed()
 		return fields{}, nil
@@ -229,8 +250,9 @@ func run(ctx context.Context, c command) (fields, error) {
 	case "router":
 		return keep(folkmoot.NewGroup(s, c.Group).Router(ctx))
 	case "route":
-		reply := fields{"partition": nil, "owner": nil, "address": nil}
-		if route, ok := stored[*folkmoot.Router](c.Of).Route(c.Key); ok {
+		router := stored[*folkmoot.Router](c.Of)
+		reply := fields{"partition": nil, "owner": nil, "address": nil, "age_ms": router.Age().Milliseconds()}
+		if route, ok := router.Route(c.Key); ok {
 			if reply["partition"] = route.Partition; route.Owner != nil {
 				reply["owner"], reply["address"] = route.Owner.ID, route.Owner.Address
 			}
@@ -246,6 +268,7 @@ func open(ctx context.Context, c command) (fields, error) {
 		return nil, err
 	}
 	config.SessionTimeout, config.Logger = c.Timeout*time.Millisecond, slog.Default()
+	config.RequestTimeout = c.RequestTimeout * time.Millisecond
 	client, err := folkmoot.New(config)
 	if err != nil {
 		return nil, err
@@ -306,13 +329,8 @@ func watch(ctx context.Context, s *folkmoot.Session, c command) (fields, error) 
 	return reply, nil
 }
 
-func acquire(ctx context.Context, s *folkmoot.Session, c command) (fields, error) {
-	isTry, limited := c.Wait != nil && *c.Wait == 0, ctx
-	if c.Wait != nil && !isTry {
-		var cancel context.CancelFunc
-		limited, cancel = context.WithTimeout(ctx, *c.Wait*time.Millisecond)
-		defer cancel()
-	}
+func acquire(ctx, limited context.Context, s *folkmoot.Session, c command) (fields, error) {
+	isTry := c.Wait != nil && *c.Wait == 0
 	lock, semaphore := folkmoot.NewLock(s, c.Mount, c.Name), folkmoot.NewSemaphore(s, c.Mount, c.Name)
 	if c.Shared {
 		lock = folkmoot.NewSharedLock(s, c.Mount, c.Name)
@@ -320,6 +338,8 @@ func acquire(ctx context.Context, s *folkmoot.Session, c command) (fields, error
 	var grant *folkmoot.Grant
 	var err error
 	switch {
+	case c.Recipe == "grant":
+		grant, err = s.Hold(limited, c.Mount, fields{"name": c.Name})
 	case c.Recipe == "lock" && isTry:
 		grant, err = lock.TryAcquire(ctx)
 	case c.Recipe == "lock":
@@ -369,28 +389,44 @@ func members(ctx context.Context, s *folkmoot.Session, c command) (fields, error
 	return fields{"members": listed}, err
 }
 
+// mayFinish reports whether a partition's context has ended for an orderly handover.
+func mayFinish(partition *folkmoot.Partition) bool {
+	cause := context.Cause(partition)
+	stops := errors.Is(cause, folkmoot.ErrMemberLeft) || errors.Is(cause, folkmoot.ErrSessionEnded)
+	return errors.Is(cause, folkmoot.ErrRevoked) || stops && partition.Lease().Err() == nil
+}
+
 // own reports the end of a partition's context as `revoked` or `lost`, by its cause.
-func own(ctx context.Context, c command) (o *owning, err error) {
+func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err error) {
 	mayProceed := make(chan struct{})
 	if o = (&owning{proceed: sync.OnceFunc(func() { close(mayProceed) })}); !c.Slow {
 		o.proceed()
 	}
-	serve := func(partition *folkmoot.Partition) {
+	var calls atomic.Int64
+	serve := func(partition *folkmoot.Partition) error {
+		if c.Busy {
+			if _, err := s.Get(partition, "/"); err != nil {
+				return err
+			}
+		}
 		o.guards.Store(partition.ID, partition.Guard())
 		c.event("assigned", fields{"partition": partition.ID, "token": partition.Token()})
-		if <-partition.Done(); errors.Is(context.Cause(partition), folkmoot.ErrRevoked) {
+		if calls.Add(1) <= c.Failures {
+			return errors.New("the case has asked for a failure")
+		}
+		if <-partition.Done(); mayFinish(partition) {
 			c.event("revoked", fields{"partition": partition.ID})
 			select {
 			case <-mayProceed:
-				return
+				return nil
 			case <-partition.Lease().Done():
 			}
 		}
 		c.event("lost", fields{"partition": partition.ID})
 		<-mayProceed
+		return nil
 	}
-	o.Owner, err = stored[*folkmoot.Member](c.Of).Own(ctx, folkmoot.Handler{
-		Serve: serve,
+	handler := folkmoot.Handler{
 		Prepare: func(_ context.Context, id folkmoot.PartitionID, _ folkmoot.Keys) error {
 			c.event("prepare", fields{"partition": id})
 			return nil
@@ -400,6 +436,12 @@ func own(ctx context.Context, c command) (o *owning, err error) {
 		Split: func(id folkmoot.PartitionID, _ folkmoot.Keys, parts map[folkmoot.PartitionID]folkmoot.Keys) {
 			c.event("split", fields{"partition": id, "parts": slices.Sorted(maps.Keys(parts))})
 		},
-	})
+	}
+	if c.Busy || c.Failures > 0 {
+		handler.TryServe = serve
+	} else {
+		handler.Serve = func(partition *folkmoot.Partition) { _ = serve(partition) }
+	}
+	o.Owner, err = stored[*folkmoot.Member](c.Of).Own(ctx, handler)
 	return o, err
 }

@@ -6,17 +6,19 @@ use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_client::{
     Barrier, ChangeKind, Client, ClientConfig, Counter, Delivery, Election, Grant, GrantGuard,
-    Group, Guard, Latch, Lock, Member, MemberSpec, Multi, NodeKind, Participant, PartitionHandler,
-    PartitionId, PartitionKey, PartitionOwner, PrepareError, Queue, RateLimit, Router, Semaphore,
-    Session, Watch, WatchOptions,
+    GrantRequest, Group, Guard, Latch, Lock, Member, MemberSpec, Multi, NodeKind, Participant,
+    PartitionHandler, PartitionId, PartitionKey, PartitionOwner, PrepareError, Queue, RateLimit,
+    Router, Semaphore, Session, Watch, WatchOptions,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
@@ -85,14 +87,30 @@ impl Adapter {
 
     async fn execute(&self, id: u64, command: Command) -> Result<Value, Error> {
         match command {
-            Command::Open { timeout_ms } => {
+            Command::Open {
+                timeout_ms,
+                request_timeout_ms,
+            } => {
                 let mut config = ClientConfig::from_environment()?;
                 config.session_timeout = Duration::from_millis(timeout_ms);
                 config.learn_servers = false;
+                if let Some(limit) = request_timeout_ms {
+                    config = config.request_timeout(Duration::from_millis(limit));
+                }
                 let session = Client::connect(config).await?.open_session().await?;
                 return Ok(json!({"session": self.session.get_or_init(|| session).id()}));
             }
             Command::Close => self.session().close().await?,
+            Command::UntilSignal {} => {
+                let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
+                let [mut interrupt, mut terminate] = kinds.map(|it| signal(it).expect("a handler"));
+                emit(&json!({"event": "waiting", "of": id}));
+                tokio::select! {
+                    _ = interrupt.recv() => {}
+                    _ = terminate.recv() => {}
+                }
+                self.session().close().await?;
+            }
             Command::Cancel { of } => {
                 let task = self.commands.borrow_mut().remove(&of).expect("a command");
                 task.abort();
@@ -158,11 +176,16 @@ impl Adapter {
                 mount,
                 operation,
                 argument,
+                wait_ms,
             } => {
                 let call = self
                     .session()
                     .call(&mount, &operation, argument.to_string());
-                let reply: Value = serde_json::from_slice(&call.await?).expect("JSON");
+                let wait = wait_ms.map_or(Duration::MAX, Duration::from_millis);
+                let Ok(reply) = tokio::time::timeout(wait, call).await else {
+                    return Ok(json!({"reply": null}));
+                };
+                let reply: Value = serde_json::from_slice(&reply?).expect("JSON");
                 return Ok(json!({"reply": reply}));
             }
             Command::Acquire(acquire) => {
@@ -206,8 +229,19 @@ impl Adapter {
             Command::Put { mount, name, item } => {
                 Queue::new(self.session(), &mount, &name).put(&item).await?;
             }
-            Command::Take { mount, name } => {
-                let delivery = Queue::new(self.session(), &mount, &name).take().await?;
+            Command::Take {
+                mount,
+                name,
+                wait_ms,
+            } => {
+                let queue = Queue::new(self.session(), &mount, &name);
+                let delivery = match wait_ms {
+                    None => Some(queue.take().await?),
+                    Some(wait) => queue.try_take_for(Duration::from_millis(wait)).await?,
+                };
+                let Some(delivery) = delivery else {
+                    return Ok(json!({"item": null}));
+                };
                 let (item, attempt) = (delivery.item::<String>()?, delivery.attempt());
                 self.store(id, delivery);
                 return Ok(json!({"item": item, "attempt": attempt}));
@@ -264,12 +298,20 @@ impl Adapter {
                 });
                 return Ok(json!({"members": members.collect::<Vec<_>>()}));
             }
-            Command::Own { of, slow } => {
+            Command::Own {
+                of,
+                slow,
+                busy,
+                failures,
+            } => {
                 let (proceed, may_proceed) = watch::channel(!slow.unwrap_or_default());
                 let guards = Guards::default();
                 let handler = Handler {
                     id,
                     may_proceed,
+                    busy: busy.unwrap_or_default().then(|| self.session().clone()),
+                    failures: failures.unwrap_or_default(),
+                    calls: AtomicU32::new(0),
                     guards: Arc::clone(&guards),
                 };
                 let owner = self.object::<Member>(of).partitions(handler).await?;
@@ -303,11 +345,14 @@ impl Adapter {
                 self.store(id, Group::new(self.session(), &group).router().await?);
             }
             Command::Route { of, key } => {
-                let route = self.object::<Router>(of).route(key);
+                let router = self.object::<Router>(of);
+                let (age, route) = (router.age().as_millis(), router.route(key));
                 let partition = route.as_ref().map(|route| route.partition);
                 let owner = route.and_then(|route| route.owner);
                 let (owner, address) = owner.map(|owner| (owner.id, owner.address)).unzip();
-                return Ok(json!({"partition": partition, "owner": owner, "address": address}));
+                return Ok(
+                    json!({"partition": partition, "owner": owner, "address": address, "age_ms": age}),
+                );
             }
         }
         Ok(json!({}))
@@ -319,6 +364,7 @@ impl Adapter {
             true => Lock::shared(session, mount, name),
             false => Lock::new(session, mount, name),
         };
+        let grant = || GrantRequest::new(session, mount).with("name", name.as_str());
         let permits = acquire.permits.unwrap_or(1);
         let semaphore = || Semaphore::new(session, mount, name).with_permits(permits);
         Ok(
@@ -327,6 +373,8 @@ impl Adapter {
                 (Recipe::Lock, Some(wait)) => lock().try_acquire_for(wait).await?,
                 (Recipe::Semaphore, None) => Some(semaphore().acquire().await?),
                 (Recipe::Semaphore, Some(wait)) => semaphore().try_acquire_for(wait).await?,
+                (Recipe::Grant, None) => Some(grant().acquire().await?),
+                (Recipe::Grant, Some(wait)) => grant().try_acquire_for(wait).await?,
                 (Recipe::Election, _) => {
                     let election = Election::new(session, mount, name);
                     Some(election.campaign(&acquire.candidate, "").await?)
@@ -384,6 +432,10 @@ struct Owner {
 struct Handler {
     id: u64,
     may_proceed: watch::Receiver<bool>,
+    /// The session with which a busy `assigned` reads.
+    busy: Option<Session>,
+    failures: u32,
+    calls: AtomicU32,
     guards: Guards,
 }
 
@@ -409,6 +461,20 @@ impl PartitionHandler for Handler {
     ) {
         let parts = Vec::from_iter(parts.iter().map(|(part, _)| part));
         emit(&json!({"event": "split", "of": self.id, "partition": partition, "parts": parts}));
+    }
+
+    async fn try_assigned(&self, grant: &Grant) -> Result<(), PrepareError> {
+        if let Some(session) = &self.busy {
+            session.get("/").await?;
+        }
+        self.assigned(grant).await;
+        if self.calls.fetch_add(1, Ordering::Relaxed) < self.failures {
+            return Err("the case has asked for a failure".into());
+        }
+        if self.busy.is_some() {
+            let _ = self.may_proceed.clone().wait_for(|may| *may).await;
+        }
+        Ok(())
     }
 
     async fn assigned(&self, grant: &Grant) {

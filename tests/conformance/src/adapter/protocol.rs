@@ -19,8 +19,9 @@ pub(super) struct Line {
 #[serde(tag = "op", rename_all = "snake_case")]
 #[rustfmt::skip]
 pub(super) enum Command {
-    Open { timeout_ms: u64 },
+    Open { timeout_ms: u64, request_timeout_ms: Option<u64> },
     Close,
+    UntilSignal {},
     Cancel { of: u64 },
     Create { path: String, data: String, ephemeral: Option<bool>, sequential: Option<bool> },
     Get { path: String },
@@ -29,14 +30,14 @@ pub(super) enum Command {
     Children { path: String },
     Multi { operations: Vec<Operation> },
     Watch { path: String, from: Option<Zxid> },
-    Call { mount: String, operation: String, argument: Value },
+    Call { mount: String, operation: String, argument: Value, wait_ms: Option<u64> },
     Acquire(Acquire),
     Safe { of: u64 },
     Release { of: u64 },
     Observe { mount: String, name: String },
     Add { mount: String, amount: i64 },
     Put { mount: String, name: String, item: String },
-    Take { mount: String, name: String },
+    Take { mount: String, name: String, wait_ms: Option<u64> },
     Ack { of: u64 },
     LatchClose { mount: String, name: String, count: u64 },
     LatchCountDown { mount: String, name: String },
@@ -47,7 +48,7 @@ pub(super) enum Command {
     Join { group: String, member: String, address: String },
     Leave { of: u64 },
     Members { group: String },
-    Own { of: u64, slow: Option<bool> },
+    Own { of: u64, slow: Option<bool>, busy: Option<bool>, failures: Option<u32> },
     Proceed { of: u64 },
     Decline { of: u64, partition: u32, kind: String },
     Owns { of: u64, partition: u32 },
@@ -84,6 +85,7 @@ pub(super) enum Recipe {
     Lock,
     Semaphore,
     Election,
+    Grant,
 }
 
 #[derive(Debug, Serialize)]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use folkmoot_client::{Guard, Lock, Zxid};
 use serde_json::json;
 
-use super::{acquire, granted, holder, release};
+use super::{acquire, cancel, cancellable, granted, holder, release, touch};
 use crate::driver::{Driver, Id, eventually, number};
 use crate::proxy::Traffic;
 use crate::stage::Stage;
@@ -18,15 +18,11 @@ fn is_open(stage: &Stage, client: &Driver) -> Verdict {
     ensure("the session stays open", is_open, "it has ended")
 }
 
-fn cancel(client: &mut Driver, command: Id) -> Verdict {
-    client.ok(json!({"op": "cancel", "of": command})).map(drop)
-}
-
 pub(super) fn cancelled_wait(stage: &Stage) -> Verdict {
     let mount = stage.mount("lock", "");
     let held = stage.must(Lock::new(&stage.direct, &mount, "a").acquire());
     let mut client = stage.client()?;
-    let request = client.begin(acquire(&mount, "a"));
+    let request = client.begin(cancellable(acquire(&mount, "a")));
     stage.waits("a lock has one holder", &mut client, request)?;
     cancel(&mut client, request)?;
     let reply = client.reply(request)?;
@@ -83,10 +79,10 @@ pub(super) fn cancellation_against_a_grant(stage: &Stage) -> Verdict {
     let mount = stage.mount("lock", "");
     let held = stage.must(Lock::new(&stage.direct, &mount, "a").acquire());
     let mut client = stage.client()?;
-    let request = client.begin(acquire(&mount, "a"));
+    let request = client.begin(cancellable(acquire(&mount, "a")));
     stage.waits("a lock has one holder", &mut client, request)?;
     // The writes of a session are in order, so the client then has the reply that its call waits.
-    client.ok(json!({"op": "set", "path": stage.root(), "data": ""}))?;
+    touch(stage, &mut client)?;
     client.proxy.replies(Traffic::Hold);
     stage.must(held.release());
     cancel_too_late(stage, &mount, client, request)
@@ -96,9 +92,9 @@ pub(super) fn cancellation_against_an_immediate_grant(stage: &Stage) -> Verdict 
     let mount = stage.mount("lock", "");
     let mut client = stage.client()?;
     // Without replies, the client could not open the connection for its writes.
-    client.ok(json!({"op": "set", "path": stage.root(), "data": ""}))?;
+    touch(stage, &mut client)?;
     client.proxy.replies(Traffic::Hold);
-    let request = client.begin(acquire(&mount, "a"));
+    let request = client.begin(cancellable(acquire(&mount, "a")));
     cancel_too_late(stage, &mount, client, request)
 }
 
@@ -110,7 +106,7 @@ pub(super) fn lost_grant_reply(stage: &Stage) -> Verdict {
     let mut client = stage.client()?;
     let request = client.begin(acquire(&mount, "a"));
     stage.waits("a lock has one holder", &mut client, request)?;
-    client.ok(json!({"op": "set", "path": stage.root(), "data": ""}))?;
+    touch(stage, &mut client)?;
     client.proxy.replies(Traffic::Drop);
     stage.must(held.release());
     let Zxid(token) = until_granted(stage, &mount)?;

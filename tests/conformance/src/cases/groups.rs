@@ -5,6 +5,7 @@ use std::time::Duration;
 use folkmoot_client::{Group, Layout, MapConfig, MemberSpec, PartitionId, PartitionMap};
 use serde_json::{Value, json};
 
+use super::with;
 use crate::driver::{Driver, Id, eventually, number};
 use crate::stage::Stage;
 use crate::verdict::{Verdict, ensure, same};
@@ -12,7 +13,7 @@ use crate::verdict::{Verdict, ensure, same};
 /// The session timeout of owners that stay connected. A first partition can wait for a heartbeat.
 pub(super) const STEADY: Duration = Duration::from_secs(25);
 
-fn join(stage: &Stage, member: &str) -> Value {
+pub(super) fn join(stage: &Stage, member: &str) -> Value {
     let address = format!("{member}.example:9000");
     json!({"op": "join", "group": stage.name, "member": member, "address": address})
 }
@@ -32,14 +33,23 @@ pub(super) fn map_of_one(stage: &Stage, config: MapConfig) -> (PartitionMap, Par
 /// A client that owns partitions.
 pub(super) struct Owner {
     pub(super) client: Driver,
-    member: Id,
+    pub(super) member: Id,
     pub(super) owner: Id,
 }
 
 impl Owner {
-    pub(super) fn join(stage: &Stage, mut client: Driver, id: &str, slow: bool) -> Verdict<Self> {
+    pub(super) fn join(stage: &Stage, client: Driver, id: &str, slow: bool) -> Verdict<Self> {
+        Self::join_with(stage, client, id, json!({"op": "own", "slow": slow}))
+    }
+
+    pub(super) fn join_with(
+        stage: &Stage,
+        mut client: Driver,
+        id: &str,
+        own: Value,
+    ) -> Verdict<Self> {
         let member = client.object(join(stage, id))?;
-        let owner = client.object(json!({"op": "own", "of": member, "slow": slow}))?;
+        let owner = client.object(with(own, "of", member))?;
         Ok(Self {
             client,
             member,
@@ -59,6 +69,25 @@ impl Owner {
     pub(super) fn token(&mut self, partition: PartitionId) -> Verdict<Value> {
         let owns = json!({"op": "owns", "of": self.owner, "partition": partition});
         Ok(self.client.ok(owns)?["token"].take())
+    }
+
+    pub(super) fn count(&mut self, event: &str) -> Verdict<usize> {
+        Ok(self.client.events(self.owner, event)?.len())
+    }
+
+    /// Checks that guarded writes succeed. A release that did not wait would come before the last one.
+    pub(super) fn still_writes(
+        &mut self,
+        rule: &str,
+        path: &str,
+        partition: PartitionId,
+    ) -> Verdict {
+        for _ in 0..5 {
+            let flush = self.client.begin(self.write(path, partition, "flushed"));
+            let reply = self.client.reply(flush)?;
+            ensure(rule, reply.get("ok").is_some(), reply)?;
+        }
+        Ok(())
     }
 
     /// Returns a command that writes under the partition's guard.
@@ -83,12 +112,7 @@ pub(super) fn handover(stage: &Stage) -> Verdict {
     first
         .client
         .event("an owner is asked to release", first.owner, "revoked")?;
-    // A release that did not wait would come before the last of these writes.
-    for _ in 0..5 {
-        let flush = first.client.begin(first.write(&node, partition, "flushed"));
-        let reply = first.client.reply(flush)?;
-        ensure(WAITS, reply.get("ok").is_some(), reply)?;
-    }
+    first.still_writes(WAITS, &node, partition)?;
     same(WAITS, next.token(partition)?, Value::Null)?;
 
     first

@@ -4,10 +4,14 @@
 mod failovers;
 mod grants;
 mod groups;
+mod holders;
 mod leases;
 mod nodes;
+mod outages;
 mod recipes;
 mod replicas;
+mod scale;
+mod stopping;
 
 use serde_json::{Value, json};
 
@@ -20,6 +24,25 @@ pub struct Case {
     pub name: &'static str,
     pub(crate) servers: Servers,
     pub(crate) run: fn(&Stage) -> Verdict,
+    marks: &'static [Mark],
+}
+
+impl Case {
+    pub(crate) fn has(&self, mark: Mark) -> bool {
+        self.marks.contains(&mark)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// The case would disturb others on its cluster.
+    Alone,
+    /// The case keeps the machine busy. It runs after all others, and is not in the sample.
+    Large,
+    /// The sample has both Python APIs, because threads and tasks differ in this case.
+    BothPythons,
+    /// The sample has Go behind one address. These cases need no plugin, which a second cluster would compile.
+    Balanced,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,28 +52,45 @@ pub(crate) enum Servers {
 }
 
 macro_rules! cases {
-    ($($servers:ident $module:ident::$name:ident,)*) => {
-        &[$(Case { name: stringify!($name), servers: Servers::$servers, run: $module::$name }),*]
+    ($($servers:ident $module:ident::$name:ident $($mark:ident)*,)*) => {
+        &[$(Case {
+            name: stringify!($name),
+            servers: Servers::$servers,
+            run: $module::$name,
+            marks: &[$(Mark::$mark),*],
+        }),*]
     };
 }
 
 /// All cases. Those that wait longest begin first.
 pub const CASES: &[Case] = cases![
-    Three failovers::lost_reply_during_a_failover,
-    Three failovers::resumed_watch,
-    Three failovers::compacted_watch,
+    Three failovers::lost_reply_during_a_failover Alone Balanced,
+    Three failovers::resumed_watch Alone,
+    Three failovers::compacted_watch Alone,
+    Three outages::copies_at_silent_servers Balanced,
+    One stopping::stop_with_endless_work BothPythons,
     One leases::grant_while_cut_off,
     One leases::late_acknowledgement,
     One leases::pause_beyond_the_lease,
     One leases::partition_revoked_while_cut_off,
     One grants::revoked_grant,
     One grants::deleted_grant,
-    One groups::handover,
+    One outages::read_after_an_unknown_outcome Balanced,
+    One stopping::stop_by_leaving,
+    One stopping::stop_by_closing,
+    One stopping::stop_by_ctrl_c,
+    One stopping::stop_by_sigterm,
+    One outages::timeouts_during_an_outage BothPythons,
+    One outages::abandoned_take BothPythons,
+    One groups::handover Balanced,
+    One replicas::failing_handler BothPythons,
+    One holders::second_owner,
+    One holders::second_holder,
     One replicas::life_of_a_follower,
     One replicas::failed_owner,
     One replicas::partition_given_back,
     One groups::routers,
-    One groups::members,
+    One groups::members Balanced,
     One grants::cancelled_wait,
     One grants::cancellation_against_a_grant,
     One grants::cancellation_against_an_immediate_grant,
@@ -68,6 +108,8 @@ pub const CASES: &[Case] = cases![
     One recipes::latch,
     One recipes::barrier,
     One recipes::rate_limit,
+    One scale::many_partitions Alone Large,
+    One scale::many_waiters Alone Large,
 ];
 
 /// Returns the command that acquires a lock.
@@ -85,6 +127,22 @@ fn with(mut command: Value, argument: &str, value: impl Into<Value>) -> Value {
 fn granted(client: &mut Driver, acquire: Value) -> Verdict<(Id, u64)> {
     let grant = client.begin(acquire);
     Ok((grant, number(&client.finish(grant)?["token"])?))
+}
+
+/// Returns a command that [`cancel`] can end. An adapter runs one such command at a time.
+fn cancellable(command: Value) -> Value {
+    with(command, "cancellable", true)
+}
+
+fn cancel(client: &mut Driver, command: Id) -> Verdict {
+    client.ok(json!({"op": "cancel", "of": command})).map(drop)
+}
+
+/// Runs a write. The client then has a connection for writes, and the replies to its earlier ones.
+fn touch(stage: &Stage, client: &mut Driver) -> Verdict {
+    client
+        .ok(json!({"op": "set", "path": stage.root(), "data": ""}))
+        .map(drop)
 }
 
 fn release(client: &mut Driver, grant: Id) -> Verdict {

@@ -15,10 +15,6 @@ impl Owner {
         self.client.ok(decline).map(drop)
     }
 
-    fn count(&mut self, event: &str) -> Verdict<usize> {
-        Ok(self.client.events(self.owner, event)?.len())
-    }
-
     /// Waits until there are more than `before` events of this name.
     fn gets(&mut self, rule: &str, event: &str, before: usize) -> Verdict {
         eventually(rule, || Ok((self.count(event)? > before).then_some(())))
@@ -78,14 +74,7 @@ pub(super) fn failed_owner(stage: &Stage) -> Verdict {
     first.decline(partition, "failed")?;
     same(STOPS, first.token(partition)?, Value::Null)?;
     first.gets(STOPS, "lost", 0)?;
-    // A failure that did not wait would come before the last of these writes.
-    for _ in 0..5 {
-        let write = first
-            .client
-            .begin(first.write(&node, partition, "stopping"));
-        let reply = first.client.reply(write)?;
-        ensure(WAITS, reply.get("ok").is_some(), reply)?;
-    }
+    first.still_writes(WAITS, &node, partition)?;
     same(WAITS, next.count("assigned")?, 0)?;
 
     first
@@ -101,6 +90,29 @@ pub(super) fn failed_owner(stage: &Stage) -> Verdict {
         "the write of a former owner is refused",
         late,
         "guard-failed",
+    )
+}
+
+/// The first member's `assigned` always fails, and the next one's only twice.
+pub(super) fn failing_handler(stage: &Stage) -> Verdict {
+    const AGAIN: &str = "a handler that fails is tried again";
+    const GIVES_UP: &str = "a handler that keeps failing gives its partition up";
+    let (_, partition) = map_of_one(stage, MapConfig::default());
+    let join = |id: &str, failures: u32| {
+        let own = json!({"op": "own", "failures": failures});
+        Owner::join_with(stage, stage.client_with(STEADY)?, id, own)
+    };
+    let mut first = join("first", u32::MAX)?;
+    first.gets(AGAIN, "assigned", 2)?;
+    let mut next = join("next", 2)?;
+    next.gets(GIVES_UP, "assigned", 0)?;
+    same(GIVES_UP, first.token(partition)?, Value::Null)?;
+    next.gets(AGAIN, "assigned", 2)?;
+    next.still_writes(AGAIN, &stage.root(), partition)?;
+    same(
+        "two failures do not cost a partition",
+        next.token(partition)?,
+        next.assigned()?,
     )
 }
 

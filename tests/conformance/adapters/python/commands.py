@@ -1,0 +1,298 @@
+"""Turns the commands of the suite into calls. `blocking.py` derives its own form from this text."""
+
+import json
+import threading
+from asyncio import Event
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol
+
+import folkmoot
+from folkmoot import aio as api
+
+Json = dict[str, Any]
+
+_output = threading.Lock()
+
+
+def write(**line: object) -> None:
+    with _output:
+        print(json.dumps(line) + "\n", end="", flush=True)
+
+
+def write_error(id: int, error: BaseException) -> None:
+    facts = {
+        "code": getattr(error, "code", "adapter") if isinstance(error, Exception) else "cancelled",
+        "retryable": getattr(error, "retryable", False),
+        "outcome_unknown": getattr(error, "outcome_unknown", False),
+        "message": repr(error),
+    }
+    write(id=id, error=facts)
+
+
+def patience(c: Json) -> float | None:
+    return None if c.get("wait_ms") is None else c["wait_ms"] / 1000
+
+
+class Runtime(Protocol):
+    """The part of an adapter that differs between tasks and threads."""
+
+    thread_per_command: bool
+
+    def spawn(self, work: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None: ...
+
+    def cancel(self, id: int) -> None: ...
+
+    def stop_on_signals(self, id: int) -> None: ...
+
+
+class Handler(api.PartitionHandler):
+    """Writes an event for each callback."""
+
+    def __init__(self, session: api.Session, c: Json) -> None:
+        self.session = session
+        self.of = c["id"]
+        self.busy = c.get("busy")
+        self.failures = c.get("failures", 0)
+        self.guards: dict[int, folkmoot.Guard] = {}
+        self.proceed = Event()
+        if not c.get("slow"):
+            self.proceed.set()
+
+    async def prepare(self, partition: folkmoot.Partition) -> None:
+        write(event="prepare", of=self.of, partition=partition.id)
+
+    async def keep_following(self, partition: folkmoot.Partition) -> None:
+        write(event="follow", of=self.of, partition=partition.id)
+
+    async def replica_dropped(self, partition: folkmoot.Partition) -> None:
+        write(event="dropped", of=self.of, partition=partition.id)
+
+    async def replica_split(
+        self, partition: folkmoot.Partition, parts: list[folkmoot.Partition]
+    ) -> None:
+        write(event="split", of=self.of, partition=partition.id, parts=[it.id for it in parts])
+
+    async def assigned(self, partition: folkmoot.OwnedPartition) -> None:
+        if self.busy:
+            await self.session.get("/")
+        self.guards[partition.id] = partition.guard
+        write(event="assigned", of=self.of, partition=partition.id, token=partition.token)
+        if self.failures:
+            self.failures -= 1
+            raise RuntimeError("the case has asked for a failure")
+        if self.busy:
+            await self.proceed.wait()
+
+    async def revoked(self, partition: folkmoot.OwnedPartition) -> None:
+        write(event="revoked", of=self.of, partition=partition.id)
+        await self.proceed.wait()
+
+    async def lost(self, partition: folkmoot.OwnedPartition) -> None:
+        write(event="lost", of=self.of, partition=partition.id)
+        await self.proceed.wait()
+
+
+async def report_stop(of: int, grant: api.Grant) -> None:
+    await grant.wait_jeopardy()
+    write(event="stop", of=of)
+
+
+async def report_transactions(of: int, watch: api.Watch) -> None:
+    try:
+        async for event in watch:
+            changes = [
+                {"path": change.path, "change": change.kind, "data": change.data.decode()}
+                for change in event.changes
+            ]
+            write(event="transaction", of=of, zxid=event.zxid, changes=changes)
+    except folkmoot.FolkmootError as error:
+        write(event="ended", of=of, code=error.code)
+
+
+async def report_leaders(of: int, leaders: api.Stream[folkmoot.Leader | None]) -> None:
+    async for leader in leaders:
+        write(event="leader", of=of, leader=leader and leader.id)
+
+
+class Commands:
+    """The session, and the objects of the commands."""
+
+    session: api.Session
+
+    def __init__(self, runtime: Runtime) -> None:
+        self.runtime = runtime
+        self.objects: dict[int, Any] = {}
+        self.handlers: dict[int, Handler] = {}
+
+    async def execute(self, c: Json) -> Json | None:
+        match c["op"]:
+            case "open":
+                settings = {"session_timeout": c["timeout_ms"] / 1000, "learn_servers": False}
+                if "request_timeout_ms" in c:
+                    settings["request_timeout"] = c["request_timeout_ms"] / 1000
+                self.session = await api.connect(**settings)
+                threads = self.runtime.thread_per_command
+                return {"session": self.session.id, "thread_per_command": threads}
+            case "until_signal":
+                await self.until_signal(c)
+            case "close":
+                await self.session.close()
+            case "cancel":
+                self.runtime.cancel(c["of"])
+            case "create" | "get" | "set" | "delete" | "children" | "multi" | "watch" | "call":
+                return await self.of_nodes(c)
+            case "join" | "leave" | "members" | "own" | "proceed" | "owns" | "router" | "route":
+                return await self.of_groups(c)
+            case "decline":
+                method = {"failed": "fail", "give-back": "give_back", "unready": "unready"}
+                getattr(self.objects[c["of"]], method[c["kind"]])(c["partition"])
+            case _:
+                return await self.of_recipes(c)
+        return None
+
+    async def until_signal(self, c: Json) -> None:
+        grant, member, owner = (self.objects[id] for id in c["blocks"])
+        self.runtime.stop_on_signals(c["id"])
+        try:
+            async with self.session, grant, member, owner:
+                write(event="waiting", of=c["id"])
+                await owner.wait_ended()
+        except BaseException as error:
+            # An interrupt or a cancellation is the expected end.
+            if isinstance(error, Exception):
+                raise
+
+    async def of_nodes(self, c: Json) -> Json | None:
+        session = self.session
+        match c["op"]:
+            case "create":
+                kind = {flag: bool(c.get(flag)) for flag in ("ephemeral", "sequential")}
+                return {"path": (await session.create(c["path"], c["data"], **kind)).path}
+            case "get":
+                node = await session.get(c["path"])
+                return {"data": node.text, "version": node.version}
+            case "set":
+                if c.get("partition") is not None:
+                    session = session.guarded_by(self.handlers[c["under"]].guards[c["partition"]])
+                elif c.get("under") is not None:
+                    session = self.objects[c["under"]].session
+                written = await session.set(c["path"], c["data"], version=c.get("version"))
+                return {"version": written.version}
+            case "delete":
+                await session.delete(c["path"], version=c.get("version"))
+            case "children":
+                return {"children": await session.children(c["path"])}
+            case "multi":
+                async with session.transaction() as transaction:
+                    for step in c["operations"]:
+                        arguments = {key: value for key, value in step.items() if key != "op"}
+                        getattr(transaction, step["op"])(**arguments)
+            case "watch":
+                after = c.get("from")
+                snapshot = after is None
+                watch = await session.watch(c["path"], "recursive", snapshot=snapshot, after=after)
+                self.runtime.spawn(report_transactions, c["id"], watch)
+                if snapshot:
+                    return {"nodes": {node.path: node.text for node in watch.snapshot}}
+            case "call":
+                call = c["mount"], c["operation"], c["argument"]
+                return {"reply": await session.call(*call, timeout=patience(c))}
+        return None
+
+    async def acquire(self, c: Json) -> api.Grant | None:
+        session, name, mount = self.session, c["name"], c["mount"]
+        request: api.GrantRequest
+        if c["recipe"] == "election":
+            return await session.election(name, mount=mount).campaign(c["candidate"])
+        if c["recipe"] == "lock":
+            request = session.lock(name, mount=mount, shared=bool(c.get("shared")))
+        elif c["recipe"] == "grant":
+            request = session.grant(mount, {"name": name})
+        else:
+            request = session.semaphore(name, mount=mount, permits=c.get("permits", 1))
+        if c.get("wait_ms") is None:
+            return await request.acquire()
+        return await request.try_acquire(c["wait_ms"] / 1000)
+
+    async def of_recipes(self, c: Json) -> Json | None:
+        session, objects, name, mount = (
+            self.session,
+            self.objects,
+            c.get("name", ""),
+            c.get("mount", ""),
+        )
+        match c["op"]:
+            case "acquire":
+                grant = objects[c["id"]] = await self.acquire(c)
+                if grant:
+                    self.runtime.spawn(report_stop, c["id"], grant)
+                return {"token": grant and grant.token}
+            case "safe":
+                return {"safe": objects[c["of"]].is_safe()}
+            case "release":
+                await objects[c["of"]].release()
+            case "observe":
+                leaders = await session.election(name, mount=mount).observe()
+                self.runtime.spawn(report_leaders, c["id"], leaders)
+            case "add":
+                return {"total": await session.counter(mount=mount).add(c["amount"])}
+            case "put":
+                await session.queue(name, mount=mount).put(c["item"])
+            case "take":
+                queue = session.queue(name, mount=mount)
+                delivery = objects[c["id"]] = await queue.take(patience(c))
+                return {"item": delivery.item, "attempt": delivery.attempt}
+            case "ack":
+                await objects[c["of"]].ack()
+            case "latch_close":
+                await session.latch(name, mount=mount).close(c["count"])
+            case "latch_count_down":
+                return {"count": await session.latch(name, mount=mount).count_down()}
+            case "latch_wait":
+                await session.latch(name, mount=mount).wait()
+            case "barrier_enter":
+                barrier = session.barrier(name, c["participants"], mount=mount)
+                objects[c["id"]] = await barrier.enter()
+            case "barrier_leave":
+                await objects[c["of"]].leave()
+            case "rate_try":
+                limit = session.rate_limit(name, mount=mount)
+                return {"granted": await limit.try_take(c["permits"])}
+            case unknown:
+                raise ValueError(f"there is no command {unknown}")
+        return None
+
+    async def of_groups(self, c: Json) -> Json | None:
+        session, objects = self.session, self.objects
+        match c["op"]:
+            case "join":
+                group = session.group(c["group"])
+                member = objects[c["id"]] = await group.join(c["member"], c["address"])
+                return {"incarnation": member.incarnation}
+            case "leave":
+                await objects[c["of"]].leave()
+            case "members":
+                members = await session.group(c["group"]).members()
+                facts = [{"id": m.id, "state": m.state, "address": m.address} for m in members]
+                return {"members": facts}
+            case "own":
+                handler = self.handlers[c["id"]] = Handler(session, c)
+                objects[c["id"]] = await objects[c["of"]].partitions(handler)
+            case "proceed":
+                self.handlers[c["of"]].proceed.set()
+            case "owns":
+                owned = objects[c["of"]].owns(c["partition"])
+                return {"token": owned and owned.token}
+            case "router":
+                objects[c["id"]] = await session.group(c["group"]).router()
+            case "route":
+                age = objects[c["of"]].age()
+                route = objects[c["of"]].route(c["key"])
+                owner = route and route.owner
+                return {
+                    "partition": route and route.partition.id,
+                    "owner": owner and owner.id,
+                    "address": owner and owner.address,
+                    "age_ms": int(age * 1000),
+                }
+        return None

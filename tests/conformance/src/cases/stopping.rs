@@ -1,0 +1,157 @@
+//! A worker stops while it has a partition and a lock.
+
+use std::time::{Duration, Instant};
+
+use folkmoot_client::{MapConfig, PartitionId};
+use folkmoot_e2e::Signal;
+use serde_json::{Value, json};
+
+use super::groups::{Owner, STEADY, map_of_one};
+use super::{acquire, granted, holder};
+use crate::driver::{Id, eventually};
+use crate::stage::Stage;
+use crate::verdict::{Verdict, ensure, given_time, same};
+
+const WAITS: &str = "a worker gives nothing up before its work has ended";
+const WITH_SESSION: &str = "a lock ends with its session";
+
+#[derive(Clone, Copy)]
+enum Stop {
+    Leave,
+    Close,
+    Signal(Signal),
+}
+
+/// A worker whose `revoked` runs, and the member that is to succeed it.
+struct Stopping {
+    first: Owner,
+    next: Owner,
+    partition: PartitionId,
+    /// The path of the first worker's lock.
+    lock: String,
+    grant: Id,
+    /// The command that stops the worker, and a time before it.
+    command: Id,
+    begun: Instant,
+}
+
+fn begin(stage: &Stage, stop: Stop, timeout: Duration) -> Verdict<Stopping> {
+    const REVOKED: &str = "a worker that stops is asked to finish its work";
+    let mount = stage.mount("lock", "");
+    let (_, partition) = map_of_one(stage, MapConfig::default());
+    let mut first = Owner::join(stage, stage.client_with(timeout)?, "first", true)?;
+    first.assigned()?;
+    let next = Owner::join(stage, stage.client_with(STEADY)?, "next", false)?;
+    let (grant, _) = granted(&mut first.client, acquire(&mount, "a"))?;
+    let begun = Instant::now();
+    let command = first.client.begin(match stop {
+        Stop::Leave => json!({"op": "leave", "of": first.member}),
+        Stop::Close => json!({"op": "close"}),
+        Stop::Signal(_) => {
+            json!({"op": "until_signal", "blocks": [grant, first.member, first.owner]})
+        }
+    });
+    if let Stop::Signal(signal) = stop {
+        first
+            .client
+            .event("a worker waits for a signal", command, "waiting")?;
+        first.client.signal(signal);
+    }
+    eventually(REVOKED, || {
+        same(REVOKED, first.count("lost")?, 0)?;
+        Ok((first.count("revoked")? > 0).then_some(()))
+    })?;
+    let lock = holder(&mount, "a");
+    Ok(Stopping {
+        first,
+        next,
+        partition,
+        lock,
+        grant,
+        command,
+        begun,
+    })
+}
+
+fn hands_over(stage: &Stage, stop: Stop) -> Verdict {
+    let node = stage.node("resource", "");
+    let Stopping {
+        mut first,
+        mut next,
+        partition,
+        lock,
+        grant,
+        command,
+        ..
+    } = begin(stage, stop, STEADY)?;
+    first.still_writes(WAITS, &node, partition)?;
+    same(WAITS, next.count("assigned")?, 0)?;
+    ensure(WAITS, stage.created(&lock).is_some(), "the lock is free")?;
+    let early = first.client.reply_so_far(command)?;
+    same("stopping returns after the work has ended", early, None)?;
+
+    first
+        .client
+        .ok(json!({"op": "proceed", "of": first.owner}))?;
+    let keeps_session = matches!(stop, Stop::Leave);
+    if !keeps_session {
+        first.client.event(WITH_SESSION, grant, "stop")?;
+    }
+    same(WITH_SESSION, first.client.safe(grant)?, keeps_session)?;
+    // A close may wait for this release, or may have ended the grant already.
+    let release = first.client.begin(json!({"op": "release", "of": grant}));
+    first.client.reply(release)?;
+    first.client.finish(command)?;
+    let is_open = stage.session_of(&first.client).is_some();
+    same(
+        "a worker that stops closes its session",
+        is_open,
+        keeps_session,
+    )?;
+    next.assigned()?;
+    same(
+        "a released partition is not owned",
+        first.token(partition)?,
+        Value::Null,
+    )?;
+    same("finished work is not lost", first.count("lost")?, 0)
+}
+
+pub(super) fn stop_by_leaving(stage: &Stage) -> Verdict {
+    hands_over(stage, Stop::Leave)
+}
+
+pub(super) fn stop_by_closing(stage: &Stage) -> Verdict {
+    hands_over(stage, Stop::Close)
+}
+
+pub(super) fn stop_by_ctrl_c(stage: &Stage) -> Verdict {
+    hands_over(stage, Stop::Signal(Signal::INT))
+}
+
+pub(super) fn stop_by_sigterm(stage: &Stage) -> Verdict {
+    hands_over(stage, Stop::Signal(Signal::TERM))
+}
+
+/// The callback never returns, so only the end of the lease can free the partition and the lock.
+pub(super) fn stop_with_endless_work(stage: &Stage) -> Verdict {
+    const LEASE: &str = "unfinished work keeps its partition and its lock for the lease";
+    let Stopping {
+        mut first,
+        mut next,
+        partition,
+        lock,
+        grant,
+        begun,
+        ..
+    } = given_time(|| begin(stage, Stop::Signal(Signal::INT), stage.timeout))?;
+    let is_free = || stage.created(&lock).is_none();
+    let kept = eventually("a lease ends after a stop", || {
+        Ok((next.count("assigned")? > 0 || is_free()).then(|| begun.elapsed()))
+    })?;
+    given_time(|| ensure(LEASE, kept >= stage.timeout, format!("only for {kept:?}")))?;
+    next.assigned()?;
+    same(LEASE, first.token(partition)?, Value::Null)?;
+    eventually(WITH_SESSION, || Ok(is_free().then_some(())))?;
+    same(LEASE, first.client.safe(grant)?, false)
+}
