@@ -15,18 +15,24 @@ const balancedAttempts = 4
 func (c *Client) mayBeBalanced() bool { return len(c.config.Endpoints) == 1 }
 
 // patience is the time for which the next attempt waits for its response.
-type patience struct{ next, most time.Duration }
+type patience struct {
+	next, most time.Duration
+	silences   int
+}
 
 func (s *Session) patience(most time.Duration) patience {
 	if s.client.mayBeBalanced() {
-		return patience{min(max(s.timeout/5, time.Second), most), most}
+		return patience{next: min(max(s.timeout/5, time.Second), most), most: most}
 	}
-	return patience{most, most}
+	return patience{next: most, most: most}
 }
 
-// record doubles the time after a silence, because all servers can be slow.
+// record doubles the time once so many attempts were silent that all servers can be slow.
 func (p *patience) record(err *Error) {
-	if errors.Is(err.plain(), errSilence) {
+	if !errors.Is(err.plain(), errSilence) {
+		return
+	}
+	if p.silences++; p.silences >= balancedAttempts {
 		p.next = min(2*p.next, p.most)
 	}
 }

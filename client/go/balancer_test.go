@@ -39,6 +39,16 @@ func TestACopyOvertakesAHeartbeatThatHangs(t *testing.T) {
 	Equal(t, Must(result(t)).status, 200)
 }
 
+func TestAttemptsBehindOneAddressAreShortAtFirst(t *testing.T) {
+	s := &Session{client: newMock(t, 1).client, timeout: 10 * time.Second}
+	patience := s.patience(readPatience)
+	for _, seconds := range []int{2, 2, 2, 2, 4, 8, 15} {
+		Equal(t, patience.next.Seconds(), seconds)
+		patience.record(unreachable("", errSilence))
+		patience.record(foreignError("", 502))
+	}
+}
+
 func TestAWriteKeepsItsNumberAfterEachFailureBehindAProxy(t *testing.T) {
 	for status, body := range map[int]string{502: "<html>", 504: "<html>", 503: refusal(ErrNoLeader, true, false)} {
 		m := newMock(t, 1)
