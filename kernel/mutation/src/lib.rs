@@ -399,14 +399,18 @@ mutations! {
     RenumberRepetition = "R58",
     /// The relay refuses a number by its cache, although the session may have moved.
     NumberFromCache = "R58",
-    /// The relay continues a session on an earlier attachment that its server applies late.
-    ResumeBehind = "R58",
     /// The relay renews a lease although the acknowledgement does not name the session.
     RenewUnnamed = "R58",
     /// The relay sends heartbeats for a session without requests.
     RelayKeepsSession = "R58",
     /// An HTTP client extends the leases of partitions that it must release.
     ExtendRelease = "R58",
+    /// The relay answers a heartbeat from the state of a server that lags behind its client.
+    BeatBehind = "R58",
+    /// A stream shares an attachment before its server has applied what was committed.
+    ShareBehind = "R64",
+    /// A stream shares the epoch that ends its session.
+    ShareEnding = "R64",
     /// A dropped partition is removed immediately, although its owner has a lease.
     DropWithoutRevoke = "R59",
     /// A dropped partition is removed while an owner that was taken over has a lease.

@@ -113,6 +113,14 @@ pub enum ControlReply {
 /// everything that was committed before the frame arrived (rule R20). Since version 3.
 pub const SEEN_ALL: Zxid = Zxid(u64::MAX);
 
+/// The `last_seen` of a stream that shares the session's attachment with streams at other servers (rule
+/// R64). It waits as for [`SEEN_ALL`], and logs nothing unless its credential is a new one.
+///
+/// The stream gets the session's last reply and all later ones, whichever stream has sent the requests.
+/// After the reply to an acknowledgement, it gets the remaining completions again. A stream that has opened
+/// its session can send such a `Resume` too. Since version 4.
+pub const SHARED: Zxid = Zxid(u64::MAX - 1);
+
 /// A frame from the client on a session's stream. The first is `Open`, `OpenFor` or `Resume`.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ClientFrame {

@@ -2,5 +2,6 @@
 
 #![cfg(test)]
 
+mod services;
 mod suite;
 mod three_languages;

@@ -138,6 +138,8 @@ impl Subjects {
         let touch = self.get(session).map(|subject| subject.touch);
         let subject = self.contact(session, at, timeout_ms);
         subject.has_left = false;
+        // The time of a move is no interval between heartbeats.
+        subject.arrived.take_if(|arrived| arrived.server != at.0);
         if let Some(touch) = touch {
             // The session was known, so this is an attachment.
             subject.connection = Connection::Open;
@@ -188,20 +190,23 @@ impl Subjects {
         seen_at: Tick,
         timeout_ms: u32,
     ) {
+        let seen_before = self.get(session).map_or(seen_at, |subject| subject.seen_at);
         let subject = self.contact(session, (arrival.server, seen_at), timeout_ms);
         // A closed connection stays closed: the touch was sent before it ended.
         if subject.connection == Connection::Unknown {
             subject.connection = Connection::Open;
         }
         let before = subject.arrived.replace(arrival);
+        // Behind a load balancer, only the leader's clock has seen both touches (rule R64).
+        let times = before.map(|before| match before.server == arrival.server {
+            true => (before.at, arrival.at),
+            false => (seen_before, seen_at),
+        });
         // If the clock went back, the server's machine was restarted, and the interval is unknown.
-        if let Some(before) = before
-            && before.server == arrival.server
-            && arrival.at > before.at
-        {
+        if let Some((before, at)) = times.filter(|(before, at)| at > before) {
             // No session survives a longer interval, and a larger value would hide all others.
             let longest_ms = CEILING_TIMEOUTS * u64::from(timeout_ms);
-            let interval_ms = arrival.at.millis_since(before.at).min(longest_ms);
+            let interval_ms = at.millis_since(before).min(longest_ms);
             subject.history.add(interval_ms as f64);
         }
     }
@@ -387,5 +392,29 @@ mod tests {
         assert_eq!(subject.touch, 7);
         subjects.remove(SESSION);
         assert_eq!(subjects.len(), 0);
+    }
+
+    #[test]
+    fn touches_through_different_servers_have_intervals_unless_the_session_has_moved() {
+        let mut subjects = Subjects::default();
+        for (server, seconds, has_moved) in
+            [(1, 1, false), (2, 3, false), (3, 9, true), (1, 12, false)]
+        {
+            let (server, seen_at) = (ServerId(server), Tick(seconds * 1_000_000));
+            if has_moved {
+                subjects.attached(SESSION, (server, Tick(seen_at.0 - 1_000)), 10_000);
+            }
+            let arrival = Arrival {
+                server,
+                at: Tick(0),
+                rtt_micros: 0,
+            };
+            subjects.touched(SESSION, arrival, seen_at, 10_000);
+        }
+        let subject = subjects.get(SESSION).expect("the session was touched");
+        assert_eq!(
+            Vec::from_iter(subject.history.last_ms()),
+            [2_000.0, 3_000.0]
+        );
     }
 }

@@ -18,6 +18,8 @@ pub const GRANTS_MAX: usize = 128;
 /// An acknowledged heartbeat waits for maps and reads for the session timeout divided by this. The
 /// lease of the session must not depend on a large map.
 const PATIENCE_DIVISOR: u64 = 10;
+/// The longest time for which a heartbeat is held back until its server has caught up, in milliseconds.
+const HELD_MS_MAX: u64 = 1_000;
 
 /// The object of a read, with its place in [`Interests`].
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,13 @@ pub(crate) struct Beat {
     pub(crate) has_begun: bool,
     /// The number of the heartbeat that waits for its acknowledgement.
     pub(crate) sequence: Option<u64>,
+    /// The end of the heartbeat's wait for the first read.
+    held_until: Option<Tick>,
+    /// Whether this server has applied all that any server had answered before the request.
+    is_recent: bool,
+    has_read: bool,
+    /// Whether the heartbeat was sent after that. Only then does its position cover all of it.
+    may_list: bool,
     ack: Option<Ack>,
     reads: BTreeMap<ReadId, Subject>,
     revocations: Revocations,
@@ -84,11 +93,36 @@ impl Beat {
         groups
     }
 
-    /// Sends the reads. They need no quorum: the acknowledgement shows that this server has the
-    /// session's latest attachment, and so everything that its client has seen.
-    pub(crate) fn read(&mut self, session: SessionId, mut send: impl FnMut(Query) -> ReadId) {
+    /// Sends the first read, a linearizable one if the client has interests. A server that lags would report
+    /// a new grant as lost, or list a partition that the member has given up through another server.
+    pub(crate) fn begin(
+        &mut self,
+        now: Tick,
+        (session, timeout_ms): (SessionId, u32),
+        send: impl FnOnce(bool, Query) -> ReadId,
+    ) {
+        let Interests { members, grants } = &self.interests;
+        let has_interests = !members.is_empty() || !grants.is_empty();
+        let linearizable = has_interests && !mutation::is_on(Mutation::BeatBehind);
+        let held_ms = (u64::from(timeout_ms) / PATIENCE_DIVISOR).min(HELD_MS_MAX);
+        self.held_until = (!members.is_empty()).then(|| now.plus_millis(held_ms));
         let path = Revocations::path(session);
-        (self.reads).insert(send(Query::Get { path }), Subject::Revocations);
+        let read = send(linearizable, Query::Get { path });
+        self.reads.insert(read, Subject::Revocations);
+    }
+
+    /// Returns whether to send the heartbeat now. The lease of the session must not depend on the read.
+    pub(crate) fn may_send(&mut self, now: Tick) -> bool {
+        self.held_until.take_if(|until| *until <= now);
+        self.may_list = self.is_recent;
+        self.held_until.is_none()
+    }
+
+    /// Sends the other reads, once the first has its reply.
+    pub(crate) fn read(&mut self, mut send: impl FnMut(Query) -> ReadId) {
+        if !self.is_recent || std::mem::replace(&mut self.has_read, true) {
+            return;
+        }
         for (place, member) in self.interests.members.iter().enumerate() {
             let path = format!("{}/{}", live_path(&member.group), member.id);
             (self.reads).insert(send(Query::Exists { path }), Subject::Member(place));
@@ -108,6 +142,10 @@ impl Beat {
         let Some(subject) = self.reads.remove(&id) else {
             return;
         };
+        if let Subject::Revocations = subject {
+            self.held_until = None;
+            self.is_recent = matches!(result, Ok(_) | Err(ReadRefusal::NoNode { .. }));
+        }
         match (subject, result) {
             (Subject::Revocations, Ok(ReadOutcome::Node { data, .. })) => {
                 self.revocations = Revocations::parse(data);
@@ -146,14 +184,15 @@ impl Beat {
         );
         self.ack = Some(Ack {
             is_accepted: accepted.is_some() || mutation::is_on(Mutation::RenewUnnamed),
-            position: accepted.flatten(),
+            position: accepted.flatten().filter(|_| self.may_list),
             until: now.plus_millis(u64::from(timeout_ms) / PATIENCE_DIVISOR),
         });
     }
 
-    /// Returns the time at which an acknowledged heartbeat gets its response at the latest.
+    /// Returns the time at which the heartbeat is sent at the latest, or gets its response once it is
+    /// acknowledged.
     pub(crate) fn due(&self) -> Option<Tick> {
-        self.ack.map(|ack| ack.until)
+        self.ack.map(|ack| ack.until).or(self.held_until)
     }
 
     /// Returns the response, once it is complete or due.

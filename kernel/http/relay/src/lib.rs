@@ -1,8 +1,8 @@
 //! Turns the requests of HTTP clients into the frames of their sessions (rule R58), without I/O.
 //!
 //! A [`Relay`] serves one caller, over one connection to its own server. Replies and the results of
-//! waits are replicated, so it holds only a cache, and any server can continue any session. It acts
-//! only for a request that is waiting: it sends no heartbeat of its own, and never attaches a
+//! waits are replicated, so it holds only a cache, and all servers can serve a session at once (rule R64).
+//! It acts only for a request that is waiting: it sends no heartbeat of its own, and never attaches a
 //! session again after it has lost it.
 //!
 //! Inputs are passed to `submit` and `handle_*`. After each, take everything from `poll_output`.
@@ -19,11 +19,10 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
-    ClientFrame, Closure, ControlReply, ControlRequest, SEEN_ALL, ServerFrame,
+    ClientFrame, Closure, ControlReply, ControlRequest, SHARED, ServerFrame,
 };
-use folkmoot_proto::{SecretHash, SessionId, Tick, Zxid};
+use folkmoot_proto::{SecretHash, SessionId, Tick};
 
 pub use beat::GRANTS_MAX;
 pub use call::{
@@ -79,7 +78,7 @@ impl Default for Limits {
 
 /// The secret of a session, and its id unless it is being opened. Only a request with both finds a
 /// cached session. Any other one gets a stream of its own, and the kernel decides. The stream of
-/// an opening serves no [`Call::Session`], because it cannot wait for [`SEEN_ALL`].
+/// an opening serves no [`Call::Session`], because it waits for no read barrier.
 type Name = (SecretHash, Option<SessionId>);
 
 /// The outputs, and the books that all sessions share.
@@ -162,19 +161,14 @@ impl Relay {
                 (
                     (secret.hash(), None),
                     Some(greeting),
-                    Task::Open(needs_lease.then(Default::default)),
+                    Task::Open(needs_lease.then(|| (secret, Default::default()))),
                 )
             }
             Call::Session(SessionKey { id, secret }, ask) => {
                 let greeting = ClientFrame::Resume {
                     session: id,
                     secret,
-                    // A server that restarts or lags applies earlier attachments of the session.
-                    // They must not answer this frame, because their last request is outdated.
-                    last_seen: match mutation::is_on(Mutation::ResumeBehind) {
-                        true => Zxid::ZERO,
-                        false => SEEN_ALL,
-                    },
+                    last_seen: SHARED,
                 };
                 (
                     (secret.hash(), Some(id)),

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome,
-    ReadRefusal, ServerFrame, Watch,
+    ReadRefusal, SHARED, ServerFrame, Watch,
 };
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
 use folkmoot_proto::partition::{MapDetail, PartitionLoad};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::SessionQuery;
-use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Zxid};
+use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, SessionSecret, Tick, Zxid};
 
 use crate::beat::Beat;
 use crate::maps::MapCopy;
@@ -31,8 +31,8 @@ type Answer = Result<Response, Failure>;
 /// The work for one call.
 #[derive(Debug)]
 pub(crate) enum Task {
-    /// With a heartbeat, if the session needs a lease.
-    Open(Option<Beat>),
+    /// With the secret and a heartbeat, if a client gets the session.
+    Open(Option<(SessionSecret, Beat)>),
     Heartbeat(Beat),
     Write(Numbered),
     Wait {
@@ -80,14 +80,14 @@ impl Task {
 
     fn beat(&mut self) -> Option<&mut Beat> {
         match self {
-            Self::Open(Some(beat)) | Self::Heartbeat(beat) => Some(beat),
+            Self::Open(Some((_, beat))) | Self::Heartbeat(beat) => Some(beat),
             _ => None,
         }
     }
 }
 
-/// A linearizable read after the arrival of a call. Its reply shows that the session has not moved,
-/// and that the cache is complete. Without it, a server that is cut off would report a right number
+/// A linearizable read after the arrival of a call. Its reply shows that the cache has
+/// all that other servers have answered. Without it, a server that is cut off would report a right number
 /// as wrong, or a result as missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
@@ -111,7 +111,7 @@ impl Pending {
         Some(match (&self.task, self.check) {
             (Task::Watch { unsent: None }, _) => return None,
             (Task::Wait { until, .. }, Check::Passed { .. }) => *until,
-            (Task::Open(Some(beat)) | Task::Heartbeat(beat), _) => {
+            (Task::Open(Some((_, beat))) | Task::Heartbeat(beat), _) => {
                 beat.due().unwrap_or(self.deadline)
             }
             _ => self.deadline,
@@ -213,7 +213,7 @@ impl Session {
     }
 
     /// Handles the end of the stream. If the relay attached the session again for the calls that
-    /// wait, two servers would take it from each other.
+    /// wait, two credentials would take it from each other.
     pub(crate) fn lose(&mut self, reason: Closure) {
         self.end(match reason {
             Closure::AccessDenied(_) => Failure::Denied(reason.to_string()),
@@ -360,7 +360,7 @@ impl Session {
             && let Some(attached) = &mut self.attached
             && self.used.plus_millis(u64::from(attached.timeout_ms) / 2) <= now
         {
-            attached.beat(outbox, &mut Beat::default());
+            attached.beat(now, outbox, &mut Beat::default());
             self.used = now;
         }
         self.calls.retain_mut(|call| {
@@ -387,7 +387,7 @@ impl Session {
             self.lose(Closure::Other(reason.to_owned()));
             return self.advance(now, outbox);
         }
-        // An attachment without a call would only take the session from the server that has it now.
+        // Without a call, nothing needs the stream that is not attached yet.
         let Some(due) = self
             .calls
             .iter()
@@ -439,8 +439,17 @@ impl Attached {
         }
         let progress = match &mut call.task {
             Task::Open(beat) => {
-                if let Some(beat) = beat {
-                    self.beat(outbox, beat);
+                if let Some((secret, beat)) = beat {
+                    if !beat.has_begun {
+                        // The end of this stream must not count as the end of its client.
+                        let share = ClientFrame::Resume {
+                            session: self.id,
+                            secret: *secret,
+                            last_seen: SHARED,
+                        };
+                        self.send(outbox, share);
+                    }
+                    self.beat(now, outbox, beat);
                     if let Err(failure) = beat.finish(now, self.timeout_ms, &self.maps)? {
                         return Some(Err(failure));
                     }
@@ -454,7 +463,7 @@ impl Attached {
                 }));
             }
             Task::Heartbeat(beat) => {
-                self.beat(outbox, beat);
+                self.beat(now, outbox, beat);
                 let renewal = beat.finish(now, self.timeout_ms, &self.maps)?;
                 return Some(renewal.map(Response::Renewed));
             }
@@ -518,7 +527,7 @@ impl Attached {
 
     /// Sends a heartbeat for this request alone. The acknowledgement of an earlier one would not
     /// cover a lease that counts from this request.
-    fn beat(&mut self, outbox: &mut Outbox, beat: &mut Beat) {
+    fn beat(&mut self, now: Tick, outbox: &mut Outbox, beat: &mut Beat) {
         if !std::mem::replace(&mut beat.has_begun, true) && !self.has_watch {
             for (group, ids) in beat.groups() {
                 if self.maps.entry(group.clone()).or_default().follow(ids) {
@@ -531,9 +540,13 @@ impl Attached {
                     self.send(outbox, watch);
                 }
             }
-            beat.read(self.id, |query| self.read(outbox, false, query));
+            let session = (self.id, self.timeout_ms);
+            beat.begin(now, session, |linearizable, query| {
+                self.read(outbox, linearizable, query)
+            });
         }
-        if beat.sequence.is_none() {
+        beat.read(|query| self.read(outbox, false, query));
+        if beat.sequence.is_none() && beat.may_send(now) {
             outbox.sequence += 1;
             let (sequence, sessions) = (outbox.sequence, vec![(self.id, self.epoch)]);
             beat.sequence = Some(sequence);

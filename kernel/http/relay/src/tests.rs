@@ -12,9 +12,9 @@ use folkmoot_proto::partition::{
     Assignment, FullBody, MapDetail, MapUpdate, MemberIndex, Move, MovePhase, MoveReason, Owner,
     PartitionId, PartitionKey, PartitionLoad, PartitionRecord, PartitionSpec, RoutedMember,
 };
-use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::SessionInfo;
-use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket, WatchId};
+use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket, WatchId, Zxid};
 
 use super::*;
 
@@ -129,6 +129,10 @@ impl Bench {
         if first_read == 1 {
             self.attach(0);
         }
+        self.reads_of_member(first_read)
+    }
+
+    fn reads_of_member(&mut self, first_read: u64) -> &mut Self {
         let stat = Stat {
             czxid: INCARNATION,
             ephemeral_owner: Some(KEY.id),
@@ -336,7 +340,7 @@ fn r58_a_write_does_not_trust_the_stream_of_an_opening() {
     let resume = ClientFrame::Resume {
         session: KEY.id,
         secret: KEY.secret,
-        last_seen: SEEN_ALL,
+        last_seen: SHARED,
     };
     let resumes = [Output::Open(StreamKey(2), resume)];
     assert_eq!(bench.attach(0).ask(create(5, "/a")).outputs, resumes);
@@ -366,6 +370,39 @@ fn a_result_stays_until_it_is_acknowledged() {
     assert_eq!(bench.ask(acknowledge()).responses(), done);
     let responses = bench.ask(wait(1)).confirm(2, 0).responses();
     assert_eq!(responses, [Err(Failure::UnknownWait)]);
+}
+
+#[test]
+fn r64_the_cache_follows_the_writes_through_other_servers() {
+    let mut bench = Bench::default();
+    assert_eq!(bench.ask(create(5, "/a")).attach(3).requests(), []);
+    assert_eq!(bench.reply(3, Outcome::Synced).requests(), []);
+    assert_eq!(bench.reply(4, Outcome::Synced).numbers(), [5]);
+    bench.reply(5, Outcome::Synced).reply(6, Outcome::Synced);
+    let responses = bench.ask(create(6, "/b")).responses();
+    assert_eq!(responses, [replied(6, Outcome::Synced)]);
+
+    assert_eq!(bench.ask(Ask::Close).numbers(), [7]);
+    let (id, zxid, reply) = (RequestId(7), Zxid(107), Err(Refusal::DiskFull));
+    let refused = ServerFrame::Reply { id, zxid, reply };
+    assert_eq!(bench.frame(refused).numbers(), [8]);
+}
+
+#[test]
+fn r58_a_server_that_lags_renews_the_session_and_lists_nothing() {
+    let mut bench = Bench::default();
+    bench.beat_of_member(1).frame(map(None, 20, false));
+    bench.ack(1, vec![(KEY.id, Some(Zxid(20)))]).renewal();
+    let (members, grants) = (vec![member()], Vec::new());
+    bench.ask(Ask::Heartbeat(Interests { members, grants }));
+    assert!(
+        matches!(&bench.outputs[..], [Output::Send(_, ClientFrame::Read(read))] if read.linearizable)
+    );
+    assert!(matches!(bench.pass(1000).outputs[..], [Output::Control(_)]));
+    // The position is older than the reads.
+    bench.ack(2, vec![(KEY.id, Some(Zxid(20)))]);
+    let renewal = bench.reads_of_member(3).renewal();
+    assert_eq!(renewal.members, [(member(), Holding::Unknown)]);
 }
 
 #[test]

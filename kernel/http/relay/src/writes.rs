@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use folkmoot_proto::client::{ClientFrame, Operation, Request, request_bytes};
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::limits::{REQUEST_BYTES_MAX, TXN_EFFECTS_MAX};
-use folkmoot_proto::reply::Reply;
+use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Digest, RequestId, Ticket, Zxid, frame};
 
 use crate::{Failure, Response, Write};
@@ -76,16 +76,14 @@ impl Kept {
     }
 }
 
-/// The latest write on this stream.
+/// The latest write that this stream has seen.
 #[derive(Debug)]
 struct Latest {
     number: RequestId,
-    /// `None` if another write can have used the number, on an earlier stream or before a close.
+    /// `None` if another write can have used the number, on another stream or before a close.
     digest: Option<Digest>,
     /// Whether the server has the request, or its reply is on the way.
     is_sent: bool,
-    /// The waits whose results it deletes.
-    acknowledges: Vec<RequestId>,
     /// The server ignores a repetition on the same stream, so the reply is kept here.
     reply: Option<Kept>,
 }
@@ -193,6 +191,9 @@ impl Writes {
     }
 
     /// Closes the session with the next number. `tried` is the number that this call has used.
+    ///
+    /// A write can get that number first, also through another server, and the close then needs the next one.
+    /// Only a bug refuses the close itself.
     pub(crate) fn close(&mut self, tried: &mut Option<RequestId>) -> Progress {
         let number = self.next();
         match &self.latest {
@@ -200,12 +201,12 @@ impl Writes {
                 number,
                 reply: Some(kept),
                 ..
-            }) if Some(*number) == *tried && kept.reply.is_err() => {
+            }) if Some(*number) == *tried
+                && kept.reply.as_ref().is_err_and(Refusal::is_internal_error) =>
+            {
                 return Progress::Done(Ok(kept.response()));
             }
             Some(latest) if latest.reply.is_none() && latest.is_sent => return Progress::InFlight,
-            // An abandoned write can still get the number, and the close then needs the next one.
-            Some(latest) if latest.number == number && Some(number) != *tried => {}
             _ => *tried = Some(number),
         }
         self.begin(number, None);
@@ -218,7 +219,6 @@ impl Writes {
             number,
             digest,
             is_sent: false,
-            acknowledges: Vec::new(),
             reply: None,
         });
     }
@@ -230,23 +230,17 @@ impl Writes {
             "write {number} would be sent after write {}",
             self.last,
         );
-        let mut acknowledges = Vec::new();
         let (operation, guards) = match write {
             Write::Operation(operation, guards) => (operation.clone(), guards.clone()),
             Write::Acknowledge(waits) => {
                 let results = self.results.iter();
                 let named = results.filter(|(wait, _)| waits.contains(wait));
-                let tickets;
-                (acknowledges, tickets) = named.map(|(wait, (ticket, _))| (*wait, *ticket)).unzip();
+                let tickets = named.map(|(_, (ticket, _))| *ticket).collect();
                 (Operation::AcknowledgeCompletions { tickets }, Vec::new())
             }
         };
         if let Some(latest) = &mut self.latest {
             latest.is_sent = true;
-            // A repetition deletes nothing.
-            if number > self.last {
-                latest.acknowledges = acknowledges;
-            }
         }
         ClientFrame::Request(Request {
             id: number,
@@ -257,15 +251,19 @@ impl Writes {
         })
     }
 
+    /// Handles the reply to a write through any server (rule R64).
     pub(crate) fn handle_reply(&mut self, number: RequestId, zxid: Zxid, reply: Reply) {
+        let is_new = self.latest.as_ref().is_none_or(|of| of.number < number);
+        if is_new && (self.last..=self.next()).contains(&number) {
+            self.begin(number, None);
+        }
         let Some(latest) = self.latest.as_mut().filter(|of| of.number == number) else {
             return;
         };
-        if reply.is_ok() {
-            for wait in std::mem::take(&mut latest.acknowledges) {
-                let removed = self.results.remove(&wait);
-                self.result_bytes -= removed.map_or(0, |(_, kept)| kept.bytes);
-            }
+        if reply == Ok(Outcome::Acknowledged) {
+            // The server sends the remaining ones again.
+            self.results.clear();
+            self.result_bytes = 0;
         }
         latest.reply = Some(Kept::new(zxid, reply));
         self.last = number;

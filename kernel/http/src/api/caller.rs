@@ -1,8 +1,8 @@
 //! The callers of the API, and what the server keeps for each.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
@@ -11,8 +11,8 @@ use folkmoot_admin::Code;
 use folkmoot_admin::status::ClusterStatus;
 use folkmoot_client::{AttemptError, Client, ClientConfig, EndpointReport, Session, SessionState};
 use folkmoot_io::pipes;
-use folkmoot_proto::Digest;
 use folkmoot_proto::access::Proof;
+use folkmoot_proto::{Digest, SecretHash};
 use folkmoot_relay::Limits;
 use folkmoot_server::{Admitted, Entrance, Report, config};
 use tokio::sync::{Semaphore, watch};
@@ -35,10 +35,16 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for closing sessions. Without a leader, they expire instead.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The number of sessions whose callers are remembered. Requests with wrong secrets count too.
+const HOMES_MAX: usize = 128 * 1024;
 
 /// An identity, the hash of its key or token, and an address. The audit log thus names the address
-/// from which each write came.
+/// from which each write without a session came, and from which each session was opened.
 type Key = (String, Option<Digest>, IpAddr);
+
+/// The caller whose relay has a session, and the time of its last request. A server has one stream for a
+/// session, which the relays of two load balancers would take from each other.
+type Homes = Mutex<BTreeMap<(String, Option<Digest>, SecretHash), (Weak<State>, Instant)>>;
 
 /// The callers of a server.
 pub(crate) struct Callers {
@@ -47,6 +53,7 @@ pub(crate) struct Callers {
     /// A permit for each byte of the bodies that are being read or handled.
     pub(super) bodies: Semaphore,
     all: Mutex<HashMap<Key, Caller>>,
+    homes: Arc<Homes>,
     /// Becomes true when the server stops. Each watch has a receiver, until its session is closed.
     stopping: watch::Sender<bool>,
 }
@@ -58,6 +65,7 @@ impl Callers {
             section,
             bodies: Semaphore::new(BODIES_BYTES_MAX),
             all: Mutex::default(),
+            homes: Arc::default(),
             stopping: watch::Sender::default(),
         }
     }
@@ -79,6 +87,7 @@ impl Callers {
     pub(crate) async fn remove_idle(&self) {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
+            lock(&self.homes).retain(|_, (_, used)| used.elapsed() < IDLE);
             let is_idle = |caller: &mut Caller| {
                 let mut used = lock(&caller.0.used);
                 if Arc::strong_count(&caller.0) > 1 {
@@ -122,6 +131,7 @@ struct State {
     client: Client,
     session: tokio::sync::Mutex<Option<Session>>,
     relay: OnceLock<RelayHandle>,
+    homes: Arc<Homes>,
     lingering: Arc<Lingering>,
     used: Mutex<Instant>,
     stopping: watch::Sender<bool>,
@@ -142,6 +152,7 @@ impl Caller {
             client: Client::over_pipes(config, move || entrance.connect(&lock(&own))),
             session: Default::default(),
             relay: OnceLock::new(),
+            homes: callers.homes.clone(),
             lingering: Arc::default(),
             used: Mutex::new(Instant::now()),
             stopping: callers.stopping.clone(),
@@ -201,6 +212,24 @@ impl Caller {
     pub(super) fn relay(&self) -> &RelayHandle {
         let start = || RelayHandle::start(Limits::default(), None);
         self.0.relay.get_or_init(start)
+    }
+
+    /// Returns the caller that serves a session: the first one with this credential, from any address.
+    pub(super) fn home(&self, secret: SecretHash) -> Self {
+        let admitted = lock(&self.0.admitted).clone();
+        let key = (
+            self.0.identity.clone(),
+            admitted.credential().proof.hash(),
+            secret,
+        );
+        let mut homes = lock(&self.0.homes);
+        let known = homes.get(&key).map(|(home, _)| home.upgrade());
+        if known.is_none() && homes.len() >= HOMES_MAX {
+            return self.clone();
+        }
+        let home = known.flatten().unwrap_or_else(|| self.0.clone());
+        homes.insert(key, (Arc::downgrade(&home), Instant::now()));
+        Self(home)
     }
 
     /// Returns whether the server stops. It waits a moment for the result to be dropped.

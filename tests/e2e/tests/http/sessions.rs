@@ -9,19 +9,19 @@ use super::support::{Answer, Http, cluster, token};
 use crate::rights::apply;
 
 /// A timeout after which no session of a test expires.
-const LONG_MS: u32 = 120_000;
+pub(super) const LONG_MS: u32 = 120_000;
 
 /// A session at one server.
 #[derive(Clone)]
-struct Session {
-    server: Http,
+pub(super) struct Session {
+    pub(super) server: Http,
     header: String,
     id: u64,
-    next: u64,
+    pub(super) next: u64,
 }
 
 impl Session {
-    fn open(server: &Http, timeout_ms: u32) -> Self {
+    pub(super) fn open(server: &Http, timeout_ms: u32) -> Self {
         let body = json!({"timeout_ms": timeout_ms});
         let opened = repeat(server, "POST", "/v1/sessions", &body).ok();
         Self {
@@ -32,11 +32,11 @@ impl Session {
         }
     }
 
-    fn http(&self) -> Http {
+    pub(super) fn http(&self) -> Http {
         self.server.with("folkmoot-session", &self.header)
     }
 
-    fn send(&self, method: &str, path: &str) -> Answer {
+    pub(super) fn send(&self, method: &str, path: &str) -> Answer {
         repeat(&self.http(), method, path, &Value::Null)
     }
 
@@ -46,7 +46,7 @@ impl Session {
     }
 
     /// Writes with the next number.
-    fn write(&mut self, method: &str, path: &str, body: Value) -> Answer {
+    pub(super) fn write(&mut self, method: &str, path: &str, body: Value) -> Answer {
         let answer = self.write_as(self.next, method, path, body);
         self.next += 1;
         let next = answer.headers.get("folkmoot-next-request");
@@ -54,7 +54,7 @@ impl Session {
         answer
     }
 
-    fn lock(&mut self, operation: &str, argument: Value) -> Answer {
+    pub(super) fn lock(&mut self, operation: &str, argument: Value) -> Answer {
         let call = json!({"operation": operation, "argument": argument});
         self.write("POST", "/v1/call/locks", call)
     }
@@ -66,7 +66,7 @@ impl Session {
         format!("/v1/session/waits/{}", waiting.body["wait"])
     }
 
-    fn heartbeat(&self, body: Value) -> Value {
+    pub(super) fn heartbeat(&self, body: Value) -> Value {
         repeat(&self.http(), "POST", "/v1/session/heartbeat", &body).ok()
     }
 }
@@ -80,7 +80,7 @@ fn repeat(http: &Http, method: &str, path: &str, body: &Value) -> Answer {
     wait_until("an answer", look, || format!("{method} {path}"))
 }
 
-fn with_lock(cluster: Cluster) -> Cluster {
+pub(super) fn with_lock(cluster: Cluster) -> Cluster {
     cluster.cli().install("lock");
     cluster.cli().run_ok(&["mount", "add", "/locks", "lock"]);
     cluster

@@ -26,6 +26,7 @@ pub(crate) type Answer = Result<Response, Failure>;
 
 /// The largest number of HTTP clients in a world.
 pub(crate) const CLIENTS_MAX: usize = 3;
+const AVOIDED_MS: u64 = 3_000;
 
 /// Returns whether the world of a seed has HTTP clients. This is not drawn, so that the first few
 /// seeds have both kinds.
@@ -61,6 +62,8 @@ pub(crate) struct HttpClient {
     /// The number of servers that the client knows. Some never run.
     servers: u64,
     server: ServerId,
+    /// With a load balancer, the servers that have failed, and the time until which it avoids each.
+    balancer: Option<BTreeMap<ServerId, Tick>>,
     session: Session,
     attempts: BTreeMap<CallId, Attempt>,
     latest: [Latest; Lane::ALL.len()],
@@ -77,6 +80,7 @@ impl HttpClient {
             clock: Clock::new(&mut dice, Moment::START),
             servers,
             server: ServerId(dice.between(1, servers)),
+            balancer: dice.chance(800).then(BTreeMap::new),
             session: Session::new(id, &mut dice),
             dice,
             attempts: BTreeMap::new(),
@@ -122,6 +126,17 @@ impl HttpClient {
         ServerId(self.dice.between(1, self.servers))
     }
 
+    /// A load balancer picks a server for each request.
+    fn next_server(&mut self, tick: Tick) -> ServerId {
+        let Some(failed) = &mut self.balancer else {
+            return self.server;
+        };
+        failed.retain(|_, until| tick < *until);
+        let all = (1..=self.servers).map(ServerId);
+        let others = Vec::from_iter(all.filter(|server| !failed.contains_key(server)));
+        self.dice.pick(&others).copied().unwrap_or(self.server)
+    }
+
     /// Begins again with a new session. Requests of the former one are still on their way.
     pub(crate) fn crash(&mut self, ctx: &mut Ctx) {
         ctx.departures.add(ctx.now, self.session.secret().hash());
@@ -143,11 +158,7 @@ impl HttpClient {
             let Some((call, patience_ms)) = self.session.request(lane, &mut self.dice, tick) else {
                 continue;
             };
-            // A load balancer sends a request to another server than the others.
-            let server = match ctx.now < ctx.exchanges.calm_at && self.dice.chance(10) {
-                true => self.any_server(),
-                false => self.server,
-            };
+            let server = self.next_server(tick);
             let id = ctx.send_request(self.id, server, &call);
             self.latest[lane as usize] = Latest {
                 id: Some(id),
@@ -168,14 +179,17 @@ impl HttpClient {
         let Some(server) = self.attempts.get(&id).map(|attempt| attempt.server) else {
             return;
         };
-        self.leave(server);
+        self.leave(ctx, server);
         if self.dice.chance(500) {
             self.attempts.remove(&id);
             ctx.send_to_relay(server, ToRelay::Abandon(id));
         }
     }
 
-    fn leave(&mut self, server: ServerId) {
+    fn leave(&mut self, ctx: &Ctx, server: ServerId) {
+        if let Some(failed) = &mut self.balancer {
+            failed.insert(server, self.clock.tick(ctx.now).plus_millis(AVOIDED_MS));
+        }
         if server == self.server {
             self.server = self.any_server();
         }
@@ -198,7 +212,7 @@ impl HttpClient {
             let until = tick.plus_millis(answer.is_err().into());
             *latest = Latest { id: None, until };
             if answer.is_err() && self.dice.chance(600) {
-                self.leave(attempt.server);
+                self.leave(ctx, attempt.server);
             }
         }
         match self.session.answered(ctx, &attempt, tick, *answer)? {

@@ -1,6 +1,6 @@
 //! A relay renews a lease only with the acknowledgement of a heartbeat that it sent after the request
 //! arrived, and that names the session. Its lists of partitions reflect the position in that
-//! acknowledgement (rule R58).
+//! acknowledgement, and all that any client had seen before the request (rule R58).
 //!
 //! `leases` and `grants` check the consequences, which need a coincidence of several more faults.
 
@@ -29,16 +29,19 @@ struct Requested {
     session: SessionId,
     /// The last heartbeat that is too old for this request.
     after: u64,
+    /// The newest transaction that a client had seen.
+    floor: Zxid,
     /// The positions in the acknowledgements of later ones.
     positions: Vec<Option<Zxid>>,
 }
 
 impl Renewals {
-    pub(crate) fn requested(&mut self, id: CallId, call: &Call) {
+    pub(crate) fn requested(&mut self, id: CallId, call: &Call, floor: Zxid) {
         if let Call::Session(key, Ask::Heartbeat(_)) = call {
             let requested = Requested {
                 session: key.id,
                 after: self.sequence,
+                floor,
                 positions: Vec::new(),
             };
             self.requests.insert(id, requested);
@@ -70,7 +73,9 @@ impl Renewals {
                 incarnation,
                 partitions,
                 ..
-            } => position.is_some_and(|at| reflects(oracle, *at, *incarnation, partitions)),
+            } => position.is_some_and(|at| {
+                reflects(oracle, request.floor.max(*at), *incarnation, partitions)
+            }),
             _ => true,
         };
         if !request.positions.is_empty() && renewal.members.iter().all(is_current) {

@@ -1,6 +1,7 @@
 //! Scenarios of the relay, and of the leases of its clients (rule R58).
 
-use folkmoot_core::execution::{ClientEvent, StreamId};
+use folkmoot_core::execution::StreamId;
+use folkmoot_core::state::View as _;
 use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
@@ -34,35 +35,50 @@ fn relay_with(
     Ok((relay, key))
 }
 
-/// The server has not yet applied an earlier attachment of the session, and a write behind it, as
-/// after a restart. The relay must get the session with that write.
-pub(super) fn a_relay_does_not_get_an_earlier_attachment() -> Result<(), String> {
+/// Another server has passed a write on, which this one has not applied yet. The relay must get the session
+/// with that write, and the replies to further ones, without a transaction of its own.
+pub(super) fn a_relay_shares_a_session_with_other_servers() -> Result<(), String> {
     let mut leader = Leader::new()?;
+    leader.raise_feature_level()?;
     let client = leader.open(1)?;
-    leader.hold_proposals();
-    leader.hold_barriers();
-    let stream = leader.ask_again(&client);
-    leader.run()?;
-    let write = LeaderMessage::Requests {
-        session: client.session,
-        epoch: client.epoch.next(),
-        requests: vec![request(RequestId(1), Operation::Sync)],
+    let before = leader.state().zxid();
+    let write_elsewhere = |leader: &mut Leader, number| {
+        let write = LeaderMessage::Requests {
+            session: client.session,
+            epoch: client.epoch,
+            requests: vec![request(RequestId(number), Operation::Sync)],
+        };
+        leader.peer(2, ExecutionMessage::ToLeader(write));
+        leader.run()
     };
-    leader.peer(2, ExecutionMessage::ToLeader(write));
-    leader.run()?;
-    let by_client = true;
-    leader.client_event(ClientEvent::StreamClosed { stream, by_client });
+    leader.hold_proposals();
+    write_elsewhere(&mut leader, 1)?;
+    leader.append()?;
     relay_with(&mut leader, &client, RequestId(2))?;
     leader.commit()?;
-    leader.answer_barriers()?;
-    match leader.frames(STREAM).first() {
-        Some(ServerFrame::Attached { last_id, .. }) if *last_id == RequestId(1) => Ok(()),
+    leader.frame(STREAM, ClientFrame::WatchesResumed);
+    write_elsewhere(&mut leader, 2)?;
+    match leader.frames(STREAM).as_slice() {
+        [
+            ServerFrame::Attached {
+                last_id: RequestId(1),
+                ..
+            },
+            ServerFrame::Reply {
+                id: RequestId(1), ..
+            },
+            ServerFrame::Reply {
+                id: RequestId(2),
+                zxid,
+                ..
+            },
+        ] if zxid.0 == before.0 + 2 => Ok(()),
         other => Err(format!("the relay receives {other:?}")),
     }
 }
 
-/// A number that does not fit the cache can be right, if the server is cut off and the session has
-/// moved. The relay refuses it only after a quorum round.
+/// A number that does not fit the cache can be right, if the server is cut off and another one has
+/// served the session. The relay refuses it only after a quorum round.
 pub(super) fn a_relay_refuses_a_number_only_after_a_quorum_round() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;

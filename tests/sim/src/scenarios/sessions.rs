@@ -1,11 +1,11 @@
 //! Scenarios of sessions: attachments, leases and expiry.
 
 use folkmoot_core::state::{State, View as _};
-use folkmoot_proto::RequestId;
-use folkmoot_proto::client::{Operation, SEEN_ALL, ServerFrame};
+use folkmoot_proto::client::{Operation, SEEN_ALL, SHARED, ServerFrame};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::zookeeper::{Identities, Life, NewNode, Write, WriteOperation};
+use folkmoot_proto::{RequestId, Zxid};
 
 use super::leader::{Leader, create, request};
 use crate::server::engine::all_records;
@@ -218,6 +218,14 @@ pub(super) fn a_sessions_end_fits_one_entry() -> Result<(), String> {
 /// The session of a ZooKeeper client can have more nodes than one entry can delete. It ends in steps,
 /// and its client cannot return to the remaining nodes, even with another leader (rule R32).
 pub(super) fn a_large_session_ends_in_steps() -> Result<(), String> {
+    return_during_the_end(Zxid::ZERO)
+}
+
+pub(super) fn no_stream_shares_a_session_that_is_ending() -> Result<(), String> {
+    return_during_the_end(SHARED)
+}
+
+fn return_during_the_end(last_seen: Zxid) -> Result<(), String> {
     let mut leader = Leader::with_limits(Limits {
         txn_bytes_max: TXN_BYTES_MIN,
         ..Limits::default()
@@ -245,7 +253,7 @@ pub(super) fn a_large_session_ends_in_steps() -> Result<(), String> {
     leader.run()?;
     leader.append()?;
     leader.elect()?;
-    let returned = leader.ask_again(&client);
+    let returned = leader.ask_again_after(&client, last_seen);
     leader.run()?;
     leader.commit()?;
     if leader.state().session(client.session).is_some() {

@@ -70,7 +70,8 @@ impl RelayThread {
     fn handle(&mut self, ctx: &mut Ctx, now: Tick, input: ToRelay) {
         match (input, self.connection) {
             (ToRelay::Request(id, call), _) => {
-                self.renewals.requested(id, &call);
+                self.renewals
+                    .requested(id, &call, ctx.checks.real_time.floor());
                 self.relay.submit(now, id, call);
             }
             (ToRelay::Abandon(id), _) => self.relay.abandon(now, id),

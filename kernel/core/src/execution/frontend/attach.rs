@@ -2,13 +2,14 @@
 //! serves the session once it has applied the attachment. Only applied state can end a session for
 //! its client.
 
-use folkmoot_proto::client::{AttachRefused, Closure, SEEN_ALL, ServerFrame};
+use folkmoot_proto::client::{AttachRefused, Closure, SEEN_ALL, SHARED, ServerFrame};
 use folkmoot_proto::peer::{AttachAttempt, LeaderMessage, OpenSessionFor, ReadContext};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Zxid};
 
 use super::Frontend;
 use super::loads::LoadsReported;
+use super::shared::{self, Sharing};
 use super::streams::{Attachment, Client, Phase, Served, Stream};
 use crate::execution::context::Context;
 use crate::execution::{ExecutionAction, StreamId};
@@ -86,6 +87,10 @@ impl Frontend {
         let Some(stream) = self.streams.stream(id) else {
             return;
         };
+        if shared::state(cx.state(), stream) == Sharing::Waits {
+            self.streams.asked(id, cx.tick());
+            return self.ask_whether_open(cx, id);
+        }
         let attempt = AttachAttempt {
             run: cx.config.run,
             stream: id.0,
@@ -139,7 +144,7 @@ impl Frontend {
         let applied = cx.state().zxid();
         let needs_barrier = |stream: &Stream| match stream.phase {
             Phase::Resuming {
-                last_seen: SEEN_ALL,
+                last_seen: SEEN_ALL | SHARED,
                 read_index,
                 ..
             } => read_index.is_none(),
@@ -230,6 +235,12 @@ impl Frontend {
         let Some(stream) = self.streams.stream(id) else {
             return;
         };
+        match shared::state(cx.state(), stream) {
+            Sharing::No => {}
+            Sharing::Waits => return,
+            Sharing::Shares(session, epoch) => return self.serve(cx, id, session, epoch),
+            Sharing::NeedsAttachment => return self.ask_attachment(cx, id),
+        }
         if let Phase::Resuming {
             session,
             last_seen,
@@ -286,7 +297,8 @@ impl Frontend {
         let Some(open) = cx.state().session(session).cloned() else {
             return;
         };
-        if (open.epoch, open.server) != (epoch, cx.server()) {
+        let is_shared = self.streams.stream(id).is_some_and(shared::is_wanted);
+        if open.epoch != epoch || (open.server != cx.server() && !is_shared) {
             // The session has been attached again since.
             return;
         }
@@ -304,6 +316,7 @@ impl Frontend {
             client_epoch: epoch,
             expected: open.last_id.next(),
             answered: None,
+            is_shared: false,
             refused: false,
             moved_at: cx.tick(),
             loads: LoadsReported::default(),
@@ -330,6 +343,27 @@ impl Frontend {
                 zxid,
             },
         );
+        match is_shared {
+            true => self.share(cx, session),
+            false => self.send_completions(cx, session),
+        }
+    }
+
+    /// Lets the session's stream follow all its replies, from the last one on (rule R64).
+    pub(super) fn share(&mut self, cx: &mut Context, session: SessionId) {
+        let last_id = cx.state().session(session).map(|open| open.last_id);
+        if let Some((attachment, last_id)) = self.streams.attachment_mut(session).zip(last_id)
+            && !core::mem::replace(&mut attachment.is_shared, true)
+        {
+            attachment.answered = Some(last_id);
+            attachment.expected = attachment.expected.max(last_id.next());
+            self.answer_again(cx, session, last_id);
+            self.send_completions(cx, session);
+        }
+    }
+
+    /// Sends all completions that the client has not acknowledged.
+    pub(super) fn send_completions(&mut self, cx: &mut Context, session: SessionId) {
         let completions = cx.state().completions(session).into_iter();
         let frames = completions.map(|(ticket, kept)| ServerFrame::Completion {
             ticket,

@@ -47,7 +47,7 @@ impl Frontend {
         self.forward(cx, session, request);
     }
 
-    fn answer_again(&mut self, cx: &mut Context, session: SessionId, id: RequestId) {
+    pub(super) fn answer_again(&mut self, cx: &mut Context, session: SessionId, id: RequestId) {
         let Some(kept) = cx.state().reply(session, id) else {
             return;
         };

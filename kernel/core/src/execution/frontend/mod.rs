@@ -1,7 +1,7 @@
 //! The frontend serves the clients that are connected to this server, using only applied state.
 //! Every server has one.
 //!
-//! - `attach`: opening and resuming sessions. `streams`: the streams of the sessions.
+//! - `attach`: opening and resuming sessions. `shared`: at several servers. `streams`: their streams.
 //! - `admission`: their identities. `rights`: questions about these. `activity`: their use of quotas.
 //! - `forward`: requests on their way to the leader. `heartbeats` and `loads`: the same for these.
 //! - `reads` and `listings`: reads of applied state. `recordings`: reads that only the leader can
@@ -27,13 +27,14 @@ mod reads;
 mod recordings;
 mod rights;
 mod sessions;
+mod shared;
 mod streams;
 mod ttl;
 mod watching;
 mod zookeeper;
 
 use folkmoot_proto::access::Credential;
-use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame, request_bytes};
+use folkmoot_proto::client::{ClientFrame, ControlReply, SHARED, ServerFrame, request_bytes};
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
@@ -228,6 +229,11 @@ impl Frontend {
         frame: Permitted<ClientFrame>,
     ) {
         match frame.into_inner() {
+            ClientFrame::Resume {
+                session: named,
+                last_seen: SHARED,
+                ..
+            } if named == session => self.share(cx, session),
             ClientFrame::Open { .. } | ClientFrame::OpenFor { .. } | ClientFrame::Resume { .. } => {
                 self.close_stream(cx, stream, "the stream already has a session");
             }
@@ -457,7 +463,8 @@ impl Frontend {
     fn stream_closed(&mut self, cx: &mut Context, stream: StreamId, by_client: bool) {
         // The leader would take the end for a sign that the client is dead (rule R53).
         let is_own_fault = self.sends_away && !mutation::is_on(Mutation::SentAwayIsLost);
-        if let Some(attachment) = self.streams.served_by(stream).filter(|_| !is_own_fault) {
+        let attachment = self.streams.served_by(stream);
+        if let Some(attachment) = attachment.filter(|it| !is_own_fault && !it.is_shared) {
             let (session, epoch) = (attachment.session, attachment.epoch);
             let ended = LeaderMessage::StreamEnded {
                 session,

@@ -3,7 +3,7 @@
 
 use folkmoot_proto::batch::{Completion, Origin};
 use folkmoot_proto::client::ServerFrame;
-use folkmoot_proto::reply::Reply;
+use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Zxid};
 
 use super::{Frontend, announcements};
@@ -65,6 +65,10 @@ impl Frontend {
             return;
         };
         attachment.moved_at = cx.tick();
+        let deletes_results = attachment.is_shared && origin.reply == Ok(Outcome::Acknowledged);
+        if attachment.is_shared {
+            attachment.expected = attachment.expected.max(origin.request.next());
+        }
         if attachment.answered.is_none() || attachment.expected <= origin.request {
             // The request was sent on another stream, or before a rewind. It gets its reply when
             // the client resends it on this stream.
@@ -86,6 +90,9 @@ impl Frontend {
                 reply: origin.reply,
             },
         );
+        if deletes_results {
+            self.send_completions(cx, origin.session);
+        }
     }
 
     fn publish_completion(&mut self, cx: &mut Context, zxid: Zxid, completion: Completion) {

@@ -99,6 +99,8 @@ pub(super) struct Attachment {
     /// request. The first one can have any id up to `expected`, because the client resends requests
     /// that have no reply.
     pub(super) answered: Option<RequestId>,
+    /// Whether streams at other servers can have the same epoch (rule R64).
+    pub(super) is_shared: bool,
     /// Whether a request was not admitted, and the client has not resent it.
     pub(super) refused: bool,
     /// The last time at which the session made progress, or the client was asked to resend.

@@ -49,7 +49,8 @@ pub(crate) struct Held {
 
 impl Held {
     pub(super) async fn ask(&self, ask: Ask) -> Result<relay::Response, Failure> {
-        driver::ask(&self.caller, Call::Session(self.key, ask)).await
+        let home = self.caller.home(self.key.secret.hash());
+        driver::ask(&home, Call::Session(self.key, ask)).await
     }
 }
 

@@ -1,0 +1,59 @@
+//! Decides whether a stream can use the present attachment of its session, beside streams at other servers
+//! (rule R64). The leader sees one epoch, and executes each request id once, from whichever server.
+
+use folkmoot_proto::client::SHARED;
+use folkmoot_proto::{ConnEpoch, SessionId};
+
+use super::streams::{Phase, Stream};
+use crate::mutation::{self, Mutation};
+use crate::state::{State, View};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sharing {
+    /// The stream wants the session for itself.
+    No,
+    /// It waits for its read barrier, or for the last step of the session's end.
+    Waits,
+    Shares(SessionId, ConnEpoch),
+    /// The leader would check the rights of another credential than the stream's (rule R54).
+    NeedsAttachment,
+}
+
+pub(super) fn is_wanted(stream: &Stream) -> bool {
+    matches!(
+        stream.phase,
+        Phase::Resuming {
+            last_seen: SHARED,
+            ..
+        }
+    )
+}
+
+pub(super) fn state(state: &State, stream: &Stream) -> Sharing {
+    let Phase::Resuming {
+        session,
+        last_seen: SHARED,
+        epoch,
+        read_index,
+        ..
+    } = stream.phase
+    else {
+        return Sharing::No;
+    };
+    let is_behind =
+        |index| index > state.position().index && !mutation::is_on(Mutation::ShareBehind);
+    let is_ending = state.ending(session).is_some() && !mutation::is_on(Mutation::ShareEnding);
+    let waits = read_index.is_none_or(is_behind) || is_ending;
+    let Some(open) = state.session(session).filter(|_| !waits) else {
+        return Sharing::Waits;
+    };
+    let shown = (&stream.credential.identity, stream.credential.proof);
+    let is_own = match state.credential(session) {
+        Some(logged) => (&logged.identity, logged.proof) == shown,
+        None => epoch == Some(open.epoch),
+    };
+    match is_own {
+        true => Sharing::Shares(session, open.epoch),
+        false => Sharing::NeedsAttachment,
+    }
+}

@@ -1,0 +1,145 @@
+//! Sessions behind nginx, which sends each request to the next server (rule R64).
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs, thread};
+
+use folkmoot_e2e::{Cluster, PATIENCE, Process, free_ports, network, wait_until};
+use serde_json::{Value, json};
+
+use super::sessions::{LONG_MS, Session, with_lock};
+use super::support::Http;
+
+const ISOLATED: &str = "FOLKMOOT_TEST_IS_ISOLATED";
+
+/// Starts nginx with its default settings for a proxy, but with files of its own. The second address stands
+/// for another balancer: its requests reach the servers from another IP address.
+fn nginx(cluster: &Cluster, folder: &Path) -> (Process, [Http; 2]) {
+    let ports = free_ports(2);
+    let [one, other] = [0, 1].map(|place| format!("127.0.0.1:{}", ports[place]));
+    let servers = [1, 2, 3]
+        .map(|id| format!("server {};", cluster.endpoint(id)))
+        .concat();
+    let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let paths = kinds
+        .map(|kind| format!("{kind}_temp_path {kind};"))
+        .concat();
+    let config = format!(
+        "daemon off; master_process off; user root; pid nginx.pid; events {{}}
+        http {{
+            access_log off; {paths}
+            upstream folkmoot {{ {servers} }}
+            server {{ listen {one}; location / {{ proxy_pass http://folkmoot; }} }}
+            server {{ listen {other}; location / {{ proxy_pass http://folkmoot; proxy_bind 127.0.0.2; }} }}
+        }}"
+    );
+    fs::write(folder.join("nginx.conf"), config).unwrap();
+    let mut command = Command::new("nginx");
+    command
+        .args(["-e", "stderr", "-c", "nginx.conf", "-p"])
+        .arg(folder);
+    let process = Process::start(&mut command);
+    wait_until(
+        "nginx",
+        || TcpStream::connect(&other).ok(),
+        || process.stderr(),
+    );
+    (
+        process,
+        [one, other].map(|address| Http::at(format!("http://{address}"))),
+    )
+}
+
+/// Drops the packets between a server and its peers. Its clients still reach it.
+fn cut_off(cluster: &Cluster, id: u64) {
+    let config: toml::Table = fs::read_to_string(cluster.config(id))
+        .unwrap()
+        .parse()
+        .unwrap();
+    let (_, port) = config["peer"]["listen"]
+        .as_str()
+        .unwrap()
+        .rsplit_once(':')
+        .unwrap();
+    let rules = format!(
+        "table inet cut {{ chain input {{ type filter hook input priority 0; udp dport {port} drop; udp sport {port} drop; }}; }}"
+    );
+    network::run("nft -f -", &rules).unwrap();
+}
+
+#[test]
+fn r64_a_session_needs_no_affinity() {
+    if env::var_os(ISOLATED).is_some() {
+        network::run("ip link set lo up", "").unwrap();
+        return behind_nginx();
+    }
+    if Command::new("nginx").arg("-v").output().is_err() && env::var_os("CI").is_none() {
+        return eprintln!("skipped: nginx is not installed");
+    }
+    // The firewall's rules must affect only this test.
+    let mut again = network::isolated();
+    again.arg(env::current_exe().unwrap()).env(ISOLATED, "1");
+    again.args(["--exact", "http::balancer::r64_a_session_needs_no_affinity"]);
+    let ran = Process::start(&mut again)
+        .end_within(5 * PATIENCE)
+        .succeeded();
+    assert!(ran.stdout.contains("1 passed"), "{}", ran.stdout);
+}
+
+fn behind_nginx() {
+    let cluster = Cluster::init(3);
+    cluster.serve_http("anonymous = 'client'\nhosts = ['folkmoot']");
+    let mut cluster = with_lock(cluster.start_all());
+    cluster.cli().run_ok(&["create", "/jobs"]);
+    let (_nginx, balancers) = nginx(&cluster, &cluster.folder());
+    let [mut holder, mut waiter] = balancers.each_ref().map(|it| Session::open(it, LONG_MS));
+    let [first, second, third] = ["a", "b", "c"].map(|name| {
+        let grant = holder.lock("acquire", json!({"name": name})).ok()["reply"].take();
+        let wait = waiter.lock("acquire", json!({"name": name})).ok()["wait"].take();
+        (grant, format!("/v1/session/waits/{wait}"))
+    });
+    let (job, body) = ("/v1/nodes/jobs/job-", json!({"sequential": true}));
+
+    // While all servers are healthy, no request is repeated, and only writes are logged.
+    let (before, _) = cluster.wait_for_agreement();
+    let waiting = waiter.http();
+    thread::scope(|scope| {
+        let waits = [(); 3].map(|()| scope.spawn(|| waiting.get(&first.1)));
+        for balancer in balancers.iter().cycle().take(12) {
+            waiter.server = balancer.clone();
+            let numbered = waiter.http().with("folkmoot-request", waiter.next);
+            let [created, again, last] =
+                [(); 3].map(|()| numbered.send("POST", job, body.clone()).ok());
+            assert_eq!([&again, &last], [&created; 2]);
+            waiter.next += 1;
+            waiter
+                .http()
+                .send("POST", "/v1/session/heartbeat", Value::Null)
+                .ok();
+        }
+        assert_eq!(cluster.wait_for_agreement().0, before + 12);
+        holder.lock("release", first.0.clone()).ok();
+        assert_eq!(waits.map(|wait| wait.join().unwrap().status), [200; 3]);
+    });
+
+    let mut survive = |(grant, wait): (Value, String)| {
+        for _ in 0..3 {
+            waiter.write("POST", job, body.clone()).ok();
+        }
+        let path = format!("/locks/holders/{}", grant["name"].as_str().unwrap());
+        holder.lock("release", grant).ok();
+        let token = waiter.send("GET", &wait).ok()["reply"]["token"].take();
+        for _ in 0..3 {
+            let lease = waiter.heartbeat(json!({"grants": [{"path": path, "token": token}]}));
+            assert_eq!(lease["lost"], json!([]));
+        }
+    };
+    cut_off(&cluster, cluster.leader());
+    survive(second);
+    network::run("nft delete table inet cut", "").unwrap();
+    cluster.wait_for_agreement();
+    let _ = cluster.kill(cluster.leader());
+    survive(third);
+    assert_eq!(cluster.cli().children("/jobs").len(), 12 + 3 + 3);
+}
