@@ -281,8 +281,8 @@ async fn ask_leader(
                 let ask = async |server: &mut Greeted| server.change_servers(request).await;
                 let answer = connector.ask(endpoint, ask).await;
                 let answer = answer.map_err(|error| match (error, &leader.source) {
-                    (error, Source::Relay) if error.is_unanswered() => failed(format!(
-                        "server {} leads, but at {endpoint} there is no answer: behind a forwarded \
+                    (error @ AttemptError::NoAnswer { .. }, Source::Relay) => failed(format!(
+                        "server {} leads, but at {endpoint} there is {error}: behind a forwarded \
                          port, forward that of the leader",
                         leader.report.0.server
                     )),

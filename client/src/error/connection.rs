@@ -12,10 +12,6 @@ use super::ConfigError;
 const BUSY: &str = "the server takes no further connections at present: try again, or see \
                     `folkmoot cluster status`";
 
-/// The reason in [`AttemptError::Failed`] if nothing listens at the port.
-const CLOSED_PORT: &str =
-    "no answer over UDP, and TCP is refused: start the server, or correct the port";
-
 /// The reason a connection to one endpoint failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AttemptError {
@@ -96,16 +92,6 @@ impl AttemptError {
     pub(crate) fn busy() -> Self {
         let reason = BUSY.to_owned();
         Self::Failed { reason }
-    }
-
-    pub(crate) fn closed_port() -> Self {
-        let reason = CLOSED_PORT.to_owned();
-        Self::Failed { reason }
-    }
-
-    /// Returns whether no program has answered at the address.
-    pub(crate) fn is_unanswered(&self) -> bool {
-        matches!(self, Self::NoAnswer { .. }) || *self == Self::closed_port()
     }
 
     pub(crate) fn is_busy(&self) -> bool {

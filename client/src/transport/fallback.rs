@@ -89,7 +89,6 @@ impl Dial {
         first.unwrap_or_else(|| {
             Err(match obstacle {
                 None => AttemptError::NoAnswer { after: within },
-                Some(error) if error.is_unanswered() => error,
                 Some(AttemptError::Failed { reason }) => {
                     failed(format!("no answer over UDP, and over TCP: {reason}"))
                 }

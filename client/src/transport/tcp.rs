@@ -55,18 +55,15 @@ fn close(reason: &watch::Sender<Option<String>>, text: &str) {
 
 impl Connection {
     /// Connects to a server. The connection ends when `closing` becomes true, and then drops it.
-    /// Returns no error if the connection has ended at once.
+    /// Returns no error if nothing listens at the address.
     pub(crate) async fn open(
         address: SocketAddr,
         (settings, urgency): (&Settings, Urgency),
         closing: watch::Receiver<bool>,
     ) -> Result<Self, Option<AttemptError>> {
-        let stream = TcpStream::connect(address)
-            .await
-            .map_err(|error| match error.kind() {
-                io::ErrorKind::ConnectionRefused => AttemptError::closed_port(),
-                _ => handshake_error(&error),
-            })?;
+        let stream = TcpStream::connect(address).await.map_err(|error| {
+            (error.kind() != io::ErrorKind::ConnectionRefused).then(|| handshake_error(&error))
+        })?;
         let activity = Arc::<Activity>::default();
         let handshake = async {
             let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
