@@ -18,7 +18,7 @@ use tokio::time::Instant;
 pub(crate) use self::duration::TimedReplies;
 pub use self::guard::GrantGuard;
 pub(crate) use self::holders::Holders;
-use crate::error::{CallError, NoResponse};
+use crate::error::{CallError, NoResponse, ReadError};
 use crate::plugins::call::{Call, json, parse};
 use crate::session::Session;
 use crate::session::pending::{FollowUp, OnAbandoned};
@@ -38,6 +38,9 @@ const REPLY_GRACE: Duration = Duration::from_secs(1);
 /// node, and `release`, which takes that reply. With `FairQueue` of the SDK, this is the type
 /// `Grant`.
 ///
+/// If the plugin replies with a grant that the session holds, the request is rejected with `held`,
+/// unless the plugin counts the repeats in the guard node, as a `reentrant` lock does.
+///
 /// ```no_run
 /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
 /// use folkmoot_client::GrantRequest;
@@ -53,6 +56,7 @@ pub struct GrantRequest {
     session: Session,
     mount: String,
     arguments: Map<String, Value>,
+    turns: Option<Turns>,
 }
 
 /// The turns in which the tasks of a session request the same grant.
@@ -122,6 +126,7 @@ impl GrantRequest {
             session: session.clone(),
             mount: mount.to_owned(),
             arguments: Map::new(),
+            turns: None,
         }
     }
 
@@ -132,13 +137,12 @@ impl GrantRequest {
         self
     }
 
-    /// Returns the turns of the session's tasks, if this asks for an exclusive lock.
-    fn turns(&self) -> Option<Turns> {
-        if self.arguments.get("shared") == Some(&Value::Bool(true)) {
-            return None;
+    /// Lets the tasks of the session take turns.
+    pub(crate) fn in_turns(self, turns: Turns) -> Self {
+        Self {
+            turns: Some(turns),
+            ..self
         }
-        let name = self.arguments.get("name")?.as_str()?;
-        self.session.lock_turns().for_lock(&self.mount, name)
     }
 
     /// Waits for the grant, without a time limit.
@@ -153,25 +157,18 @@ impl GrantRequest {
     /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout) that the request is
     /// queued, the call fails with [`NoResponse::TimedOut`], and the request is cancelled.
     pub async fn acquire(&self) -> Result<GrantGuard, GrantError> {
-        let turn = match self.turns() {
+        let turn = match &self.turns {
             None => None,
             Some(turns) => tokio::select! {
                 biased;
-                turn = turns.lock_owned() => Some(Arc::new(turn)),
+                turn = Arc::clone(turns).lock_owned() => Some(Arc::new(turn)),
                 // An abandoned request keeps its turn until the cluster has answered it.
                 unanswered = self.session.unreachable() => {
                     return Err(CallError::from(unanswered).into());
                 }
             },
         };
-        let mut call = self.ask(None, &turn).await?;
-        let reply = call.reply().await?;
-        Ok(GrantGuard::in_turn(
-            &self.session,
-            &self.mount,
-            &reply,
-            turn,
-        )?)
+        Ok(self.obtain(None, turn).await?)
     }
 
     /// Waits for the grant for at most `patience`, rounded down to milliseconds. Returns `None` if
@@ -182,7 +179,9 @@ impl GrantRequest {
     /// cannot wait. It then rejects the request with the code `held`.
     ///
     /// If the cluster does not answer, the call gives up one second after `patience`, and is cancelled
-    /// in the background. Cancel safe, like [`GrantRequest::acquire`].
+    /// in the background. With a `patience` of zero, it waits for the answer like any request: for
+    /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout), or else the session
+    /// timeout. Cancel safe, like [`GrantRequest::acquire`].
     ///
     /// # Errors
     ///
@@ -191,13 +190,15 @@ impl GrantRequest {
         &self,
         patience: Duration,
     ) -> Result<Option<GrantGuard>, GrantError> {
-        let Some(turns) = self.turns() else {
+        let Some(turns) = &self.turns else {
             return self.acquire_in_turn(None, patience).await;
         };
         let begun = Instant::now();
-        match tokio::time::timeout(patience, turns.lock_owned()).await {
+        match tokio::time::timeout(patience, Arc::clone(turns).lock_owned()).await {
             Ok(turn) => {
-                let patience = patience.saturating_sub(begun.elapsed());
+                // A limit that is used up must not become zero, which waits longer for an answer.
+                let least = patience.min(Duration::from_nanos(1));
+                let patience = patience.saturating_sub(begun.elapsed()).max(least);
                 self.acquire_in_turn(Some(Arc::new(turn)), patience).await
             }
             Err(_) => Ok(None),
@@ -211,7 +212,7 @@ impl GrantRequest {
     ///
     /// See [`GrantRequest::try_acquire_for`].
     pub async fn try_acquire(&self) -> Result<Option<GrantGuard>, GrantError> {
-        let turn = match self.turns().map(Mutex::try_lock_owned) {
+        let turn = match self.turns.clone().map(Mutex::try_lock_owned) {
             None => None,
             Some(Ok(turn)) => Some(Arc::new(turn)),
             Some(Err(_)) => return Ok(None),
@@ -224,14 +225,59 @@ impl GrantRequest {
         turn: Turn,
         patience: Duration,
     ) -> Result<Option<GrantGuard>, GrantError> {
-        let millis = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
-        let asking = async { self.ask(Some(millis), &turn).await?.reply().await };
-        let reply = within(&self.session, patience, asking).await;
-        match reply.and_then(|it| GrantGuard::in_turn(&self.session, &self.mount, &it, turn)) {
+        match within(&self.session, patience, self.obtain(Some(patience), turn)).await {
             Ok(guard) => Ok(Some(guard)),
             Err(CallError::Refused(Refusal::DeadlineExceeded)) => Ok(None),
             Err(CallError::Rejected { code, .. }) if code == "held" => Ok(None),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Asks until the reply is a grant that the release of no other holder can end.
+    async fn obtain(
+        &self,
+        patience: Option<Duration>,
+        turn: Turn,
+    ) -> Result<GrantGuard, CallError> {
+        let (holders, begun) = (self.session.holders(), Instant::now());
+        let left = || patience.map(|it| it.saturating_sub(begun.elapsed()));
+        let mut wait = patience;
+        loop {
+            let ends = holders.ends();
+            let millis = wait.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+            let reply = self.ask(millis, &turn).await?.reply().await?;
+            let mut held = GrantGuard::in_turn(&self.session, &self.mount, &reply, turn.clone())?;
+            let guard = held.guard();
+            held.is_repeat |= ends.include(&guard);
+            if !held.is_repeat || self.is_counted(&guard).await? {
+                held.is_repeat = false;
+                return Ok(held);
+            }
+            drop(held);
+            // Only a `Lock` waits for the other holder. Any other caller may be that holder itself.
+            if self.turns.is_some() {
+                let limit = left().unwrap_or(Duration::MAX);
+                tokio::select! {
+                    ended = tokio::time::timeout(limit, holders.ended(&guard)) => {
+                        ended.map_err(|_| already_held(&guard))?;
+                    }
+                    unanswered = self.session.unreachable() => return Err(unanswered.into()),
+                }
+            } else if holders.contains(&guard) {
+                return Err(already_held(&guard));
+            }
+            wait = left();
+        }
+    }
+
+    /// Returns whether the plugin has counted a repeat of this grant, so that each needs its own release.
+    async fn is_counted(&self, guard: &Guard) -> Result<bool, CallError> {
+        match self.session.get(&guard.path).await {
+            Ok(node) => Ok(node.stat.czxid == guard.token
+                && node.stat.version > 0
+                && parse::<u64>(&node.data).is_ok()),
+            Err(ReadError::NoResponse(unanswered)) => Err(unanswered.into()),
+            Err(_) => Ok(false),
         }
     }
 
@@ -251,7 +297,7 @@ impl GrantRequest {
                 return None;
             };
             let grant: Grant = parse(&reply).ok()?;
-            if holders.contains(grant.guard(&mount)) {
+            if holders.defer_release(&grant.guard(&mount)) {
                 return None;
             }
             let operation = release_of(&mount, &grant);
@@ -267,15 +313,27 @@ impl GrantRequest {
     }
 }
 
+fn already_held(guard: &Guard) -> CallError {
+    let path = &guard.path;
+    CallError::Rejected {
+        code: "held".to_owned(),
+        message: format!("this session already holds {path}: release it first"),
+        details: Vec::new(),
+    }
+}
+
 /// Waits for a reply that the cluster sends within `patience`. If the cluster does not answer, this
-/// gives up soon afterwards.
+/// gives up soon afterwards. Zero only means not to queue, so that call outlasts an election.
 pub(crate) async fn within<T>(
     session: &Session,
     patience: Duration,
     reply: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, CallError> {
-    let grace = session.request_timeout().unwrap_or(REPLY_GRACE);
-    let after = patience.saturating_add(grace.min(REPLY_GRACE));
+    let grace = session.request_timeout().unwrap_or(session.timeout());
+    let after = match patience.is_zero() {
+        true => grace,
+        false => patience.saturating_add(grace.min(REPLY_GRACE)),
+    };
     let reply = tokio::time::timeout(after, reply).await;
     reply.unwrap_or(Err(NoResponse::TimedOut { after }.into()))
 }

@@ -1,6 +1,6 @@
 //! Locks, which use the standard plugin `lock`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -8,8 +8,6 @@ use tokio::sync::Mutex;
 
 use crate::recipes::grant::{GrantError, GrantGuard, GrantRequest, Turns};
 use crate::session::Session;
-
-const STANDARD_MOUNT: &str = "/locks";
 
 /// A named lock at a mount of the `lock` plugin. It is granted in the order of the requests.
 ///
@@ -42,9 +40,11 @@ impl Lock {
     #[must_use]
     pub fn new(session: &Session, mount: &str, name: &str) -> Self {
         // The plugin returns the same grant to a session that already holds the lock.
-        session.lock_turns().add_mount(mount);
+        let turns = session.lock_turns().for_lock(mount, name);
         let request = GrantRequest::new(session, mount).with("name", name);
-        Self { request }
+        Self {
+            request: request.in_turns(turns),
+        }
     }
 
     /// Creates a handle that shares the lock with others, as readers do: several sessions can hold
@@ -92,26 +92,15 @@ impl Lock {
 /// The turns for the exclusive locks of a session.
 #[derive(Debug, Default)]
 pub(crate) struct LockTurns {
-    /// The mounts at which the session has used a [`Lock`].
-    mounts: HashSet<String>,
     by_lock: HashMap<(String, String), Weak<Mutex<()>>>,
     prune_at: usize,
 }
 
 impl LockTurns {
-    fn add_mount(&mut self, mount: &str) {
-        self.mounts.insert(mount.trim_end_matches('/').to_owned());
-    }
-
-    /// Returns the turns for a name, if the mount is known to have locks.
-    pub(crate) fn for_lock(&mut self, mount: &str, name: &str) -> Option<Turns> {
-        let mount = mount.trim_end_matches('/');
-        if mount != STANDARD_MOUNT && !self.mounts.contains(mount) {
-            return None;
-        }
+    fn for_lock(&mut self, mount: &str, name: &str) -> Turns {
         let lock = (mount.to_owned(), name.to_owned());
         if let Some(turns) = self.by_lock.get(&lock).and_then(Weak::upgrade) {
-            return Some(turns);
+            return turns;
         }
         if self.by_lock.len() >= self.prune_at {
             self.by_lock.retain(|_, turns| turns.strong_count() > 0);
@@ -119,7 +108,7 @@ impl LockTurns {
         }
         let turns = Arc::default();
         self.by_lock.insert(lock, Arc::downgrade(&turns));
-        Some(turns)
+        turns
     }
 }
 
@@ -130,14 +119,11 @@ mod tests {
     #[test]
     fn turns_of_unused_locks_are_removed() {
         let mut turns = LockTurns::default();
-        let kept = turns.for_lock("/locks", "kept").unwrap();
+        let kept = turns.for_lock("/locks", "kept");
         for name in 0..1000 {
             turns.for_lock("/locks", &name.to_string());
         }
         assert!(turns.by_lock.len() <= 65, "{}", turns.by_lock.len());
-        assert!(Arc::ptr_eq(
-            &kept,
-            &turns.for_lock("/locks", "kept").unwrap()
-        ));
+        assert!(Arc::ptr_eq(&kept, &turns.for_lock("/locks", "kept")));
     }
 }

@@ -57,6 +57,8 @@ pub struct GrantGuard {
     lease: watch::Receiver<LeaseView>,
     release: Operation,
     released: bool,
+    /// Whether the session had this grant before, so that a release could end it for another holder.
+    pub(super) is_repeat: bool,
 }
 
 impl GrantGuard {
@@ -65,14 +67,16 @@ impl GrantGuard {
     /// releases what is granted to a dropped future.
     ///
     /// A duration in the reply counts from before the call was sent. Create the guard right after
-    /// the reply: if the session has forgotten that call, the grant counts as lost.
+    /// the reply: if the session has forgotten that call, the grant counts as lost. This does not
+    /// check whether the session holds the grant already.
     ///
     /// # Errors
     ///
-    /// [`CallError::BadReply`] if the reply contains no token and no guard. A rejection `held` if
-    /// the grant already has a guard in this session.
+    /// [`CallError::BadReply`] if the reply contains no token and no guard.
     pub fn new(session: &Session, mount: &str, reply: &[u8]) -> Result<Self, CallError> {
-        Self::in_turn(session, mount, reply, None)
+        let mut held = Self::in_turn(session, mount, reply, None)?;
+        held.is_repeat = false;
+        Ok(held)
     }
 
     pub(super) fn in_turn(
@@ -83,7 +87,6 @@ impl GrantGuard {
     ) -> Result<Self, CallError> {
         let grant: Grant = parse(reply)?;
         let guard = grant.guard(mount);
-        session.holders().add(&guard)?;
         let release = release_of(mount, &grant);
         let timeout_ms = u64::try_from(session.timeout().as_millis()).unwrap_or(u64::MAX);
         let duration = session.timed_replies().duration_of(reply);
@@ -99,6 +102,7 @@ impl GrantGuard {
             },
         });
         Ok(Self {
+            is_repeat: session.holders().add(&guard),
             release,
             session: session.guarded_by(guard.clone()),
             key,
@@ -197,15 +201,8 @@ impl GrantGuard {
             result => Ok(result?),
         }
     }
-}
 
-impl Drop for GrantGuard {
-    fn drop(&mut self) {
-        self.session.holders().remove(self.guard());
-        if self.released {
-            return;
-        }
-        self.forget();
+    fn release_in_background(&self) {
         let operation = self.release.clone();
         let on_abandoned = release_again(operation.clone(), self.turn.clone());
         let command = Command::Request {
@@ -215,5 +212,20 @@ impl Drop for GrantGuard {
         };
         // This fails only if the session has ended, which released everything.
         let _ = self.session.command(command);
+    }
+}
+
+impl Drop for GrantGuard {
+    fn drop(&mut self) {
+        let holders = self.session.holders();
+        if !self.released {
+            self.forget();
+            if self.is_repeat {
+                holders.defer_release(&self.guard);
+            } else {
+                self.release_in_background();
+            }
+        }
+        holders.remove(&self.guard, || self.release_in_background());
     }
 }

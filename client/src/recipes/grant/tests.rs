@@ -1,6 +1,7 @@
 //! Tests of grants, against the commands that a session sends.
 
-use folkmoot_proto::Digest;
+use folkmoot_proto::client::{ReadOutcome, Stat};
+use folkmoot_proto::{Digest, WallTime};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::*;
@@ -327,31 +328,107 @@ async fn a_release_that_is_dropped_between_two_attempts_continues() {
 }
 
 #[tokio::test]
-async fn a_limited_wait_does_not_last_for_the_request_timeout() {
-    let (session, _asked) = unattended(Some(Duration::from_secs(30)));
-    let error = Lock::new(&session, "/locks", "l")
-        .try_acquire()
-        .await
-        .unwrap_err();
-    let after = REPLY_GRACE;
-    assert_eq!(
-        error,
-        CallError::from(NoResponse::TimedOut { after }).into()
-    );
+async fn only_a_limited_wait_ends_before_the_request_timeout() {
+    let bound = REPLY_GRACE + BOUND * 4;
+    let (session, _asked) = unattended(Some(bound));
+    let plain = plain(&session);
+    let (limited, other) = tokio::join!(plain.try_acquire_for(BOUND), plain.try_acquire());
+    for (result, after) in [(limited, BOUND + REPLY_GRACE), (other, bound)] {
+        let expected = CallError::from(NoResponse::TimedOut { after });
+        assert_eq!(result.unwrap_err(), GrantError::Call(expected));
+    }
+}
+
+fn plain(session: &Session) -> GrantRequest {
+    GrantRequest::new(session, "/locks/").with("name", "l")
+}
+
+/// Answers the next request, which must have this operation.
+async fn serve(inbox: &mut UnboundedReceiver<Command>, operation: &str, result: RequestResult) {
+    let (asks, pending) = request(inbox).await;
+    assert!(asks.starts_with(operation), "{asks}");
+    assert!(pending.answer(result).is_none());
+}
+
+/// Answers the read of the node of the grant 9.
+async fn show_count(inbox: &mut UnboundedReceiver<Command>, count: &str) {
+    let Command::Read { answer, .. } = next(inbox).await else {
+        panic!("not a read");
+    };
+    let stat = Stat {
+        czxid: Zxid(9),
+        mzxid: Zxid(9),
+        pzxid: Zxid(9),
+        ctime: WallTime(0),
+        mtime: WallTime(0),
+        version: u64::from(!count.is_empty()),
+        cversion: 0,
+        ephemeral_owner: None,
+        num_children: 0,
+        data_length: 0,
+    };
+    let data = count.as_bytes().to_vec();
+    let _ = answer
+        .0
+        .send(Ok((Zxid(9), ReadOutcome::Node { data, stat })));
 }
 
 #[tokio::test]
-async fn a_grant_has_one_holder_through_any_type() {
+async fn only_a_reentrant_lock_has_a_second_holder_and_each_reply_is_released() {
+    for count in ["", "1"] {
+        let (session, mut inbox) = unattended(None);
+        let first = acquired(&session, &mut inbox).await;
+        let plain = plain(&session);
+        let (second, ()) = tokio::join!(plain.try_acquire(), async {
+            serve(&mut inbox, "acquire", granted(9)).await;
+            show_count(&mut inbox, count).await;
+        });
+        let second = second.unwrap();
+        assert_eq!(second.is_some(), count == "1");
+        // Neither a refused request nor an abandoned one sends a release while the grant is held.
+        begin(&mut Box::pin(plain.acquire())).await;
+        serve(&mut inbox, "acquire", granted(9)).await;
+        assert!(matches!(next(&mut inbox).await, Command::Cancel { .. }));
+        drop((first, second));
+        for _ in 0..3 {
+            serve(&mut inbox, "release", released()).await;
+        }
+        assert!(inbox.try_recv().is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_lock_waits_for_a_holder_of_another_type() {
     let (session, mut inbox) = unattended(None);
-    let guard = acquired(&session, &mut inbox).await;
-    let plain = GrantRequest::new(&session, "/locks/").with("name", "l");
-    assert!(matches!(plain.try_acquire().await, Ok(None)));
-    let reply = br#"{"token":9,"guard":"holders/l"}"#;
-    assert!(GrantGuard::new(&session, "/locks", reply).is_err());
-    // Without a name, a request takes no turn. Its end must not release the grant of the holder.
-    let nameless = GrantRequest::new(&session, "/locks");
-    begin(&mut Box::pin(nameless.acquire())).await;
-    assert!(request(&mut inbox).await.1.answer(granted(9)).is_none());
-    drop(guard);
-    assert!(GrantGuard::new(&session, "/locks", reply).is_ok());
+    let first = GrantGuard::new(&session, "/locks", br#"{"token":9,"guard":"holders/l"}"#);
+    let lock = Lock::new(&session, "/locks", "l");
+    let mut second = Box::pin(lock.acquire());
+    begin(&mut second).await;
+    serve(&mut inbox, "acquire", granted(9)).await;
+    begin(&mut second).await;
+    show_count(&mut inbox, "").await;
+    begin(&mut second).await;
+    drop(first);
+    begin(&mut second).await;
+    for _ in 0..2 {
+        serve(&mut inbox, "release", released()).await;
+    }
+    serve(&mut inbox, "acquire", granted(11)).await;
+    assert_eq!(second.await.unwrap().token(), Zxid(11));
+}
+
+#[tokio::test]
+async fn a_grant_that_is_released_before_its_repeat_arrives_is_asked_for_again() {
+    let (session, mut inbox) = unattended(None);
+    let first = acquired(&session, &mut inbox).await;
+    let plain = plain(&session);
+    let second = tokio::spawn(async move { plain.acquire().await });
+    let (_, acquire) = request(&mut inbox).await;
+    drop(first);
+    acquire.answer(granted(9));
+    serve(&mut inbox, "release", released()).await;
+    show_count(&mut inbox, "").await;
+    serve(&mut inbox, "release", released()).await;
+    serve(&mut inbox, "acquire", granted(11)).await;
+    assert_eq!(second.await.unwrap().unwrap().token(), Zxid(11));
 }
