@@ -106,3 +106,41 @@ async fn a_report_of_unserved_counts_as_one_failure_of_assigned() {
     }
     world.settle().await;
 }
+
+/// Closes the session, or else leaves, as soon as it gets a partition.
+struct Quitter(Member, bool);
+
+impl PartitionHandler for Quitter {
+    async fn assigned(&self, _: &Grant) {
+        let _ = match self.1 {
+            true => self.0.group().session().close().await,
+            false => self.0.leave().await.map(drop),
+        };
+    }
+
+    async fn revoked(&self, _: PartitionId) {}
+
+    async fn lost(&self, _: PartitionId) {}
+}
+
+#[tokio::test]
+async fn a_leave_or_a_close_does_not_wait_for_the_callback_that_calls_it() {
+    for is_close in [false, true] {
+        let mut world = serving(&[]).await;
+        let session = world.owner.inner.session.clone();
+        let other = || Member::new(Group::new(&session, "h"), "me", INCARNATION);
+        let (member, handler) = (other(), Quitter(other(), is_close));
+        let owning = tokio::spawn(async move { member.partitions(handler).await });
+        let events = loop {
+            if let Command::Hold { holding, .. } = world.inbox.recv().await.unwrap() {
+                break holding.events;
+            }
+        };
+        let _ = events.send(OwnerEvent::Began);
+        let _owner = owning.await.unwrap().unwrap();
+        let grant = world.owner.grant(PartitionId(1)).unwrap();
+        let _ = events.send(OwnerEvent::Assign(grant));
+        let sent = tokio::time::timeout(session.timeout() / 2, request(&mut world)).await;
+        assert_eq!(matches!(sent.unwrap(), Operation::CloseSession), is_close);
+    }
+}
