@@ -3,6 +3,7 @@ package folkmoot
 import (
 	"context"
 	"errors"
+	"net/http"
 	"time"
 )
 
@@ -38,10 +39,11 @@ func (p *patience) record(err *Error) {
 }
 
 // sendVital sends an opening, a heartbeat or a close. Behind a balancer, it sends copies while no response
-// arrives, and uses only one response. Two silent attempts in a row would otherwise cost the lease.
-func (s *Session) sendVital(ctx context.Context, server int, r request, patience time.Duration) response {
+// arrives, and uses only one response. Two silent attempts in a row would otherwise cost the lease. The copies
+// use the variants of the request in turn.
+func (s *Session) sendVital(ctx context.Context, server int, patience time.Duration, variants ...request) response {
 	if !s.client.mayBeBalanced() {
-		return s.client.send(ctx, s.heartbeats, server, r, patience)
+		return s.client.send(ctx, s.heartbeats, server, variants[0], patience)
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, errSilence)
 	defer cancel()
@@ -50,13 +52,16 @@ func (s *Session) sendVital(ctx context.Context, server int, r request, patience
 	for due, sent, failed := time.After(0), 0, 0; ; {
 		select {
 		case <-due:
+			r := variants[sent%len(variants)]
 			go func() { results <- s.client.send(ctx, s.heartbeats, server, r, patience) }()
 			if sent++; sent < balancedAttempts {
 				due = time.After(patience / balancedAttempts)
 			}
 		case result := <-results:
+			// A copy can exceed a limit that an earlier one has passed.
+			isLimited := result.status == http.StatusTooManyRequests
 			// ErrNotRenewed is the leader's decision, and can name revoked grants.
-			if !result.isServerFailure() || result.err.Code == ErrNotRenewed {
+			if !result.isServerFailure() && !isLimited || result.err.Code == ErrNotRenewed {
 				return result
 			}
 			if last.status == 0 {

@@ -6,8 +6,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"syscall"
 	"testing"
@@ -32,9 +34,10 @@ func TestAConnectionToAServerWithoutALeaderIsReplaced(t *testing.T) {
 func TestACopyOvertakesAHeartbeatThatHangs(t *testing.T) {
 	m := newMock(t, 1)
 	result := Async(func() (response, error) {
-		return m.sendVital(background, 0, request{method: "POST", path: "/v1/session/heartbeat"}, 4*time.Second), nil
+		return m.sendVital(background, 0, 4*time.Second, request{method: "POST", path: "/v1/session/heartbeat"}), nil
 	})
 	Receive(t, m.beats)
+	Receive(t, m.beats).respond(429, "a limit of the proxy")
 	Receive(t, m.beats).respond(200, "{}")
 	Equal(t, Must(result(t)).status, 200)
 }
@@ -144,5 +147,21 @@ func TestTheErrorOfAFirstConnectionNamesItsCause(t *testing.T) {
 		if Is(t, err, ErrNoServerReachable, cause); !strings.Contains(err.Error(), text) {
 			t.Errorf("got %v, expected %q", err, text)
 		}
+	}
+}
+
+func TestOverlappingOpeningsDoNotShareASession(t *testing.T) {
+	bodies := make(chan string)
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		deliver(r.Context(), bodies, string(body))
+		<-r.Context().Done()
+	}))
+	defer silent.Close()
+	client := Must(New(Config{Endpoints: []string{silent.URL}}))
+	defer client.Close()
+	go client.NewSession(background)
+	if first := Receive(t, bodies); Receive(t, bodies) == first {
+		t.Error("the copy has the same secret")
 	}
 }

@@ -110,7 +110,7 @@ func (s *Session) sendClose() *Error {
 	count := len(s.client.config.Endpoints)
 	var pause backoff
 	for server := s.currentLink().server; ; server = (server + 1) % count {
-		result := s.sendVital(ctx, server, closing, min(limit/time.Duration(count), writePatience))
+		result := s.sendVital(ctx, server, min(limit/time.Duration(count), writePatience), closing)
 		if result.err == nil || !result.err.Retryable && result.status != 0 {
 			return result.err
 		}

@@ -122,7 +122,8 @@ func TestAGrantHasOneHolderInItsSession(t *testing.T) {
 	Is(t, err, ErrHeld)
 	go grant.Release(background)
 	m.expect(5, "release").reply(200, "{}")
-	m.expect(6, "acquire").reply(200, strings.Replace(granted, "9", "12", 1))
+	m.expect(6, "release").reply(409, refusal(ErrNotHolder, false, false))
+	m.expect(7, "acquire").reply(200, strings.Replace(granted, "9", "12", 1))
 	Equal(t, Must(waiting(t)).Token(), 12)
 }
 
@@ -192,4 +193,15 @@ func TestManyReadsShareFewConnections(t *testing.T) {
 	m.Get(brief(t), "/never")
 	open.respond(200, "{}")
 	Equal(t, m.expect(0, "GET /v1/nodes/a").peer, open.peer)
+}
+
+func TestAHandlerWithoutAPartitionCanLeave(t *testing.T) {
+	m := newMock(t, 1)
+	member := &Member{group: NewGroup(m.Session, "g"), id: "w", incarnation: 5}
+	m.members[membership{"g", "w"}] = member
+	left := make(chan error, 1)
+	go member.Own(background, Handler{Follow: func(PartitionID, Keys) { left <- member.Leave(background) }})
+	m.renew(Receive(t, m.beats), listing(`"follow"`))
+	m.expect(1, "DELETE").reply(200, "{}")
+	Is(t, Receive(t, left), nil)
 }

@@ -76,14 +76,19 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	var otherTurn <-chan struct{}
 	r.onReply = func(result response) {
 		if result.decodeReply(&late) == nil && late.Guard != "" {
-			endTurn, otherTurn = s.grantTurns.try([2]string{late.guardAt(c.mount).Path, fmt.Sprint(late.Token)})
+			guard := late.guardAt(c.mount)
+			if endTurn, otherTurn = s.grantTurns.try([2]string{guard.Path, fmt.Sprint(guard.Token)}); endTurn == nil {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.repeats[guard]++
+			}
 		}
 	}
 	settled := c.settled
 	c.settled = func() { call(endTurn); call(settled) }
 	giveBack := func(response) {
 		if endTurn != nil {
-			s.settle(s.ctx, c.mount, c.release, late, c.releaseWith, nil)
+			s.releaseFully(s.ctx, c, late, c.releaseWith, nil)
 		}
 		call(c.settled)
 	}
@@ -211,7 +216,7 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 	call(g.claim.givenUp)
 	return func() *Error {
 		defer call(g.claim.settled)
-		err := s.settle(wanted, g.claim.mount, g.claim.release, g.receipt, with, g.release.onReply)
+		err := s.releaseFully(wanted, g.claim, g.receipt, with, g.release.onReply)
 		if cause, ok := context.Cause(g.lease).(*Error); ok && cause.Code == ErrGrantLost {
 			return cause
 		}
@@ -219,6 +224,23 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 			return ErrGrantLost.because("%s is no longer held with token %d", g.guard.Path, g.guard.Token)
 		}
 		return err
+	}
+}
+
+// releaseFully releases a grant once for each reply that had it, because a reentrant lock counts those. Other
+// plugins refuse the second release.
+func (s *Session) releaseFully(wanted context.Context, c claim, r receipt, with object, onReply func(response)) *Error {
+	guard := r.guardAt(c.mount)
+	first := s.settle(wanted, c.mount, c.release, r, with, onReply)
+	for err := first; ; err = s.settle(wanted, c.mount, c.release, r, c.releaseWith, nil) {
+		s.mu.Lock()
+		if err != nil || s.repeats[guard] == 0 {
+			delete(s.repeats, guard)
+			s.mu.Unlock()
+			return first
+		}
+		s.repeats[guard]--
+		s.mu.Unlock()
 	}
 }
 

@@ -148,17 +148,20 @@ func (m *Member) Leave(ctx context.Context) error {
 	s := m.group.session
 	s.mu.Lock()
 	m.hasLeft = true
-	owner := m.owner
-	if owner != nil {
-		owner.stopLocked(errLeft)
+	// Only Serve delays the leave, so the other handlers can call this.
+	var leases []<-chan struct{}
+	if m.owner != nil {
+		for _, partition := range m.owner.stopLocked(errLeft) {
+			leases = append(leases, partition.lease.Done())
+		}
 	}
 	s.mu.Unlock()
 	defer s.chores.begin()()
-	if owner == nil {
+	if len(leases) == 0 {
 		return m.leave.run(ctx, s, m.sendLeave).plain()
 	}
 	m.leave.start(s, func() *Error {
-		s.awaitWork(owner.done)
+		s.awaitWork(leases...)
 		// If reads waited for the leave any earlier, they would block the handlers.
 		s.unsettled.add(m.leave.replied)
 		return m.sendLeave()

@@ -57,7 +57,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		slow := min(2*latency, s.client.now().until(confirmed.add(s.timeout))/2)
 		patience := min(max(least*time.Duration(1+failures/servers), slow), 3*least)
 		sent = s.client.now()
-		result := s.sendVital(s.ctx, link.server, beat, patience)
+		result := s.sendVital(s.ctx, link.server, patience, beat)
 		var renewed renewal
 		err := result.decode(&renewed)
 		if err == nil && (renewed.Next == 0 || len(renewed.Members) != len(owners)) {

@@ -79,6 +79,8 @@ type Session struct {
 	renewed chan struct{}
 	tenures map[*tenure]struct{}
 	grants  []*Grant
+	// repeats counts the further replies with a grant that has its turn.
+	repeats map[Guard]int
 	members map[membership]*Member
 	// owners has those whose handlers can still run.
 	owners    map[*Owner]struct{}
@@ -105,7 +107,7 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 		finished: make(chan struct{}), number: make(chan uint64, 1), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(),
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
-		readers: make(chan struct{}, readsAtOnce),
+		readers: make(chan struct{}, readsAtOnce), repeats: map[Guard]int{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
@@ -133,21 +135,24 @@ func (s *Session) open(caller context.Context) *Error {
 	config := s.client.config
 	ctx, cancel := s.within(caller, config.ConnectTimeout)
 	defer cancel()
-	// With its own secret, a repetition finds the session that a lost attempt has opened.
-	var secret [32]byte
-	if _, err := rand.Read(secret[:]); err != nil {
-		return ErrConfiguration.because("the system provides no random bytes: %w", err)
-	}
-	body := object{
-		"secret": hex.EncodeToString(secret[:]), "timeout_ms": config.SessionTimeout.Milliseconds(), "pid": os.Getpid(),
-	}
+	body := object{"timeout_ms": config.SessionTimeout.Milliseconds(), "pid": os.Getpid()}
 	if host, err := os.Hostname(); err == nil {
 		body["host"] = host
 	}
 	if len(os.Args) > 0 {
 		body["program"] = filepath.Base(os.Args[0])
 	}
-	open := newRequest("POST", "/v1/sessions", body)
+	// With its own secret, a repetition finds the session that a lost attempt has opened. Copies that overlap
+	// need different ones, or each would abort the one before. Their spare sessions hold nothing, and expire.
+	opens := make([]request, balancedAttempts)
+	for i := range opens {
+		var secret [32]byte
+		if _, err := rand.Read(secret[:]); err != nil {
+			return ErrConfiguration.because("the system provides no random bytes: %w", err)
+		}
+		body["secret"] = hex.EncodeToString(secret[:])
+		opens[i] = newRequest("POST", "/v1/sessions", body)
+	}
 
 	count := len(config.Endpoints)
 	failures := make([]*Error, count)
@@ -163,7 +168,7 @@ func (s *Session) open(caller context.Context) *Error {
 		server, sent := (s.home+attempt)%count, s.client.now()
 		// A silent server must leave time for the others.
 		patience := min(config.ConnectTimeout/time.Duration(count), writePatience)
-		result := s.sendVital(ctx, server, open, patience)
+		result := s.sendVital(ctx, server, patience, opens...)
 		err := result.decode(&opened)
 		if err == nil && (opened.Session == "" || opened.Next == 0) {
 			err = ErrBadReply.because("%s is not a Folkmoot server: check the endpoint", config.Endpoints[server])
