@@ -42,6 +42,12 @@ struct Deleted<'a> {
     deleted: usize,
 }
 
+/// The work that remains for a node of a subtree.
+enum Visit {
+    List { after: Option<String> },
+    Delete,
+}
+
 impl Compound {
     pub(super) async fn begin(
         caller: &Caller,
@@ -135,6 +141,10 @@ impl Compound {
         path: &str,
         version: Option<u64>,
     ) -> Result<Response, ApiError> {
+        // No removal of a mount would make the root deletable.
+        if path != "/" {
+            self.check_no_mount(path).await?;
+        }
         // The kernel thus checks the path and the right on the top, before anything is lost.
         match self
             .send(TreeOperation::delete(path, version).into())
@@ -144,6 +154,13 @@ impl Compound {
             (_, Err(Refusal::NotEmpty { .. })) => {}
             (_, Err(refusal)) => return Err(refused(refusal)),
         }
+        let mut deleted = 0;
+        let result = self.delete_all(path, version, &mut deleted).await;
+        let zxid = result.map_err(|error| error.with("deleted", deleted))?;
+        Ok(at(zxid, Deleted { path, deleted }))
+    }
+
+    async fn check_no_mount(&self, path: &str) -> Result<(), ApiError> {
         for mount in self.session.mounts().await? {
             let mount = &mount.path;
             if is_within(mount, path) || is_within(path, mount) {
@@ -153,10 +170,7 @@ impl Compound {
                 return Err(Code::Undeletable.because(text).into());
             }
         }
-        let mut deleted = 0;
-        let result = self.delete_all(path, version, &mut deleted).await;
-        let zxid = result.map_err(|error| error.with("deleted", deleted))?;
-        Ok(at(zxid, Deleted { path, deleted }))
+        Ok(())
     }
 
     async fn delete_all(
@@ -172,6 +186,8 @@ impl Compound {
                 // Another client has deleted the rest.
                 return Ok(self.session.sync().await?);
             };
+            // The list can have the nodes of a new mount.
+            self.check_no_mount(top).await?;
             let count = deletions.len();
             let mut operations = vec![TreeOperation::check(top, version)];
             operations.extend(deletions);
@@ -197,28 +213,49 @@ impl Compound {
 
     /// Returns at most `limit` deletions, each node after its children. It reads pages, because a
     /// snapshot would copy the whole subtree within this server's memory.
+    ///
+    /// The nodes of guards, with their parents, are added to the last transaction. No further one
+    /// could succeed without them.
     async fn next_deletions(&self, top: &str, limit: u32) -> Result<Vec<TreeOperation>, ReadError> {
-        let (mut deletions, mut bytes) = (Vec::new(), 0);
-        let mut stack = vec![(top.to_owned(), true)];
+        let (mut deletions, mut guarded, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut stack = vec![(top.to_owned(), Visit::List { after: None })];
         while deletions.len() < limit as usize
             && bytes < PATHS_BYTES
-            && let Some((path, has_children)) = stack.pop()
+            && let Some((path, visit)) = stack.pop()
         {
-            if !has_children {
-                bytes += path.len();
-                deletions.push(TreeOperation::delete(path, None));
+            let Visit::List { after } = visit else {
+                if self.guards.iter().any(|it| is_within(&it.path, &path)) {
+                    guarded.push(TreeOperation::delete(path, None));
+                } else {
+                    bytes += path.len();
+                    deletions.push(TreeOperation::delete(path, None));
+                }
                 continue;
-            }
-            // If there are more children, the transaction is full before their parent's turn.
-            let mut names = match self.session.children_page(&path, None, limit).await {
+            };
+            let page = self.session.children_page(&path, after.as_deref(), limit);
+            let mut names = match page.await {
                 Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => continue,
                 listed => listed?.names,
             };
+            // A full page need not fill the transaction: its nodes can vanish, or have guards.
+            let next = match names.len() < limit as usize {
+                true => Visit::Delete,
+                false => Visit::List {
+                    after: names.last().cloned(),
+                },
+            };
             let children = stats(&self.session, &path, &mut names, false).await?;
-            stack.push((path, false));
+            stack.push((path, next));
             for child in children {
-                stack.push((child.path, child.stat.num_children > 0));
+                let visit = match child.stat.num_children {
+                    0 => Visit::Delete,
+                    _ => Visit::List { after: None },
+                };
+                stack.push((child.path, visit));
             }
+        }
+        if stack.is_empty() {
+            deletions.append(&mut guarded);
         }
         Ok(deletions)
     }

@@ -166,8 +166,10 @@ fn pages_of_children_have_each_name_once_and_the_beginnings_of_values() {
     assert_eq!(large["nodes"][3]["data"], value[..1023]);
     assert_eq!(large["nodes"][3]["truncated"], true);
 
-    // This takes two transactions.
-    let deleted = http.send("DELETE", "/v1/nodes/many?recursive=true", Value::Null);
+    // This takes two transactions. Both need the guard, whose node leaves a gap in the first page.
+    let guard = format!("/many/0007={}", node["stat"]["czxid"]);
+    let path = format!("/v1/nodes/many?recursive=true&guard={guard}");
+    let deleted = http.send("DELETE", &path, Value::Null);
     assert_eq!(deleted.ok()["deleted"], 1002);
     http.get("/v1/nodes/many").refused(404, "no-node");
 }
