@@ -194,6 +194,14 @@ test('a node shows its time to live, and its commands have a large token exactly
   await page.unrouteAll({ behavior: 'wait' });
 });
 
+test('a row of a mount shows the keys and large numbers of its value exactly', async () => {
+  const [number, text] = [String(2n ** 61n + 1n), String(2n ** 62n + 1n)];
+  await cluster.run('mount', 'add', '/noted', 'lock');
+  await cluster.run('create', '--parents', '/noted/notes/a', `{"id": ${number}, "id_text": "${text}"}`);
+  await visit(page, '#/recipes/noted');
+  for (const fact of [number, text]) await shows(page.locator('main'), fact);
+});
+
 test('a queue shows its ready, delayed and dead items', async () => {
   await cluster.run('mount', 'add', '/jobs', 'queue');
   const put = (name, items, more) => cluster.run('call', '/jobs', 'put', JSON.stringify({ name, items, ...more }));

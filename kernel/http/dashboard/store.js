@@ -141,9 +141,9 @@ export const canPass = ({ status }) => status === 0 || status === 429 || status 
  * @param {unknown} value
  */
 function exact(key, value) {
-  const isRounded = (/** @type {unknown} */ value) => Number(value) > Number.MAX_SAFE_INTEGER;
-  if (key.endsWith('_text') && typeof value === 'string' && isRounded(value)) return undefined;
-  return typeof value === 'number' && isRounded(value) && IDS.test(key) ? (this[`${key}_text`] ?? value) : value;
+  if (key === 'fields' && 'ctime_ms' in this) return this.fields_text ?? value;
+  const isRounded = typeof value === 'number' && value > Number.MAX_SAFE_INTEGER;
+  return isRounded && IDS.test(key) ? (this[`${key}_text`] ?? value) : value;
 }
 
 /**

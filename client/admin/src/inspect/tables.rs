@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_client::{ClientProcess, Session, SessionId, SessionInfo, WallTime, Zxid};
 use folkmoot_sdk::fair_queue::QueueName;
-use serde::Serialize;
+use serde::{Serialize, Serializer, ser};
 use serde_json::{Map, Value};
 
 use super::mounts::{Extent, MountedName, Row};
@@ -104,6 +104,7 @@ pub struct ShownTable {
 #[derive(Serialize)]
 pub struct ShownRow {
     pub path: String,
+    #[serde(serialize_with = "verbatim")]
     pub name: Option<Value>,
     pub token: Zxid,
     pub ctime_ms: WallTime,
@@ -111,11 +112,20 @@ pub struct ShownRow {
     pub identity: Option<String>,
     pub process: Option<ClientProcess>,
     pub revoked: bool,
+    #[serde(serialize_with = "verbatim")]
     pub fields: Map<String, Value>,
     #[serde(skip)]
     pub host: Option<String>,
     #[serde(skip)]
     pub state: Option<&'static str>,
+}
+
+/// Writes the JSON of users in one piece, so that the HTTP API adds no keys to it.
+fn verbatim<S: Serializer>(value: &impl Serialize, out: S) -> Result<S::Ok, S::Error> {
+    match serde_json::value::to_raw_value(value) {
+        Ok(json) => json.serialize(out),
+        Err(error) => Err(ser::Error::custom(error)),
+    }
 }
 
 impl ShownMount {

@@ -27,7 +27,7 @@ pub(super) fn to_json(document: &impl Serialize) -> io::Result<String> {
 struct Twins {
     key: String,
     is_in_key: bool,
-    /// The present key's number, its array of numbers, or a plugin's reply.
+    /// The present key's number, its array of numbers, or its raw JSON.
     value: Value,
 }
 
@@ -67,7 +67,7 @@ impl Formatter for Twins {
         CompactFormatter.write_u64(out, number)
     }
 
-    /// A reply can contain the data of users, such as an item of a queue. So it gets no further
+    /// Raw JSON can contain the data of users, such as an item of a queue. So it gets no further
     /// keys, and has a twin as a whole.
     fn write_raw_fragment<W: ?Sized + Write>(&mut self, out: &mut W, json: &str) -> io::Result<()> {
         let mut numbers = json.split(|c: char| !c.is_ascii_digit());

@@ -109,6 +109,20 @@ fn a_lock_shows_its_holder_its_waiters_and_the_end_of_their_sessions() {
     assert_eq!(usage["mount"], "/locks");
     assert!(usage["calls"].as_u64() >= Some(4), "{usage}");
 
+    let (large, text) = (u64::MAX, u64::MAX.to_string());
+    let mut own = json!({"name": "a", "id": large, "id_text": "own", "item": {"at": large}});
+    http.send("PUT", "/v1/raw/more/notes/a", own.clone()).ok();
+    for path in ["more", "more/notes", "more/notes/a"] {
+        let path = format!("/v1/nodes/{path}?recursive=true");
+        http.send("DELETE", &path, Value::Null)
+            .refused(409, "undeletable");
+    }
+    let row = &http.get("/v1/mounts/more?directory=notes").ok()["tables"][0]["rows"][0];
+    assert_eq!(row["fields"], own);
+    own["id"] = json!(text);
+    own["item"]["at"] = json!(text);
+    assert_eq!(row["fields_text"], own);
+
     http.get("/v1/sessions?limit=1000").ok();
     for (path, status, code) in [
         ("/v1/sessions?limit=1001", 400, "bad-request"),
