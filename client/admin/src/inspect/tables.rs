@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_client::{ClientProcess, Session, SessionId, SessionInfo, WallTime, Zxid};
 use folkmoot_sdk::fair_queue::QueueName;
-use serde::{Serialize, Serializer, ser};
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::mounts::{Extent, MountedName, Row};
@@ -123,8 +123,9 @@ pub struct ShownRow {
 /// Writes the JSON of users in one piece, so that the HTTP API adds no keys to it.
 fn verbatim<S: Serializer>(value: &impl Serialize, out: S) -> Result<S::Ok, S::Error> {
     match serde_json::value::to_raw_value(value) {
-        Ok(json) => json.serialize(out),
-        Err(error) => Err(ser::Error::custom(error)),
+        // The command line parses it again, which limits its depth.
+        Ok(json) if serde_json::from_str::<Value>(json.get()).is_ok() => json.serialize(out),
+        _ => value.serialize(out),
     }
 }
 
@@ -209,6 +210,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_deepest_fields_can_be_printed() {
+        let deep = (0..128).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+        let printed = verbatim(&deep, serde_json::value::Serializer);
+        assert_eq!(printed.unwrap(), deep);
+    }
 
     #[test]
     fn a_pattern_divides_the_name_of_a_node() {
