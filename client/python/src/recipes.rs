@@ -65,7 +65,9 @@ impl Recipes {
     /// Acquires a grant with an operation that is not named `acquire`.
     fn hold(&self, name: String, payload: Vec<u8>, timeout: Option<f64>) -> PyResult<Operation> {
         let (timeout, mount) = (timeout.map(duration).transpose()?, self.0.get()?);
-        Ok(Operation::start(within(timeout, async move {
+        // Zero only means not to queue, so that call outlasts an election.
+        let limit = timeout.filter(|timeout| !timeout.is_zero());
+        Ok(Operation::start(within(limit, async move {
             let call = mount
                 .session
                 .begin_call(&mount.path, &name, payload)

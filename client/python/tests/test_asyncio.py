@@ -131,6 +131,11 @@ def test_timeouts_hold_during_an_outage(
     async def main() -> None:
         async with aio.connect(request_timeout=None, session_timeout=300) as session:
             with paused(folkmoot_server):
+                patient = asyncio.gather(
+                    session.lock(f"{name}-free").try_acquire(),
+                    session.queue(name).try_take(),
+                    session.latch(name).wait(0),
+                )
                 ends = await asyncio.gather(
                     session.lock(name).acquire(0.1),
                     session.grant("/barriers", operation="enter").acquire(0.1),
@@ -141,17 +146,19 @@ def test_timeouts_hold_during_an_outage(
                 )
             codes = [getattr(end, "code", end) for end in ends]
             assert codes == ["held", "held", "wait-ended", "outcome-unknown", False]
+            assert [bool(end) for end in await patient] == [True, False, True]
             await session.lock(name).acquire(PATIENCE)
 
     asyncio.run(main())
 
 
-def test_close_waits_for_the_block_of_another_task(other: Session, name: str) -> None:
+@pytest.mark.parametrize("wait", ["wait_jeopardy", "wait_lost"])
+def test_close_waits_for_the_block_of_another_task(other: Session, name: str, wait: str) -> None:
     async def main() -> None:
         async def work() -> None:
             async with session.lock(name) as grant:
                 locked.set()
-                assert await grant.wait_jeopardy() and not grant.is_safe()
+                assert await getattr(grant, wait)() and not grant.is_safe()
                 await grant.session.create(f"/{name}")
 
         locked = asyncio.Event()

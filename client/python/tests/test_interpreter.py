@@ -207,3 +207,16 @@ def test_waiting_threads_share_one_socket_even_without_poll(session: Session, na
     """
     with Child(code) as child:
         assert child.end() == (0, "")
+
+
+def test_calls_work_if_no_thread_can_start(session: Session) -> None:
+    code = """
+        import threading
+        def refuse(thread):
+            raise RuntimeError("can't create new thread at interpreter shutdown")
+        threading.Thread.start = refuse
+        with folkmoot.connect() as session:
+            assert session.exists("/")
+    """
+    with Child(code) as child:
+        assert child.end() == (0, "")

@@ -153,13 +153,20 @@ def test_lost_waits_for_a_thread(
     assert handler.calls[-3:] == ["revoked", "returns", "lost"]
 
 
-def test_lost_cancels_a_task_that_outlasts_the_leave(session: Session, group: str) -> None:
+@pytest.mark.parametrize(("slow", "timeout"), [("assigned", 300), ("revoked", 3)])
+def test_a_leave_cancels_an_endless_task(
+    session: Session, group: str, slow: str, timeout: float
+) -> None:
     calls = []
 
     class Slow(aio.PartitionHandler):
         async def assigned(self, partition: OwnedPartition) -> None:
+            calls.append("assigned")
+            if slow == "assigned":
+                await self.revoked(partition)
+
+        async def revoked(self, partition: OwnedPartition) -> None:
             try:
-                calls.append("assigned")
                 await asyncio.Event().wait()
             finally:
                 await asyncio.sleep(0.01)
@@ -169,13 +176,13 @@ def test_lost_cancels_a_task_that_outlasts_the_leave(session: Session, group: st
             calls.append("lost")
 
     async def main() -> None:
-        async with aio.connect(session_timeout=3) as session:
+        async with aio.connect(session_timeout=timeout) as session:
             member = await session.group(group).join("a")
             with pytest.raises(TypeError, match="async def"):
                 await member.partitions(Recorder())
             owner = await member.partitions(Slow())
             await eventually(lambda: calls)
-            await member.leave()
+            await asyncio.wait_for(member.leave(), PATIENCE / 2)
             assert await owner.wait_ended(PATIENCE) and owner.owned() == []
 
     asyncio.run(main())
@@ -203,21 +210,54 @@ def test_a_member_has_one_owner_at_a_time(session: Session, name: str) -> None:
 
 
 def test_callbacks_share_their_threads(
-    session: Session, folkmoot_server: Server, name: str
+    session: Session, folkmoot_server: Server, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     folkmoot_server.run("partition", "create", name, "--ranges", "16", "--readiness", "false")
-    threads, may_return = [], threading.Event()
+    threads, may_return = {}, threading.Event()
 
     class Slow(folkmoot.PartitionHandler):
         def assigned(self, partition: OwnedPartition) -> None:
-            threads.append(threading.current_thread())
+            threads[partition.id] = threading.current_thread()
             assert may_return.wait(PATIENCE)
 
     owner = session.group(name).join("a").partitions(Slow(), threads=2)
-    until(lambda: len(threads) + len(owner._pools["assigned"]._waiting) == 16)
+    waiting = owner._pool._waiting["assigned"]
+    until(lambda: (len(threads), len(waiting)) == (2, 14))
+    (warning,) = caplog.messages
+    assert "`assigned`" in warning and "`threads=2`" in warning
+
+    # The full pool does not keep a lost partition from moving.
+    failed = owner.owns(min(waiting))
+    owner.fail(failed.id)
+    with pytest.raises(folkmoot.GuardFailed):
+        until(lambda: not session.guarded_by(failed.guard).put(f"/{name}", ""))
     may_return.set()
-    until(lambda: len(threads) == 16)
-    assert len(set(threads)) <= 2
+    others = set(range(16)) - {failed.id}
+    until(lambda: others <= set(threads))
+    assert len({threads[id] for id in others}) <= 2
+
+
+def test_hundreds_of_partitions_are_served_inside_assigned(
+    session: Session, folkmoot_server: Server, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    folkmoot_server.run("partition", "create", name, "--ranges", "300")
+    serving, has_owner = set(), threading.Event()
+
+    class Looping(folkmoot.PartitionHandler):
+        def assigned(self, partition: OwnedPartition) -> None:
+            serving.add(partition.id)
+            assert has_owner.wait(PATIENCE)
+            until(lambda: not owner.owns(partition.id))
+
+        def lost(self, partition: OwnedPartition) -> None:
+            # The lease has not had to end for this.
+            assert owner.owns(partition.id)
+            serving.remove(partition.id)
+
+    with session.group(name).join("a").partitions(Looping()) as owner:
+        until(lambda: len(serving) == 300)
+        has_owner.set()
+    assert not serving and not caplog.messages
 
 
 def test_the_end_of_the_loop_revokes_partitions(session: Session, group: str) -> None:

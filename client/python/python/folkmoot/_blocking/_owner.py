@@ -48,7 +48,8 @@ class PartitionHandler:
     def revoked(self, partition: OwnedPartition) -> None:
         """Finishes the work on a partition. It moves to another member when this returns.
 
-        Leaving the group, and closing the owner or the session, call this too.
+        Leaving the group, and closing the owner or the session, call this too, or `lost` if you
+        do not override this.
         """
 
     def lost(self, partition: OwnedPartition) -> None:
@@ -101,8 +102,9 @@ class PartitionOwner(Scoped):
         self._events: Stream[_native._Call] = Stream(apart, events, lambda it: it)
         self._handler = handler
         self._serving: dict[int, OwnedPartition] = {}
-        # Slow callbacks of one kind must not hold up the end of other work.
-        self._pools = {kind: Pool(threads) for kind in ("assigned", "revoked", "lost", "replica")}
+        self._pool = Pool(threads)
+        self._assigning: dict[int, object] = {}
+        """The thread or task of each running `assigned`."""
         self._callers: set[object] = set()
         """The threads or tasks that are in a callback."""
         self._deadline: float | None = None
@@ -119,17 +121,21 @@ class PartitionOwner(Scoped):
 
         The process can be paused between this check and a write, so use the guard for writes.
         """
-        owned = self._native.grant(partition)
-        return None if owned is None else _owned(owned)
+        return self._visible(self._native.grant(partition))
 
     def owns_key(self, key: bytes | str) -> OwnedPartition | None:
         """Returns the partition of a key if this member owns it now, and otherwise `None`."""
-        owned = self._native.owns_key(to_bytes(key))
-        return None if owned is None else _owned(owned)
+        return self._visible(self._native.owns_key(to_bytes(key)))
 
     def owned(self) -> list[OwnedPartition]:
         """Returns all partitions that this member owns now, ordered by id."""
-        return [_owned(owned) for owned in self._native.owned()]
+        return [it for it in map(self._visible, self._native.owned()) if it]
+
+    def _visible(self, owned: _native._Owned | None) -> OwnedPartition | None:
+        """Hides a partition whose `assigned` holds up the close, so that a loop in it ends."""
+        if owned is None or (self._deadline is not None and owned[0][0] in self._assigning):
+            return None
+        return _owned(owned)
 
     def layout(self) -> int:
         """Returns the zxid of the map's layout. Reject requests that were routed with another."""
@@ -174,6 +180,7 @@ class PartitionOwner(Scoped):
     def close(self) -> None:
         """Calls `revoked` for each partition, and waits for that, unless a callback calls this.
 
+        A running `assigned` is told to end: `owns` returns `None`, and a task is cancelled.
         Partitions that are unfinished after the session's timeout are lost. Other members get the
         partitions once this one leaves, or its session ends.
         """
@@ -185,11 +192,14 @@ class PartitionOwner(Scoped):
     def _abandon(self) -> None:
         close_all([self], hurried=True)
 
-    def _stop(self) -> float:
+    def _stop(self, *, cancels: bool = True) -> float:
         """Begins to close the owner, and returns the deadline."""
         self._native.stop()
         if self._deadline is None:
             self._deadline = time.monotonic() + self._session.timeout + _FOR_LOST
+            for id, running in self._assigning.copy().items():
+                if cancels and running is not caller():
+                    self._pool.interrupt(id)
         return self._deadline
 
     def _dispatch(self) -> None:
@@ -197,7 +207,7 @@ class PartitionOwner(Scoped):
             self._serve()
         except CANCELLATIONS:
             # The end of `asyncio.run` cancels all tasks, and waits for them.
-            self._stop()
+            self._stop(cancels=False)
             self._serve()
             raise
 
@@ -208,19 +218,16 @@ class PartitionOwner(Scoped):
                 if _connections.exiting:
                     break
                 if callback is None:
-                    for pool in self._pools.values():
-                        pool.cancel(partition[0])
+                    self._pool.cancel(partition[0])
                 elif name in _OPTIONAL and not _overrides(self._handler, name):
                     callback.finish(True)
                 else:
                     work = partial(self._answer, name, partition, guard, parts, callback)
-                    pool = self._pools.get(name, self._pools["replica"])
-                    pool.start(partition[0], work, callback)
+                    self._pool.start(name, partition[0], work, callback)
         except FolkmootError as error:
             if self._deadline is None:
                 self._error = error
-        for pool in self._pools.values():
-            pool.join()
+        self._pool.join()
         self._native.close()
         self._events.close()
         self._session._connection.held.discard(self)
@@ -243,7 +250,13 @@ class PartitionOwner(Scoped):
             return self._run(name, Partition(*partition))
         if guard is not None:
             self._serving[id] = _owned((partition, guard))
-            return self._run(name, self._serving[id])
+            self._assigning[id] = caller()
+            try:
+                return self._run(name, self._serving[id])
+            finally:
+                del self._assigning[id]
+        if self._deadline is not None and not _overrides(self._handler, "revoked"):
+            name = "lost"
         if name == "lost" and id in self._serving:
             self._run(name, self._serving.pop(id))
         elif id in self._serving:

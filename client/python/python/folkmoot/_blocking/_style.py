@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import inspect
 import itertools
+import logging
 import os
 import select
 import threading
 import time
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -19,8 +19,15 @@ from folkmoot.errors import Forked
 
 _F = TypeVar("_F")
 
+_log = logging.getLogger("folkmoot")
+
 # A signal that another thread receives does not interrupt the wait.
 _PAUSE_MAX = 0.2
+_PAUSE_WITHOUT_READER = 0.002
+
+_KINDS = ("lost", "revoked", "assigned", "replica")
+# The threads that each kind can have in a full pool, so that no kind holds up another.
+_RESERVED = 16
 
 CANCELLATIONS: tuple[type[BaseException], ...] = ()
 sleep = time.sleep
@@ -32,6 +39,7 @@ class _Reader:
     def __init__(self) -> None:
         self.completions = _native.Completions()
         self.waiters: dict[int, threading.Lock] = {}
+        self.pause = _PAUSE_MAX
 
     def run(self) -> None:
         # Unlike a thread, a greenlet continues in the child of a fork.
@@ -66,9 +74,12 @@ def _reader() -> _Reader:
     if (reader := _readers.setdefault(process, new)) is new:
         try:
             CallbackDispatcher(target=new.run, name="folkmoot-waits", daemon=True).start()
-        except BaseException:
+        except BaseException as error:
             del _readers[process]
-            raise
+            new.pause = _PAUSE_WITHOUT_READER
+            # Python 3.12 starts no thread in a handler of `atexit`.
+            if not isinstance(error, RuntimeError):
+                raise
     return reader
 
 
@@ -84,7 +95,7 @@ def until_done(operation: _native.Operation[Any], timeout: float | None) -> bool
             left = _PAUSE_MAX if deadline is None else deadline - time.monotonic()
             if left <= 0:
                 return False
-            woken.acquire(timeout=min(left, _PAUSE_MAX))
+            woken.acquire(timeout=min(left, reader.pause))
         return True
     finally:
         reader.waiters.pop(key, None)
@@ -136,50 +147,89 @@ class Dispatcher:
         return self._ended.wait(timeout)
 
 
+_Job = tuple[Callable[[], bool], _native.Callback]
+
+
 class Pool:
     """Runs callbacks in a limited number of threads, which end when none is left."""
 
     def __init__(self, threads: int) -> None:
         self._limit = threads
-        self._threads = 0
-        self._waiting: deque[tuple[Callable[[], bool], _native.Callback]] = deque()
+        self._running = dict.fromkeys(_KINDS, 0)
+        self._waiting: dict[str, dict[int, _Job]] = {kind: {} for kind in _KINDS}
+        self._warned: set[str] = set()
         self._changed = threading.Condition()
 
-    def start(self, partition: int, work: Callable[[], bool], callback: _native.Callback) -> None:
+    def start(
+        self, name: str, partition: int, work: Callable[[], bool], callback: _native.Callback
+    ) -> None:
+        kind = name if name in _KINDS else "replica"
         with self._changed:
-            self._waiting.append((work, callback))
-            if self._threads >= self._limit:
+            has_room = self._has_room(kind)
+            if has_room and self._spawn(kind, (work, callback)):
                 return
-            thread = threading.Thread(target=self._run, name="folkmoot-partitions", daemon=True)
-            try:
-                thread.start()
-            except RuntimeError:
-                if self._threads:
-                    return
-                self._threads = 1
+            if waits := self._running[kind] > 0:
+                self._waiting[kind][partition] = work, callback
             else:
-                self._threads += 1
-                return
-        # The system has no thread left.
-        self._run()
+                self._running[kind] += 1
+        if not waits:
+            # The system has no thread left.
+            self._run(kind, (work, callback))
+        elif name not in self._warned:
+            self._warned.add(name)
+            _log.warning(
+                "the callback `%s` of partition %d, and further ones, cannot begin until others"
+                " return, although this member keeps their partitions: let callbacks return, or %s",
+                name,
+                partition,
+                "raise the system's limit of threads"
+                if has_room
+                else f"pass `partitions` more than `threads={self._limit}`",
+            )
 
-    def _run(self) -> None:
+    def _has_room(self, kind: str) -> bool:
+        is_reserved = self._running[kind] < min(_RESERVED, self._limit)
+        return is_reserved or sum(self._running.values()) < self._limit
+
+    def _spawn(self, kind: str, job: _Job) -> bool:
+        try:
+            threading.Thread(
+                target=self._run, args=(kind, job), name="folkmoot-partitions", daemon=True
+            ).start()
+        except RuntimeError:
+            return False
+        self._running[kind] += 1
+        return True
+
+    def _run(self, kind: str, job: _Job) -> None:
         while True:
-            with self._changed:
-                if not self._waiting or _connections.exiting:
-                    self._threads -= 1
-                    self._changed.notify_all()
-                    return
-                work, callback = self._waiting.popleft()
-            succeeded = False
+            (work, callback), succeeded = job, False
             # `sys.exit` ends only its callback, because others wait for this thread.
             with suppress(BaseException):
-                succeeded = work()
-            callback.finish(succeeded)
+                succeeded = not _connections.exiting and work()
+            with self._changed:
+                callback.finish(succeeded)
+                self._running[kind] -= 1
+                # Its own kind comes first, which therefore never waits without a thread.
+                due = [it for it in (kind, *_KINDS) if self._waiting[it] and self._has_room(it)]
+                if not due:
+                    self._changed.notify_all()
+                    return
+                kind = due[0]
+                self._running[kind] += 1
+                job = self._waiting[kind].pop(next(iter(self._waiting[kind])))
 
     def cancel(self, partition: int) -> None:
+        """Drops a callback that has not begun."""
+        with self._changed:
+            for waiting in self._waiting.values():
+                if partition in waiting:
+                    _, callback = waiting.pop(partition)
+                    callback.finish(False)
+
+    def interrupt(self, partition: int) -> None:
         """Does nothing, because a thread cannot be stopped."""
 
     def join(self) -> None:
         with self._changed:
-            self._changed.wait_for(lambda: not self._threads)
+            self._changed.wait_for(lambda: not any(self._running.values()))

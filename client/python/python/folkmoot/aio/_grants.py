@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Mapping
-from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Generic, TypeVar
 
@@ -40,7 +39,7 @@ class Grant(Scoped):
         self._native = native
         self._holder = caller()
         self._has_block = False
-        self._jeopardy_waits: set[_native.Operation[bool]] = set()
+        self._waits: set[_native.Operation[bool]] = set()
         self.guard = Guard(*native.guard())
         """The guard for writes, which holds while this grant lasts."""
         self.session = session.guarded_by(self.guard)
@@ -68,23 +67,28 @@ class Grant(Scoped):
 
     async def wait_jeopardy(self, timeout: float | None = None) -> bool:
         """Waits until the grant is not safe. Returns false if it still is after `timeout`."""
-        self._jeopardy_waits.add(waiting := self._native.wait(False))
-        try:
-            return not self.is_safe() or await self.session._wait(waiting, timeout)
-        except (WaitEnded, NotHeld):
-            return not self.is_safe()
-        finally:
-            self._jeopardy_waits.discard(waiting)
+        return await self._wait(False, timeout)
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Waits until another session may have the grant. Returns false after `timeout`."""
-        with suppress(WaitEnded):
-            return await self.session._wait(self._native.wait(True), timeout)
-        return self.time_until_lost() == 0
+        """Waits until another session may have the grant, or this one is being closed.
+
+        Returns false after `timeout`.
+        """
+        return await self._wait(True, timeout)
+
+    async def _wait(self, lost: bool, timeout: float | None) -> bool:
+        connection = self.session._connection
+        self._waits.add(waiting := self._native.wait(lost))
+        try:
+            return connection.closing or await self.session._wait(waiting, timeout)
+        except (WaitEnded, NotHeld):
+            return connection.closing or self._native.time_until(lost) == 0
+        finally:
+            self._waits.discard(waiting)
 
     def _warn(self) -> None:
         """Wakes the holder, because the session is being closed."""
-        for waiting in self._jeopardy_waits.copy():
+        for waiting in self._waits.copy():
             waiting.close()
 
     def _is_in_use(self, hurried: bool) -> bool:
@@ -218,7 +222,8 @@ class GrantRequest(Entered[Grant]):
     async def try_acquire(self, timeout: float = 0) -> Grant | None:
         """Returns the grant, or `None` if it is not available within `timeout` seconds.
 
-        Raises `OutcomeUnknown` a second later if no server answers. A late grant is released.
+        If no server answers, this raises `OutcomeUnknown` a second after `timeout`. With 0, it
+        waits for the answer like any request. A late grant is released.
         """
         return await self._acquire(timeout)
 

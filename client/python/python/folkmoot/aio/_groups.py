@@ -37,12 +37,13 @@ class Member(Scoped):
 
     @opens
     async def partitions(
-        self, handler: PartitionHandler | None = None, *, threads: int = 32
+        self, handler: PartitionHandler | None = None, *, threads: int = 400
     ) -> PartitionOwner:
         """Begins to own partitions of the group's map, and calls `handler` when they change.
 
-        Raises `Refused` while the member has another owner. Without asyncio, `assigned`, `revoked`,
-        `lost`, and all other callbacks together, each have at most `threads` threads.
+        Raises `Refused` while the member has another owner. Without asyncio, the callbacks share
+        `threads` threads, and up to 48 more so that no kind holds up another. Further callbacks
+        wait, which is logged as a warning.
         """
         if threads < 1:
             raise ValueError("`threads` must be at least 1")

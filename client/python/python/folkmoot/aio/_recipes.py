@@ -35,8 +35,9 @@ class _Named:
         """Returns false if the time has passed, or the cluster has rejected it as too short."""
         wait_ms = None if timeout is None else millis(timeout)
         argument = {"name": self._name, "wait_ms": wait_ms, **arguments}
-        # This limit only matters while the cluster does not answer.
-        limit = None if timeout is None else timeout + 0.1
+        # This limit only matters while no server answers. Zero only means not to queue.
+        grace = 0.1 if timeout else self._session.timeout
+        limit = None if timeout is None else timeout + grace
         try:
             await self._session.call(self._mount, operation, argument, timeout=limit)
         except FolkmootError as error:

@@ -104,7 +104,7 @@ class Session(Scoped):
 
     def _has_timed_out(self, error: FolkmootError, timeout: float | None) -> bool:
         """Returns whether a call with this timeout has failed only because no server answers."""
-        if timeout is None or error.code != codes.OUTCOME_UNKNOWN:
+        if not timeout or error.code != codes.OUTCOME_UNKNOWN:
             return False
         return self.state not in (SessionState.CLOSED, SessionState.EXPIRED)
 

@@ -143,6 +143,7 @@ class Pool:
 
     def start(
         self,
+        name: str,
         partition: int,
         work: Callable[[], Coroutine[Any, Any, bool]],
         callback: _native.Callback,
@@ -157,6 +158,8 @@ class Pool:
     def cancel(self, partition: int) -> None:
         if partition in self._tasks:
             self._tasks[partition].cancel()
+
+    interrupt = cancel
 
     async def join(self) -> None:
         if self._tasks:
