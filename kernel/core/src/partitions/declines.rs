@@ -98,7 +98,7 @@ fn take(
         || mutation::is_on(Mutation::FailWithoutToken);
     // The member's former process may still serve, and only its record as the owner says so (rule R34).
     let former = before.owner.filter(|it| it.member == member);
-    let is_fenced = run.steps(draft).fenced_until(former).is_some()
+    let is_fenced = run.steps(draft, partition).fenced_until(former).is_some()
         && !mutation::is_on(Mutation::FailWhileFenced);
     let stored = draft.view().partition(map, partition);
     let is_pinned = stored.is_some_and(|it| it.spec.pin == Some(member));
@@ -109,11 +109,11 @@ fn take(
             run.remove(partition);
             return Ok(Taken::Done);
         }
-        DeclineKind::Failed => run.steps(draft).failed_at(&before, member),
+        DeclineKind::Failed => run.steps(draft, partition).failed_at(&before, member),
         DeclineKind::Unready if owner.is_some() => return Ok(Taken::No),
-        DeclineKind::Unready => run.steps(draft).withdrawn(&before, member),
+        DeclineKind::Unready => run.steps(draft, partition).withdrawn(&before, member),
         DeclineKind::Unserved if owner.is_none() => return Ok(Taken::No),
-        DeclineKind::Unserved => match run.steps(draft).unserved(&before, member) {
+        DeclineKind::Unserved => match run.steps(draft, partition).unserved(&before, member) {
             _ if is_pinned => return Ok(Taken::No),
             Some(after) => after,
             None => return Ok(Taken::ForPlans),

@@ -138,6 +138,11 @@ impl<'a> Counts<'a> {
         counts
     }
 
+    /// Returns the capacity that is left in each dimension that has a limit.
+    pub(super) fn room(&self, member: MemberIndex) -> Vec<u64> {
+        self.room.get(&member).cloned().unwrap_or_default()
+    }
+
     pub(super) fn has_room(&self, member: MemberIndex, spec: &PartitionSpec) -> bool {
         let mut both = self
             .room

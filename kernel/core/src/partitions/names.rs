@@ -71,7 +71,7 @@ pub(crate) fn drop(
             return Err(KernelRefusal::UnknownPartition { group, name }.into());
         };
         let before = known_partition(draft, (map, &record), partition)?.assignment;
-        match run.steps(draft).dropped(&before) {
+        match run.steps(draft, partition).dropped(&before) {
             Some(after) => run.assign(draft, partition, &before, after)?,
             None => run.remove(partition),
         }

@@ -338,7 +338,7 @@ fn move_partition(
         return Err(busy(record, partition, "it is frozen"));
     }
     let after = run
-        .steps(draft)
+        .steps(draft, partition)
         .begin(&before.assignment, target, MoveReason::Request);
     run.assign(draft, partition, &before.assignment, after)?;
     run.finish(draft)
@@ -362,7 +362,7 @@ fn cancel(
         return Err(busy(record, partition, reason));
     }
     let mut run = run(draft, map);
-    let after = run.steps(draft).cancelled(&before);
+    let after = run.steps(draft, partition).cancelled(&before);
     run.assign(draft, partition, &before, after)?;
     run.finish(draft)
 }
@@ -520,7 +520,7 @@ fn ready(
         return Ok(false);
     };
     replica.ready = true;
-    let after = run.steps(draft).stepped(changed);
+    let after = run.steps(draft, partition).stepped(changed);
     run.assign(draft, partition, &before, after)?;
     Ok(true)
 }
@@ -543,7 +543,7 @@ fn released(
         run.remove(partition);
         return Ok(true);
     }
-    let after = run.steps(draft).released(&before);
+    let after = run.steps(draft, partition).released(&before);
     run.assign(draft, partition, &before, after)?;
     Ok(true)
 }

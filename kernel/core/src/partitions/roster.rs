@@ -9,6 +9,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::assignment::replica_on;
+use super::fallback::Counts;
 use super::invariants::MemberFacts;
 use super::{decliners, stalls};
 use crate::mutation::{self, Mutation};
@@ -95,8 +96,8 @@ pub(super) struct MemberCache {
     facts: BTreeMap<MemberIndex, MemberView>,
     /// Whether a member without recent failures accepts partitions.
     has_healthy: Option<bool>,
-    /// Some of the members that could take the place of one that does not catch up.
-    spare: Option<Vec<MemberIndex>>,
+    /// The members that could take the place of one that does not catch up, and the room of each.
+    spare: Option<Vec<(MemberIndex, Vec<u64>)>>,
     /// Only plans know these two: the members that must not have a partition, and those that are late.
     decliners: BTreeMap<PartitionId, Vec<MemberIndex>>,
     late: BTreeSet<MemberIndex>,
@@ -147,17 +148,15 @@ impl MemberCache {
         record.spec.frozen && present.len() >= replicas as usize && present.iter().all(stays)
     }
 
-    /// Returns whether a healthy member has no replica of this partition. One that has returned and has
+    /// Returns whether a healthy member could get a replica of this partition. One that has returned and has
     /// nothing ready yet does not count: after a restart of all members, each would replace the others.
     pub(super) fn has_spare(
         &mut self,
         view: &impl View,
         record: &MapRecord,
-        assignment: &Assignment,
+        (map, partition): (MapId, PartitionId),
     ) -> bool {
-        if self.spare.is_none()
-            && let Some((map, _)) = view.map_of(&record.group)
-        {
+        if self.spare.is_none() {
             let is_spare = |(member, facts): &(&MemberIndex, &MemberView)| {
                 let held = view.held_by(map, **member);
                 let held = || {
@@ -173,12 +172,33 @@ impl MemberCache {
                         .any(is_ready)
                         || moves.all(|it| it.reason != MoveReason::Rejoin))
             };
-            let spare = self.all(view, record).iter().filter(is_spare);
-            let enough = 2 * record.config.replicas as usize + 1;
-            self.spare = Some(spare.map(|(member, _)| *member).take(enough).collect());
+            let all = self.all(view, record);
+            let counts = Counts::new(view, map, all);
+            let spare = all.iter().filter(is_spare);
+            let spare = spare
+                .map(|(member, _)| (*member, counts.room(*member)))
+                .collect();
+            self.spare = Some(spare);
         }
-        let mut spare = self.spare.iter().flatten();
-        spare.any(|member| replica_on(assignment, *member).is_none())
+        let Some(PartitionRecord {
+            spec, assignment, ..
+        }) = view.partition(map, partition)
+        else {
+            return false;
+        };
+        let pin = spec
+            .pin
+            .filter(|pin| self.facts.get(pin).is_some_and(MemberView::lives));
+        self.spare.iter().flatten().any(|(member, room)| {
+            replica_on(assignment, *member).is_none()
+                && pin.is_none_or(|pin| pin == *member)
+                && (spec.allowed.is_empty() || spec.allowed.contains(member))
+                && spec
+                    .weights
+                    .iter()
+                    .zip(room)
+                    .all(|(weight, room)| weight <= room)
+        })
     }
 
     /// Returns the members that were looked up.

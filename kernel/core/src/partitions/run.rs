@@ -232,7 +232,7 @@ impl Run {
             };
             self.check_outcome(draft, controller, (partition, &before));
             let lease_over = self.lease_over(draft, controller, (partition, &before), active);
-            match self.steps(draft).next(&before, lease_over) {
+            match self.steps(draft, partition).next(&before, lease_over) {
                 Next::Nothing => {}
                 Next::Wait(until) if until <= draft.stamp().log_time => pending = Pending::Yes,
                 Next::Wait(until) => {
@@ -435,8 +435,13 @@ impl Run {
     }
 
     /// Returns the steps that are possible in this transaction. They ignore the budget.
-    pub(super) fn steps<'a>(&'a mut self, draft: &'a TransactionBuilder) -> Steps<'a, impl View> {
+    pub(super) fn steps<'a>(
+        &'a mut self,
+        draft: &'a TransactionBuilder,
+        partition: PartitionId,
+    ) -> Steps<'a, impl View> {
         Steps {
+            partition: (self.map, partition),
             view: draft.view(),
             map: &self.record,
             roster: &mut self.roster,

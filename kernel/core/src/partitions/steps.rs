@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::partition::{
-    Assignment, MapRecord, MemberIndex, Move, MovePhase, MoveReason, Owner, Replica,
+    Assignment, MapRecord, MemberIndex, Move, MovePhase, MoveReason, Owner, PartitionId, Replica,
 };
-use folkmoot_proto::{LogTime, Zxid};
+use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::assignment::{owner_first, replica_on, revoking, timeout_ms};
 use super::roster::{MemberCache, MemberView};
@@ -44,6 +44,7 @@ pub(super) enum Next {
 
 /// The state on which steps are based.
 pub(super) struct Steps<'a, V: View> {
+    pub(super) partition: (MapId, PartitionId),
     pub(super) view: &'a V,
     pub(super) map: &'a MapRecord,
     pub(super) roster: &'a mut MemberCache,
@@ -464,7 +465,7 @@ impl<V: View> Steps<'_, V> {
         }
         let now = self.stamp.log_time;
         let latest = now.plus_millis(self.map.config.prepare_timeout_ms);
-        if !self.roster.has_spare(self.view, self.map, assignment) {
+        if !self.roster.has_spare(self.view, self.map, self.partition) {
             return Some(latest);
         }
         let awaited = assignment.replicas.iter().filter_map(|replica| {

@@ -101,7 +101,7 @@ impl Run {
         if let Some(blocker) = self.blocker(&before, target, now) {
             return Ok(Begun::Later(blocker));
         }
-        let (members, mut steps) = (target.members.clone(), self.steps(draft));
+        let (members, mut steps) = (target.members.clone(), self.steps(draft, partition));
         let after = match target.stalled {
             Some(_) => steps.redirected(&before, members),
             None => steps.begin(&before, members, class.reason()),

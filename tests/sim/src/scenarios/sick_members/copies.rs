@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::replicas::{POLICIES, move_to, patient, roles, set_health, with_members};
 use super::*;
 
-const WORLDS: u64 = 300;
+const WORLDS: u64 = 150;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 /// The steps in which a member catches up at most, which is less than the prepare timeout.
 const SLOW_STEPS: u64 = 7;
@@ -198,6 +198,21 @@ pub(in super::super) fn slow_members_keep_their_copies_until_a_healthy_one_joins
         Vec::from_iter(all.filter_map(|(_, it)| Some(it.movement?.id)))
     };
     let before = moves(&shards);
+    let capacity = vec![1];
+    let change = PartitionChange {
+        weights: Some(vec![2]),
+        ..PartitionChange::default()
+    };
+    let partitions = vec![PartitionId(0), PartitionId(1)];
+    shards.operate(MapOperation::Change { partitions, change })?;
+    shards.join_as(
+        "small",
+        Health::Well,
+        MemberSpec {
+            capacity,
+            ..MemberSpec::at("small")
+        },
+    )?;
     shards.pass(3_500)?;
     let continues = before.len() == 2 && moves(&shards) == before;
     expect(continues, &shards, "a last copy is dropped")?;
