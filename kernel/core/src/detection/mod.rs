@@ -145,6 +145,14 @@ impl Detection {
         seen_at: Tick,
         timeout_ms: u32,
     ) {
+        // A client that shares its attachment returns at another server without a new one (rule R64).
+        if let Some(subject) = self
+            .subjects
+            .get(session)
+            .filter(|it| it.server != arrival.server)
+        {
+            self.outages.reattached(session, subject, seen_at);
+        }
         self.contact(session, (arrival.server, seen_at), timeout_ms);
         let subjects = &mut self.subjects;
         subjects.touched(session, arrival, seen_at, timeout_ms);

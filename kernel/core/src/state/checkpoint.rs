@@ -31,6 +31,9 @@ pub(crate) const LEVEL_OF_SUSPENSIONS: u32 = 3;
 pub(crate) const LEVEL_OF_MOVE_REASONS: u32 = 3;
 /// The feature level from which the record of a member has its failures.
 pub(crate) const LEVEL_OF_FAILURES: u32 = 3;
+/// The feature level from which servers share the attachment of a session. An earlier one would keep its
+/// stream, and miss the replies to writes through the others.
+pub(crate) const LEVEL_OF_SHARING: u32 = 3;
 
 impl State {
     /// Returns the state's position and hash.

@@ -111,6 +111,12 @@ impl Beat {
         self.reads.insert(read, Subject::Revocations);
     }
 
+    /// Repeats a heartbeat that was lost with a leader, and its first read if that has failed for the lack of one.
+    pub(crate) fn lose(&mut self) {
+        self.sequence = None;
+        self.has_begun &= self.is_recent || !self.reads.is_empty();
+    }
+
     /// Returns whether to send the heartbeat now. The lease of the session must not depend on the read.
     pub(crate) fn may_send(&mut self, now: Tick) -> bool {
         self.held_until.take_if(|until| *until <= now);

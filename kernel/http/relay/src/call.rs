@@ -185,6 +185,8 @@ pub enum Failure {
     UnknownWait,
     /// The request is malformed or exceeds a limit, as the text explains.
     Invalid(String),
+    /// The write does not fit into a request of the kernel.
+    TooLarge(String),
 }
 
 impl From<InvalidValue> for Failure {

@@ -21,6 +21,9 @@ use crate::{Ask, CallId, Failure, Name, Outbox, Output, Response, StreamKey, Ter
 
 /// Heartbeats of one session that can wait. A client sends one at a time.
 const HEARTBEATS_MAX: usize = 8;
+/// The session timeouts for which an idle stream stays. Behind a load balancer with seven servers, only each
+/// seventh heartbeat comes here.
+const IDLE_TIMEOUTS: u64 = 2;
 
 /// The highest number that an attachment can state. No session reaches it, and counting on from it
 /// cannot overflow.
@@ -341,7 +344,7 @@ impl Session {
     /// Repeats the heartbeat of a request that still waits.
     pub(crate) fn heartbeat_lost(&mut self, sequence: u64) {
         if let Some(beat) = self.beat(sequence) {
-            beat.sequence = None;
+            beat.lose();
         }
     }
 
@@ -395,11 +398,12 @@ impl Session {
             .min()
             .or_else(|| {
                 let attached = self.attached.as_ref()?;
-                let halvings = u32::from(mutation::is_on(Mutation::RelayKeepsSession));
-                Some(
-                    self.used
-                        .plus_millis((attached.timeout_ms >> halvings).into()),
-                )
+                let timeout_ms = u64::from(attached.timeout_ms);
+                let idle_ms = match mutation::is_on(Mutation::RelayKeepsSession) {
+                    true => timeout_ms / 2,
+                    false => timeout_ms * IDLE_TIMEOUTS,
+                };
+                Some(self.used.plus_millis(idle_ms))
             })
         else {
             return false;

@@ -307,7 +307,7 @@ fn r58_an_idle_session_gets_no_heartbeat_and_leaves_the_cache() {
     let mut bench = Bench::default();
     bench.ask(create(1, "/a")).attach(0);
     bench.reply(1, Outcome::Synced);
-    assert_eq!(bench.pass(u64::from(TIMEOUT_MS) - 1).outputs, []);
+    assert_eq!(bench.pass(2 * u64::from(TIMEOUT_MS) - 1).outputs, []);
     assert_eq!(bench.pass(1).outputs, [Output::Close(STREAM)]);
     assert!(bench.relay.is_empty() && bench.relay.poll_timeout().is_none());
 }
@@ -403,6 +403,25 @@ fn r58_a_server_that_lags_renews_the_session_and_lists_nothing() {
     bench.ack(2, vec![(KEY.id, Some(Zxid(20)))]);
     let renewal = bench.reads_of_member(3).renewal();
     assert_eq!(renewal.members, [(member(), Holding::Unknown)]);
+}
+
+#[test]
+fn a_heartbeat_that_outlasts_an_election_lists_the_partitions() {
+    let mut bench = Bench::default();
+    let (members, grants) = (vec![member()], Vec::new());
+    bench
+        .ask(Ask::Heartbeat(Interests { members, grants }))
+        .attach(0);
+    bench
+        .frame(map(None, 20, false))
+        .read(1, Err(ReadRefusal::NoLeader));
+    let leader = Some(folkmoot_proto::ServerId(2));
+    bench.step(|relay, now| relay.handle_control(now, ControlReply::Leader { leader }));
+    let renewal = bench
+        .reads_of_member(2)
+        .ack(2, vec![(KEY.id, Some(Zxid(20)))])
+        .renewal();
+    assert!(matches!(renewal.members[0].1, Holding::Listed { .. }));
 }
 
 #[test]

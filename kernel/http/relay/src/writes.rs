@@ -43,7 +43,7 @@ impl Numbered {
             }
         };
         if bytes > REQUEST_BYTES_MAX {
-            return Err(Failure::Invalid(format!(
+            return Err(Failure::TooLarge(format!(
                 "the request has {bytes} bytes, and at most {REQUEST_BYTES_MAX} are allowed"
             )));
         }

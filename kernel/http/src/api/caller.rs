@@ -35,7 +35,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for closing sessions. Without a leader, they expire instead.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The number of sessions whose callers are remembered. Requests with wrong secrets count too.
+/// The number of sessions whose callers are remembered.
 const HOMES_MAX: usize = 128 * 1024;
 
 /// An identity, the hash of its key or token, and an address. The audit log thus names the address
@@ -44,7 +44,8 @@ type Key = (String, Option<Digest>, IpAddr);
 
 /// The caller whose relay has a session, and the time of its last request. A server has one stream for a
 /// session, which the relays of two load balancers would take from each other.
-type Homes = Mutex<BTreeMap<(String, Option<Digest>, SecretHash), (Weak<State>, Instant)>>;
+type Homes = Mutex<BTreeMap<HomeKey, (Weak<State>, Instant)>>;
+type HomeKey = (String, Option<Digest>, SecretHash);
 
 /// The callers of a server.
 pub(crate) struct Callers {
@@ -216,12 +217,7 @@ impl Caller {
 
     /// Returns the caller that serves a session: the first one with this credential, from any address.
     pub(super) fn home(&self, secret: SecretHash) -> Self {
-        let admitted = lock(&self.0.admitted).clone();
-        let key = (
-            self.0.identity.clone(),
-            admitted.credential().proof.hash(),
-            secret,
-        );
+        let key = self.home_key(secret);
         let mut homes = lock(&self.0.homes);
         let known = homes.get(&key).map(|(home, _)| home.upgrade());
         if known.is_none() && homes.len() >= HOMES_MAX {
@@ -230,6 +226,17 @@ impl Caller {
         let home = known.flatten().unwrap_or_else(|| self.0.clone());
         homes.insert(key, (Arc::downgrade(&home), Instant::now()));
         Self(home)
+    }
+
+    /// Lets the next request of a session choose its caller anew.
+    pub(super) fn forget_home(&self, secret: SecretHash) {
+        let key = self.home_key(secret);
+        lock(&self.0.homes).remove(&key);
+    }
+
+    fn home_key(&self, secret: SecretHash) -> HomeKey {
+        let proof = lock(&self.0.admitted).credential().proof;
+        (self.0.identity.clone(), proof.hash(), secret)
     }
 
     /// Returns whether the server stops. It waits a moment for the result to be dropped.

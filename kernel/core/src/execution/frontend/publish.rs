@@ -1,6 +1,8 @@
 //! Sends the results of applied transactions to the clients of this server: events, replies,
 //! completions and ends of sessions, in one order for each session (rule R28).
 
+use std::collections::BTreeSet;
+
 use folkmoot_proto::batch::{Completion, Origin};
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::reply::{Outcome, Reply};
@@ -19,6 +21,7 @@ impl Frontend {
     /// Sends everything that clients of this server get because of an applied entry.
     pub(in crate::execution) fn applied(&mut self, cx: &mut Context, txns: Vec<AppliedTxn>) {
         let mut attached: Vec<AttachedHere> = Vec::new();
+        let mut acknowledged = BTreeSet::new();
         if txns
             .iter()
             .any(|txn| txn.notices.contains(&Notice::AccessChanged))
@@ -37,6 +40,9 @@ impl Frontend {
             self.subscriptions.report(cx, txn.zxid, txn.changes);
             if let Some(origin) = txn.origin {
                 let (session, request) = (origin.session, origin.request);
+                if origin.reply == Ok(Outcome::Acknowledged) {
+                    acknowledged.insert(session);
+                }
                 self.publish_reply(cx, txn.zxid, origin);
                 self.reads.executed(session, request);
             }
@@ -53,6 +59,16 @@ impl Frontend {
                 }
             }
         }
+        for session in acknowledged {
+            // The reply does not say which results another server's request has deleted (rule R64).
+            if self
+                .streams
+                .attachment(session)
+                .is_some_and(|it| it.is_shared)
+            {
+                self.send_completions(cx, session);
+            }
+        }
         for (session, epoch) in attached {
             self.attached_here(cx, session, epoch);
         }
@@ -65,7 +81,6 @@ impl Frontend {
             return;
         };
         attachment.moved_at = cx.tick();
-        let deletes_results = attachment.is_shared && origin.reply == Ok(Outcome::Acknowledged);
         if attachment.is_shared {
             attachment.expected = attachment.expected.max(origin.request.next());
         }
@@ -90,9 +105,6 @@ impl Frontend {
                 reply: origin.reply,
             },
         );
-        if deletes_results {
-            self.send_completions(cx, origin.session);
-        }
     }
 
     fn publish_completion(&mut self, cx: &mut Context, zxid: Zxid, completion: Completion) {

@@ -6,7 +6,7 @@ use folkmoot_proto::{ConnEpoch, SessionId};
 
 use super::streams::{Phase, Stream};
 use crate::mutation::{self, Mutation};
-use crate::state::{State, View};
+use crate::state::{LEVEL_OF_SHARING, State, View};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sharing {
@@ -15,7 +15,8 @@ pub(super) enum Sharing {
     /// It waits for its read barrier, or for the last step of the session's end.
     Waits,
     Shares(SessionId, ConnEpoch),
-    /// The leader would check the rights of another credential than the stream's (rule R54).
+    /// The leader would check the rights of another credential than the stream's (rule R54), or a server
+    /// of an earlier release may have the session.
     NeedsAttachment,
 }
 
@@ -48,12 +49,12 @@ pub(super) fn state(state: &State, stream: &Stream) -> Sharing {
         return Sharing::Waits;
     };
     let shown = (&stream.credential.identity, stream.credential.proof);
-    let is_own = match state.credential(session) {
-        Some(logged) => (&logged.identity, logged.proof) == shown,
-        None => epoch == Some(open.epoch),
-    };
-    match is_own {
-        true => Sharing::Shares(session, open.epoch),
-        false => Sharing::NeedsAttachment,
+    let logged = state.credential(session);
+    let is_same = logged.map(|logged| (&logged.identity, logged.proof) == shown);
+    let is_open = state.feature_level() >= LEVEL_OF_SHARING;
+    match is_same {
+        Some(true) if is_open => Sharing::Shares(session, open.epoch),
+        Some(true) | None if epoch == Some(open.epoch) => Sharing::Shares(session, open.epoch),
+        _ => Sharing::NeedsAttachment,
     }
 }

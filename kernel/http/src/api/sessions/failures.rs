@@ -49,6 +49,9 @@ impl From<Failure> for ApiError {
                  response with status 202",
             ),
             Failure::Invalid(message) => Self::bad_request(message),
+            Failure::TooLarge(message) => {
+                Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse as _, Response};
 use folkmoot_proto::client::{Guard, Operation};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::{Digest, RequestId, SessionId, SessionSecret, Zxid};
-use folkmoot_relay::{self as relay, Ask, Call, Failure, SessionKey, Write};
+use folkmoot_relay::{self as relay, Ask, Call, Failure, SessionKey, Unavailable, Write};
 
 use super::{driver, failures};
 use crate::api::caller::Caller;
@@ -50,7 +50,18 @@ pub(crate) struct Held {
 impl Held {
     pub(super) async fn ask(&self, ask: Ask) -> Result<relay::Response, Failure> {
         let home = self.caller.home(self.key.secret.hash());
-        driver::ask(&home, Call::Session(self.key, ask)).await
+        let answer = driver::ask(&home, Call::Session(self.key, ask)).await;
+        // That relay has no stream for the session now. Its certificate may even have expired.
+        if let Err(
+            Failure::Ended
+            | Failure::WrongSecret
+            | Failure::Denied(_)
+            | Failure::Unavailable(Unavailable::Detached(_)),
+        ) = answer
+        {
+            self.caller.forget_home(self.key.secret.hash());
+        }
+        answer
     }
 }
 
