@@ -118,6 +118,7 @@ func TestAGrantHasOneHolderInItsSession(t *testing.T) {
 	m.expect(3, "acquire").reply(200, granted)
 	refused := hold(background)
 	m.expect(4, "acquire").reply(200, granted)
+	Receive(t, m.others).respond(200, `{"data":"","stat":{"czxid":9,"version":0}}`)
 	_, err := refused(t)
 	Is(t, err, ErrHeld)
 	go grant.Release(background)

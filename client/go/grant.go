@@ -21,6 +21,8 @@ type Grant struct {
 	receipt receipt
 	reply   json.RawMessage
 	release errand
+	// isNested is true for a further holder of a reentrant lock.
+	isNested bool
 	// isLost is true once the session has noticed the end of the lease. Its mutex protects this.
 	isLost bool
 }
@@ -32,6 +34,8 @@ type claim struct {
 	releaseWith             object
 	// takesTurns waits if the plugin replies with a grant that the session holds, in place of failing.
 	takesTurns bool
+	// nests accepts such a grant if the plugin counts the repeats.
+	nests bool
 	// givenUp runs when the caller has no more use for the grant, and settled when the cluster has no
 	// grant or request left. Both can be nil.
 	givenUp, settled func()
@@ -51,12 +55,13 @@ func call(function func()) {
 // granted in the meantime. The same holds for all recipes of this package.
 //
 // A grant has one holder: if the plugin replies with one that the session holds, Hold fails with [ErrHeld].
+// The exception is a `reentrant` lock, which stays held until all its Grants are released.
 func (s *Session) Hold(ctx context.Context, mount string, argument any, opts ...Option) (*Grant, error) {
 	o, err := collect("Hold", opts, "WithOperation")
 	if err != nil {
 		return nil, err
 	}
-	return s.hold(ctx, claim{mount: mount, acquire: cmp.Or(o.operation, "acquire"), release: "release", argument: argument})
+	return s.hold(ctx, claim{mount: mount, acquire: cmp.Or(o.operation, "acquire"), release: "release", argument: argument, nests: true})
 }
 
 func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
@@ -99,7 +104,7 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 		if result = s.write(ctx, r, giveBack); result.isAbandoned {
 			return nil, result.err
 		}
-		if otherTurn == nil {
+		if otherTurn == nil || c.nests && s.isCounted(ctx, late.guardAt(c.mount)) {
 			break
 		}
 		if err := s.awaitHolder(ctx, c, late.guardAt(c.mount), otherTurn); err != nil {
@@ -118,19 +123,38 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 		call(c.settled)
 		return nil, err
 	}
-	g := &Grant{session: s, claim: c, receipt: granted.receipt}
+	g := &Grant{session: s, claim: c, receipt: granted.receipt, isNested: otherTurn != nil}
 	result.decodeReply(&g.reply)
-	if err := g.begin(ctx, asked, granted.Duration); err != nil {
+	if err := g.begin(ctx, asked, granted.Duration); err == errReleased {
+		return s.hold(ctx, c)
+	} else if err != nil {
 		s.spawn(func() { giveBack(result) })
 		return nil, err
 	}
 	return g, nil
 }
 
+// isCounted reports whether the plugin has counted a repeat in the guard node, as a reentrant lock does.
+func (s *Session) isCounted(ctx context.Context, guard Guard) bool {
+	node, err := s.Get(ctx, guard.Path)
+	if err != nil || node.Stat.Czxid != guard.Token || node.Stat.Version == 0 {
+		return false
+	}
+	return json.Unmarshal(node.Data, new(uint64)) == nil
+}
+
+// holderLocked returns the session's first holder of a grant, or nil.
+func (s *Session) holderLocked(guard Guard) *Grant {
+	if place := slices.IndexFunc(s.grants, func(other *Grant) bool { return other.guard == guard }); place >= 0 {
+		return s.grants[place]
+	}
+	return nil
+}
+
 // awaitHolder waits until another caller of this session has released a grant.
 func (s *Session) awaitHolder(ctx context.Context, c claim, guard Guard, released <-chan struct{}) *Error {
 	s.mu.Lock()
-	isHeld := slices.ContainsFunc(s.grants, func(other *Grant) bool { return other.guard == guard })
+	isHeld := s.holderLocked(guard) != nil
 	s.mu.Unlock()
 	if isHeld && !c.takesTurns {
 		return ErrHeld.because("this session holds %s already: release it first", guard.Path)
@@ -165,6 +189,13 @@ func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *
 	defer s.mu.Unlock()
 	if s.taking.Err() != nil {
 		return errClosed
+	}
+	if g.isNested {
+		outer := s.holderLocked(g.receipt.guardAt(g.claim.mount))
+		if outer == nil {
+			return errReleased
+		}
+		g.claim.settled = outer.claim.settled
 	}
 	g.tenure = s.holdLocked(g.receipt.guardAt(g.claim.mount), s.until)
 	s.grants = append(s.grants, g)
@@ -212,11 +243,15 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 	s.mu.Lock()
 	delete(s.tenures, g.tenure)
 	s.grants = slices.DeleteFunc(s.grants, func(other *Grant) bool { return other == g })
+	isLast := s.holderLocked(g.guard) == nil
 	s.mu.Unlock()
 	call(g.claim.givenUp)
 	return func() *Error {
-		defer call(g.claim.settled)
-		err := s.releaseFully(wanted, g.claim, g.receipt, with, g.release.onReply)
+		var err *Error
+		if isLast {
+			defer call(g.claim.settled)
+			err = s.releaseFully(wanted, g.claim, g.receipt, with, g.release.onReply)
+		}
 		if cause, ok := context.Cause(g.lease).(*Error); ok && cause.Code == ErrGrantLost {
 			return cause
 		}

@@ -315,12 +315,15 @@ func TestRoutersFindNamesAndReadLargeMaps(t *testing.T) {
 	Equal(t, []any{len(routes), routes[1000].Keys.Last}, []any{1001, uint64(1<<64 - 1)})
 }
 
-func TestRefusedHoldersLeaveNoCountInAReentrantLock(t *testing.T) {
+func TestAReentrantLockEndsWithItsLastHolder(t *testing.T) {
 	server(t).Run(t, "mount", "add", "/reentrant", "lock", "--config", `{"reentrant":true}`)
 	s, name := server(t).Session(t), map[string]string{"name": "a"}
 	held := Must(s.Hold(ctx, "/reentrant", name))
-	Is(t, errorOf(s.Hold(ctx, "/reentrant", name)), ErrHeld)
+	inner := Must(s.Hold(ctx, "/reentrant", name))
 	Is(t, errorOf(NewLock(s, "/reentrant", "a").TryAcquire(ctx)), ErrHeld)
 	Is(t, held.Release(ctx), nil)
-	Is(t, errorOf(NewLock(server(t).Session(t), "/reentrant", "a").TryAcquire(ctx)), nil)
+	other := NewLock(server(t).Session(t), "/reentrant", "a")
+	Is(t, errorOf(other.TryAcquire(ctx)), ErrHeld)
+	Is(t, inner.Release(ctx), nil)
+	Is(t, errorOf(other.TryAcquire(ctx)), nil)
 }

@@ -11,6 +11,8 @@ import (
 // streamSilence is the time after which a stream counts as broken. Servers send something every 15 s.
 const streamSilence = 20 * time.Second
 
+const commentHeader = "Folkmoot-Comment-Ms"
+
 // streamSteady is the age from which a stream resets the backoff. Events do not, because a server sends one
 // at the start of each stream, even if it ends the stream immediately afterwards.
 const streamSteady = 5 * time.Second
@@ -111,16 +113,24 @@ func (s *Session) listen(ctx context.Context, server int, events stream, patienc
 	fresh := s.freshnessIn(ctx)
 	silence := time.AfterFunc(patience, func() { cancel(errSilence) })
 	defer silence.Stop()
-	result, body := s.client.begin(ctx, s.requests, server, request{method: "GET", path: events.path()})
+	r, longest := request{method: "GET", path: events.path()}, streamSilence
+	if s.client.mayBeBalanced() {
+		// The heartbeats can reach other servers, so they say nothing about this one.
+		r.commentAfter = s.timeout / 5
+	}
+	result, body := s.client.begin(ctx, s.requests, server, r)
 	if body == nil {
 		return false, result.err
 	}
 	defer body.Close()
+	if r.commentAfter != 0 && result.header.Get(commentHeader) != "" {
+		longest = min(longest, max(s.timeout*2/3, time.Second))
+	}
 	lines := bufio.NewReader(body)
 	var name string
 	var data []byte
 	for {
-		silence.Reset(streamSilence)
+		silence.Reset(longest)
 		line, err := lines.ReadBytes('\n')
 		// A slow consumer is no failure of the server.
 		silence.Stop()

@@ -35,6 +35,8 @@ type request struct {
 	// session and number are the headers of a session. They are omitted if they are zero.
 	session string
 	number  uint64
+	// commentAfter is the silence after which a stream is to send a comment. Zero leaves it to the server.
+	commentAfter time.Duration
 	// onReply can be nil. It gets a write's reply before the next write is sent, and the result of its wait.
 	onReply func(response)
 }
@@ -102,6 +104,9 @@ func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r r
 	}
 	if r.number != 0 {
 		outgoing.Header.Set("Folkmoot-Request", strconv.FormatUint(r.number, 10))
+	}
+	if r.commentAfter != 0 {
+		outgoing.Header.Set(commentHeader, strconv.FormatInt(r.commentAfter.Milliseconds(), 10))
 	}
 	incoming, err := via.RoundTrip(outgoing)
 	if err != nil {

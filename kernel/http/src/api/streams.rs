@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use folkmoot_admin::Code;
 use folkmoot_admin::nodes::At;
@@ -21,7 +21,24 @@ use super::numbers::to_json;
 /// The time within which a leader must answer. An election takes less.
 const LEADER_WITHIN: Duration = Duration::from_secs(3);
 
+/// The header for the silence after which a comment is due. Servers of earlier releases ignore it, whereas
+/// they would refuse a parameter.
+const COMMENT_MS: &str = "folkmoot-comment-ms";
+const COMMENT_AFTER_MIN: Duration = Duration::from_millis(200);
+
+/// Returns the silence after which the reader wants a comment, up to the `usual` one.
+pub(super) fn comment_after(headers: &HeaderMap, usual: Duration) -> Result<Duration, ApiError> {
+    let Some(wanted) = headers.get(COMMENT_MS) else {
+        return Ok(usual);
+    };
+    let millis = wanted.to_str().ok().and_then(|text| text.parse().ok());
+    let problem = "Folkmoot-Comment-Ms is not a number: send whole milliseconds";
+    let millis = millis.ok_or_else(|| ApiError::bad_request(problem))?;
+    Ok(Duration::from_millis(millis).clamp(COMMENT_AFTER_MIN, usual))
+}
+
 pub(super) fn respond(
+    comment_after: Duration,
     first: String,
     rest: impl Stream<Item = String> + Send + 'static,
 ) -> Response {
@@ -31,7 +48,8 @@ pub(super) fn respond(
         // Otherwise nginx holds events back until its buffer is full.
         ("x-accel-buffering", "no"),
     ];
-    (headers, Body::from_stream(texts)).into_response()
+    let comments = [(COMMENT_MS, comment_after.as_millis().to_string())];
+    (headers, comments, Body::from_stream(texts)).into_response()
 }
 
 /// Waits until this server has applied all that any server has answered before. The caller must

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::http::HeaderMap;
 use axum::response::Response;
 use folkmoot_client::{MapChanges, Zxid};
 use folkmoot_proto::group::GROUPS;
@@ -36,7 +37,9 @@ pub(super) async fn follow(
     caller: Caller,
     Path(group): Path<String>,
     Query(Options { duration_ms }): Query<Options>,
+    headers: HeaderMap,
 ) -> Result<Response, ApiError> {
+    let silence = streams::comment_after(&headers, COMMENT_AFTER)?;
     let map = copies::map(&caller, &group).await?;
     let path = format!("{GROUPS}/{group}");
     // The session receives the changes of its maps before a reply that reflects them.
@@ -46,8 +49,8 @@ pub(super) async fn follow(
     let rest = stream::unfold(Some((caller, path, map)), move |state| async move {
         let (caller, path, mut map) = state?;
         let text = match until {
-            Some(until) => timeout_at(until, next(&caller, &path, &mut map)).await,
-            None => Ok(next(&caller, &path, &mut map).await),
+            Some(until) => timeout_at(until, next(&caller, &path, &mut map, silence)).await,
+            None => Ok(next(&caller, &path, &mut map, silence).await),
         };
         Some(match text {
             Ok(Ok(text)) => (text, Some((caller, path, map))),
@@ -55,14 +58,19 @@ pub(super) async fn follow(
             Err(_) => (streams::end(None), None),
         })
     });
-    Ok(streams::respond(first, rest))
+    Ok(streams::respond(silence, first, rest))
 }
 
 /// Waits for the next event or comment.
-async fn next(caller: &Caller, path: &str, map: &mut MapChanges) -> Result<String, ApiError> {
+async fn next(
+    caller: &Caller,
+    path: &str,
+    map: &mut MapChanges,
+    silence: Duration,
+) -> Result<String, ApiError> {
     sleep(EVENT_EVERY).await;
     let comment = async {
-        sleep(COMMENT_AFTER).await;
+        sleep(silence).await;
         streams::comment(caller, path).await
     };
     tokio::select! {

@@ -77,6 +77,7 @@ async fn watch(
 ) -> Result<Response, ApiError> {
     let ended = |error| WatchError::Ended(WatchEnd::BadPath { error });
     folkmoot_proto::NodePath::check(&path).map_err(ended)?;
+    let silence = streams::comment_after(&headers, COMMENT_AFTER)?;
     // A browser reconnects with its first URL, so the header overrides the query.
     let from = last_event_id(&headers)?.or(options.from).map(Zxid);
     let watch = Watch {
@@ -97,10 +98,10 @@ async fn watch(
     let first = timeout(BEGIN_WITHIN, events.recv()).await.ok().flatten();
     let after = BEGIN_WITHIN;
     let first = first.ok_or(WatchError::TimedOut { after })??;
-    let rest = stream::unfold(Some((caller, path, events)), |state| async move {
+    let rest = stream::unfold(Some((caller, path, events)), move |state| async move {
         let (caller, path, mut events) = state?;
         let comment = async {
-            sleep(COMMENT_AFTER).await;
+            sleep(silence).await;
             streams::comment(&caller, &path).await
         };
         let text = tokio::select! {
@@ -113,7 +114,7 @@ async fn watch(
             Err(error) => (streams::end(Some(&error)), None),
         })
     });
-    Ok(streams::respond(first, rest))
+    Ok(streams::respond(silence, first, rest))
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
