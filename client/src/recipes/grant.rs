@@ -179,9 +179,9 @@ impl GrantRequest {
     /// cannot wait. It then rejects the request with the code `held`.
     ///
     /// If the cluster does not answer, the call gives up one second after `patience`, and is cancelled
-    /// in the background. With a `patience` of zero, it waits for the answer like any request: for
-    /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout), or else the session
-    /// timeout. Cancel safe, like [`GrantRequest::acquire`].
+    /// in the background. With a `patience` of zero, it waits for the answer for the session timeout, or a
+    /// shorter [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout).
+    /// Cancel safe, like [`GrantRequest::acquire`].
     ///
     /// # Errors
     ///
@@ -323,7 +323,8 @@ fn already_held(guard: &Guard) -> CallError {
 }
 
 /// Waits for a reply that the cluster sends within `patience`. If the cluster does not answer, this
-/// gives up soon afterwards. Zero only means not to queue, so that call outlasts an election.
+/// gives up soon afterwards. Zero only means not to queue, so that call lasts as long as a session does
+/// without the cluster, which outlasts an election.
 pub(crate) async fn within<T>(
     session: &Session,
     patience: Duration,
@@ -331,7 +332,7 @@ pub(crate) async fn within<T>(
 ) -> Result<T, CallError> {
     let grace = session.request_timeout().unwrap_or(session.timeout());
     let after = match patience.is_zero() {
-        true => grace,
+        true => grace.min(session.timeout()),
         false => patience.saturating_add(grace.min(REPLY_GRACE)),
     };
     let reply = tokio::time::timeout(after, reply).await;

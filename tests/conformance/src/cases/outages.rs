@@ -53,10 +53,10 @@ pub(super) fn read_after_an_unknown_outcome(stage: &Stage) -> Verdict {
 }
 
 /// Waits for the reply to a command that was cancelled or has begun its timeout, which must have no result.
-fn gives_up(stage: &Stage, client: &mut Driver, command: Id, since: Instant) -> Verdict {
+fn gives_up(client: &mut Driver, command: Id, since: Instant) -> Verdict {
     const RULE: &str = "a timeout or a cancellation returns on time";
-    // Even in the last attempt, this is far less than the default for the timeout of requests.
-    let limit = Duration::from_millis(WAIT_MS) + GRACE + stage.timeout / 3;
+    // The limit does not grow with further attempts, so a client that is always late fails all of them.
+    let limit = Duration::from_millis(WAIT_MS) + 3 * GRACE;
     let reply = given_time(|| {
         eventually(RULE, || {
             let (waited, reply) = (since.elapsed(), client.reply_so_far(command)?);
@@ -85,11 +85,11 @@ pub(super) fn timeouts_during_an_outage(stage: &Stage) -> Verdict {
     ];
     let begun = Instant::now();
     for command in limited.map(|command| client.begin(with(command, "wait_ms", WAIT_MS))) {
-        gives_up(stage, &mut client, command, begun)?;
+        gives_up(&mut client, command, begun)?;
     }
     let begun = Instant::now();
     cancel(&mut client, cancelled)?;
-    gives_up(stage, &mut client, cancelled, begun)?;
+    gives_up(&mut client, cancelled, begun)?;
 
     client.proxy.heal();
     touch(stage, &mut client)?;
@@ -131,7 +131,7 @@ pub(super) fn abandoned_take(stage: &Stage) -> Verdict {
         if is_cancelled {
             cancel(&mut client, command)?;
         }
-        gives_up(stage, &mut client, command, delivered)?;
+        gives_up(&mut client, command, delivered)?;
         client.proxy.heal();
         let again = stage.must(queue.try_take_for(PATIENCE));
         same(RULE, again.as_ref().map(|it| it.attempt()), Some(1))?;

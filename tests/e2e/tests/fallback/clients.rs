@@ -178,10 +178,7 @@ fn the_error_names_both_transports() {
     config.endpoints.push(cluster.endpoint(1));
     let error = runtime.block_on(Client::connect(config)).err().unwrap();
     for (endpoint, text) in [
-        (
-            cluster.endpoint(1),
-            "the connection failed: no answer over UDP, and TCP is refused",
-        ),
+        (cluster.endpoint(1), "no answer over UDP or TCP within"),
         (
             forwarder.endpoint,
             "the connection failed: no answer over UDP, and over TCP: ",
