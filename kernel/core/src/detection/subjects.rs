@@ -46,6 +46,8 @@ pub(super) struct Subject {
     pub(super) server: ServerId,
     /// The last arrival of a heartbeat at a server.
     pub(super) arrived: Option<Arrival>,
+    /// Whether the last two touches came through different servers.
+    has_hopped: bool,
     /// The state of the connection to its client.
     pub(super) connection: Connection,
     /// Whether its client closed the connection while there was no outage (rule R53).
@@ -138,8 +140,7 @@ impl Subjects {
         let touch = self.get(session).map(|subject| subject.touch);
         let subject = self.contact(session, at, timeout_ms);
         subject.has_left = false;
-        // The time of a move is no interval between heartbeats.
-        subject.arrived.take_if(|arrived| arrived.server != at.0);
+        subject.has_hopped = false;
         if let Some(touch) = touch {
             // The session was known, so this is an attachment.
             subject.connection = Connection::Open;
@@ -162,6 +163,7 @@ impl Subjects {
             timeout_ms,
             server,
             arrived: None,
+            has_hopped: false,
             connection: Connection::Unknown,
             has_left: false,
             history: History::default(),
@@ -197,11 +199,13 @@ impl Subjects {
             subject.connection = Connection::Open;
         }
         let before = subject.arrived.replace(arrival);
-        // Behind a load balancer, only the leader's clock has seen both touches (rule R64).
-        let times = before.map(|before| match before.server == arrival.server {
-            true => (before.at, arrival.at),
-            false => (seen_before, seen_at),
-        });
+        let hops = before.is_some_and(|before| before.server != arrival.server);
+        // One change of the server is a move, whose time says nothing. Behind a load balancer, each touch has
+        // another server, and only the leader's clock sees them all (rule R64).
+        let times = match (core::mem::replace(&mut subject.has_hopped, hops), hops) {
+            (_, false) => before.map(|before| (before.at, arrival.at)),
+            (has_hopped, true) => has_hopped.then_some((seen_before, seen_at)),
+        };
         // If the clock went back, the server's machine was restarted, and the interval is unknown.
         if let Some((before, at)) = times.filter(|(before, at)| at > before) {
             // No session survives a longer interval, and a larger value would hide all others.
@@ -397,9 +401,13 @@ mod tests {
     #[test]
     fn touches_through_different_servers_have_intervals_unless_the_session_has_moved() {
         let mut subjects = Subjects::default();
-        for (server, seconds, has_moved) in
-            [(1, 1, false), (2, 3, false), (3, 9, true), (1, 12, false)]
-        {
+        for (server, seconds, has_moved) in [
+            (3, 0, false),
+            (1, 1, false),
+            (2, 3, false),
+            (3, 9, true),
+            (1, 12, false),
+        ] {
             let (server, seen_at) = (ServerId(server), Tick(seconds * 1_000_000));
             if has_moved {
                 subjects.attached(SESSION, (server, Tick(seen_at.0 - 1_000)), 10_000);
