@@ -127,7 +127,7 @@ fn behind_nginx() {
         for _ in 0..3 {
             waiter.write("POST", job, body.clone()).ok();
         }
-        let path = format!("/locks/holders/{}", grant["name"].as_str().unwrap());
+        let path = format!("/locks/{}", grant["guard"].as_str().unwrap());
         holder.lock("release", grant).ok();
         let token = waiter.send("GET", &wait).ok()["reply"]["token"].take();
         for _ in 0..3 {
