@@ -3,11 +3,12 @@
 import json
 
 from componentize_py_types import Err
-from fair_queue import FairQueue, check_name
 from wit_world import exports
 from wit_world.exports.guest import Context, Event, Outcome, Outcome_Reply
 from wit_world.imports import tree
 from wit_world.imports.types import Rejection
+
+from fair_queue import FairQueue, check_name
 
 
 def grant(name: str, session: int, request: None) -> dict[str, object] | None:
