@@ -221,7 +221,7 @@ fn bearer(authorization: &str) -> Result<BearerToken, ApiError> {
             token.map_err(|reason| unauthenticated(format!("invalid token: {reason}")))
         }
         _ => Err(unauthenticated(
-            "unknown scheme of authorization: send `Authorization: Bearer TOKEN`",
+            "the token is missing, or has an unknown scheme of authorization: send `Authorization: Bearer TOKEN`",
         )),
     }
 }
