@@ -66,7 +66,7 @@ enum Command {
     },
     /// Switch off each rule in turn, search for a check that fails, and write `docs/internals/mutants.md`.
     Mutants {
-        /// Do not write the page.
+        /// Do not write the page, and assume that all scenarios pass without a mutation.
         #[arg(long)]
         check: bool,
         /// Search for these mutations only, and do not write the page.

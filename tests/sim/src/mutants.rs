@@ -34,7 +34,9 @@ struct Found {
 
 /// Searches for every mutation, and writes the page if all are found.
 pub(crate) fn all(only: &[String], writes_page: bool) -> ExitCode {
-    for scenario in scenarios::ALL {
+    // The tests check all mutations without the page, and run the scenarios themselves.
+    let is_alone = writes_page || !only.is_empty();
+    for scenario in scenarios::ALL.iter().filter(|_| is_alone) {
         if let Err(facts) = (scenario.run)() {
             eprintln!(
                 "scenario {} fails without a mutation: {facts}",
