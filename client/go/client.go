@@ -117,6 +117,8 @@ type Client struct {
 	now    func() instant
 	after  func(time.Duration) <-chan time.Time
 
+	leastCopyPause time.Duration
+
 	mu       sync.Mutex
 	sessions map[*Session]struct{}
 	isClosed bool
@@ -153,7 +155,9 @@ func New(config Config) (*Client, error) {
 	config.SessionTimeout = cmp.Or(config.SessionTimeout, 10*time.Second)
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, 10*time.Second)
 	config.RequestTimeout = cmp.Or(config.RequestTimeout, 30*time.Second)
-	return &Client{config: config, now: systemClock, after: time.After, sessions: map[*Session]struct{}{}}, nil
+	return &Client{
+		config: config, now: systemClock, after: time.After, leastCopyPause: leastCopyPause, sessions: map[*Session]struct{}{},
+	}, nil
 }
 
 // Close closes all sessions, as [Session.Close] does.

@@ -10,19 +10,20 @@ import (
 //  1. It ends the contexts of all partitions, and waits until their handlers have returned.
 //  2. It ends the contexts of all grants, and waits until their holders have released them. It skips a
 //     grant whose contexts and guard were never used.
-//  3. It ends all watches and calls. The cluster then releases the rest, and deletes the ephemeral nodes.
+//  3. It finishes the releases and the cancelled takes, and returns the items that those have got.
+//  4. It ends all watches and calls. The cluster then releases the rest, and deletes the ephemeral nodes.
 //     After an error, it does so when the session expires.
 //
-// Guarded writes still succeed during the first two steps. Each of these ends with the lease at the latest,
-// within one session timeout. Close returns only after the functions of a [Handler], which therefore must
-// not call it.
+// Guarded writes still succeed during the first two steps. Each of the first three ends with the lease at the
+// latest, within one session timeout. Close returns only after the functions of a [Handler], which therefore
+// must not call it.
 func (s *Session) Close() error {
 	s.beginClose()
 	<-s.finished
 	return s.closeErr.plain()
 }
 
-// CloseNow is like Close without the first two steps: all leases end immediately. Use it only if no
+// CloseNow is like Close without the first three steps: all leases end immediately. Use it only if no
 // goroutine works under a grant, as at the end of a test.
 func (s *Session) CloseNow() error {
 	s.end(errClosed)
@@ -45,9 +46,7 @@ func (s *Session) beginClose() {
 		s.awaitWork(handlers...)
 		s.awaitWork(s.stopGrants()...)
 		// The close would count as an attempt for an item that is on its way back.
-		ctx, cancel := context.WithTimeout(s.ctx, s.client.config.SessionTimeout/5)
-		defer cancel()
-		s.chores.wait(ctx)
+		s.awaitWork(s.chores.ends()...)
 		s.end(errClosed)
 	})
 }

@@ -170,7 +170,7 @@ func TestOnlyTheOldestWaitsKeepAConnection(t *testing.T) {
 	m := newMock(t, 1)
 	var polls []*exchange
 	for i := range pollsAtOnce + 1 {
-		m.spawn(func() { m.poll(m.ctx, fmt.Sprint("/waits/", i)) })
+		m.spawn(func() { m.poll(m.ctx, fmt.Sprint("/waits/", i), false) })
 		polls = append(polls, m.expect(0, "/waits/"))
 		Equal(t, strings.HasSuffix(polls[i].line, "wait_ms=0"), i == pollsAtOnce)
 	}
@@ -205,4 +205,32 @@ func TestAHandlerWithoutAPartitionCanLeave(t *testing.T) {
 	m.renew(Receive(t, m.beats), listing(`"follow"`))
 	m.expect(1, "DELETE").reply(200, "{}")
 	Is(t, Receive(t, left), nil)
+}
+
+func TestACloseReturnsLateItemsWhileItsLeaseLasts(t *testing.T) {
+	m := newMock(t, 1)
+	// Only the lease, by the mock's clock, may limit the close.
+	m.client.config.SessionTimeout = 0
+	go NewQueue(m.Session, Queues, "q").Take(background)
+	take := m.expect(1, "take")
+	ctx, cancel := context.WithCancel(background)
+	go func() { m.Close(); cancel() }()
+	Eventually(t, "the wait of the close", func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return len(m.tenures) > 0
+	})
+	take.reply(202, `{"wait":1}`)
+	e := Receive(t, m.others)
+	for e.number == "" {
+		e = Receive(t, m.others)
+	}
+	e.reply(200, `{"cancelled":false}`)
+	for e = Receive(t, m.others); e.number == ""; e = Receive(t, m.others) {
+		e.respond(200, `{"reply":{"deliveries":[{"token":9,"guard":"a"}]}}`, "Folkmoot-Wait-Ended", "true")
+	}
+	Equal(t, e.body, `{"argument":{"guard":"a","token":9},"operation":"return"}`)
+	Is(t, m.Err(), nil)
+	m.pass(m.timeout)
+	Receive(t, ctx.Done())
 }

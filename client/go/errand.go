@@ -2,8 +2,6 @@ package folkmoot
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
 )
 
@@ -82,14 +80,21 @@ func (b *backlog) begin() func() {
 	return end
 }
 
+// ends returns the ends of the present work.
+func (b *backlog) ends() (ends []<-chan struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for work := range b.open {
+		ends = append(ends, work.Done())
+	}
+	return ends
+}
+
 // wait waits for the present work, but not for later work. It returns false if the context ends first.
 func (b *backlog) wait(ctx context.Context) bool {
-	b.mu.Lock()
-	open := slices.Collect(maps.Keys(b.open))
-	b.mu.Unlock()
-	for _, work := range open {
+	for _, end := range b.ends() {
 		select {
-		case <-work.Done():
+		case <-end:
 		case <-ctx.Done():
 			return false
 		}

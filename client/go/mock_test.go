@@ -149,7 +149,7 @@ func newMock(t *testing.T, servers int) *mock {
 	config.RequestTimeout, config.ConnectTimeout = Patience, Patience
 	client := Must(New(config))
 	client.now = func() instant { return instant{time.Duration(m.monotonic.Load()), time.Duration(m.wall.Load())} }
-	client.after = m.after
+	client.after, client.leastCopyPause = m.after, time.Hour
 	m.Session = Must(client.NewSession(background))
 	t.Cleanup(func() { m.CloseNow() })
 	return m

@@ -29,7 +29,7 @@ func (s *Session) fetch(caller context.Context, path string, isOutdated func(res
 	patience := s.patience(readPatience)
 	for server := s.currentLink().server; s.ctx.Err() == nil && deliver(ctx, s.readers, struct{}{}); {
 		attempt, cancel := s.at(ctx, server)
-		result := s.client.send(attempt, s.requests, server, request{method: "GET", path: path}, patience.next)
+		result := s.sendOrdinary(attempt, server, request{method: "GET", path: path}, patience.next)
 		cancel()
 		<-s.readers
 		if result.err == nil || !result.err.Retryable && result.status != 0 {

@@ -60,6 +60,9 @@ type Session struct {
 	// readers has a value for each short read in flight.
 	readers chan struct{}
 	waits   waitList
+	pace    pace
+	// copiedPolls has a value for each poll that can have copies.
+	copiedPolls chan struct{}
 
 	// number is the next write's. A writer takes it out of the channel until its outcome is certain.
 	number            chan uint64
@@ -107,7 +110,7 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 		finished: make(chan struct{}), number: make(chan uint64, 1), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(),
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{}, owners: map[*Owner]struct{}{},
-		readers: make(chan struct{}, readsAtOnce), repeats: map[Guard]int{},
+		readers: make(chan struct{}, readsAtOnce), copiedPolls: make(chan struct{}, copiedPollsAtOnce), repeats: map[Guard]int{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
@@ -176,6 +179,7 @@ func (s *Session) open(caller context.Context) *Error {
 		if err == nil {
 			s.id, s.header, s.timeout = opened.ID, opened.Session, millis(opened.Timeout)
 			s.until = opened.from(sent)
+			s.pace.record(result)
 			s.number <- opened.Number
 			s.moveTo(server)
 			if !s.spawn(func() { s.keepAlive(sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) || !s.spawn(s.returnHome) {
@@ -352,7 +356,7 @@ func (s *Session) attempt(caller context.Context, r request, patience time.Durat
 	ctx, cancel := either(link.ctx, caller)
 	defer cancel()
 	r.session = s.header
-	result := s.client.send(ctx, s.requests, link.server, r, patience)
+	result := s.sendOrdinary(ctx, link.server, r, patience)
 	if result.err == nil || result.isReply() {
 		s.slowLinks.Store(0)
 	} else if result.isServerFailure() && ctx.Err() == nil {

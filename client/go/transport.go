@@ -39,6 +39,10 @@ type request struct {
 	commentAfter time.Duration
 	// onReply can be nil. It gets a write's reply before the next write is sent, and the result of its wait.
 	onReply func(response)
+	// onSuccess can be nil. It is called before the body of a successful response is read.
+	onSuccess func()
+	// mayBlock is true if a healthy server can keep the request waiting.
+	mayBlock bool
 }
 
 type response struct {
@@ -48,6 +52,9 @@ type response struct {
 	body   []byte
 	// isSent is false if the request cannot have reached a server.
 	isSent bool
+	// isCopied is true if the request was sent several times. took is the time of the copy that was answered.
+	isCopied bool
+	took     time.Duration
 	// isAbandoned is true if the caller of a write has given up before its result.
 	isAbandoned bool
 	err         *Error
@@ -152,6 +159,9 @@ func (c *Client) send(ctx context.Context, via *http.Transport, server int, r re
 		return result
 	}
 	defer body.Close()
+	if r.onSuccess != nil {
+		r.onSuccess()
+	}
 	var err error
 	if result.body, err = io.ReadAll(body); err != nil {
 		return response{isSent: true, err: unreachable(c.config.Endpoints[server], err)}

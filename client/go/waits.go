@@ -51,7 +51,7 @@ func (l *waitList) checkPause() time.Duration {
 }
 
 // poll returns the result of a wait, or false if the context ends first.
-func (s *Session) poll(ctx context.Context, path string) (response, bool) {
+func (s *Session) poll(ctx context.Context, path string, isCancelled bool) (response, bool) {
 	place := s.waits.enter()
 	defer s.waits.leave(place)
 	var pause backoff
@@ -63,7 +63,7 @@ func (s *Session) poll(ctx context.Context, path string) (response, bool) {
 		if ctx.Err() != nil {
 			return response{err: s.interrupted(ctx, nil)}, false
 		}
-		switch result := s.askForResult(ctx, path, place, patience.next); {
+		switch result := s.askForResult(ctx, path, place, isCancelled, patience.next); {
 		case result.isReply():
 			return result, true
 		case result.status == http.StatusAccepted:
@@ -83,7 +83,7 @@ func (s *Session) poll(ctx context.Context, path string) (response, bool) {
 	}
 }
 
-func (s *Session) askForResult(ctx context.Context, path string, place chan struct{}, patience time.Duration) response {
+func (s *Session) askForResult(ctx context.Context, path string, place chan struct{}, isCancelled bool, patience time.Duration) response {
 	var block time.Duration
 	select {
 	case <-place:
@@ -98,5 +98,6 @@ func (s *Session) askForResult(ctx context.Context, path string, place chan stru
 		defer func() { <-s.readers }()
 	}
 	r := request{method: "GET", path: fmt.Sprintf("%s?wait_ms=%d", path, block.Milliseconds())}
+	r.mayBlock = block > 0 && !isCancelled
 	return s.attempt(ctx, r, block+patience)
 }

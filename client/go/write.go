@@ -93,11 +93,11 @@ func (s *Session) execute(w *write, deliver func(response)) {
 	w.mu.Unlock()
 	w.isWaiting.raise()
 	path := fmt.Sprintf("/v1/session/waits/%d", waiting.Wait)
-	result, hasEnded := s.poll(w.wanted, path)
+	result, hasEnded := s.poll(w.wanted, path, false)
 	if !hasEnded {
 		// The wait can end with a grant before the cancellation arrives, so its result is still needed.
 		s.insist(s.ctx, newRequest("POST", path+"/cancel", object{}))
-		result, _ = s.poll(s.ctx, path)
+		result, _ = s.poll(s.ctx, path, true)
 	}
 	if w.onReply != nil {
 		w.onReply(result)
@@ -166,6 +166,8 @@ func (s *Session) exchange(w *write) response {
 		if result.err == nil {
 			result.err = ErrBadReply.because("the response lacks Folkmoot-Next-Request: check the proxy").unknown()
 		}
+		// The refusal of one copy does not show what has become of the others.
+		isUncertain = isUncertain || result.isCopied && result.isSent
 		switch err := result.err; {
 		case err.Code == ErrWrongNumber || err.Code == ErrNumberReused:
 			s.end(ErrSessionEnded.because("the session's writes are out of order: %s", err.Message))

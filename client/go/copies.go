@@ -1,0 +1,154 @@
+package folkmoot
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Behind a balancer, a copy of a request can overtake one whose server hangs.
+
+const (
+	// leastCopyPause is the shortest silence after which a read or a write is copied.
+	leastCopyPause = 100 * time.Millisecond
+	// largestCopy is the size of the largest body that is copied.
+	largestCopy = 16 << 10
+	// copiedPollsAtOnce limits the further connections of a session's waits.
+	copiedPollsAtOnce = 16
+	// suspicion is the time for which a server is assumed to hang after a copy has overtaken a request.
+	suspicion = 30 * time.Second
+)
+
+// pace is a session's knowledge of the servers' speed.
+type pace struct {
+	mu sync.Mutex
+	// latency is the time that the slowest of the recent responses has taken.
+	latency   time.Duration
+	overtaken time.Time
+}
+
+func (p *pace) record(result response) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !result.isInconclusive() {
+		p.latency = max(result.took, p.latency*3/4)
+	} else if result.isCopied {
+		// The copies have not helped, so all servers can be slow.
+		p.latency = min(max(2*p.latency, leastCopyPause), writePatience)
+	}
+}
+
+// pauses returns the silence before each copy.
+func (p *pace) pauses(least time.Duration) []time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	first := max(3*p.latency, least)
+	return []time.Duration{first, first, 2 * first, 4 * first}
+}
+
+func (p *pace) suspect() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.overtaken = time.Now()
+}
+
+func (p *pace) isSuspicious() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.overtaken) < suspicion
+}
+
+// sendVital sends an opening, a heartbeat or a close. Its copies do not yield to an overload, because two
+// silent attempts in a row would cost the lease.
+func (s *Session) sendVital(ctx context.Context, server int, patience time.Duration, variants ...request) response {
+	pauses := slices.Repeat([]time.Duration{patience / balancedAttempts}, balancedAttempts-1)
+	return s.sendCopies(ctx, s.heartbeats, server, patience, pauses, variants...)
+}
+
+// sendOrdinary sends a read, a write or a poll, and copies it after a few usual round trips.
+func (s *Session) sendOrdinary(ctx context.Context, server int, r request, patience time.Duration) response {
+	pauses := s.pace.pauses(s.client.leastCopyPause)
+	if !r.mayBlock && len(r.body) <= largestCopy {
+		result := s.sendCopies(ctx, s.requests, server, patience, pauses, r)
+		if ctx.Err() == nil {
+			s.pace.record(result)
+		}
+		return result
+	}
+	// The silence of a poll is normal, so only other requests show that a server hangs.
+	if r.mayBlock && s.pace.isSuspicious() {
+		select {
+		case s.copiedPolls <- struct{}{}:
+			defer func() { <-s.copiedPolls }()
+			return s.sendCopies(ctx, s.requests, server, patience, pauses[:2], r)
+		default:
+		}
+	}
+	return s.client.send(ctx, s.requests, server, r, patience)
+}
+
+// sendCopies sends a request. Behind a balancer, it sends a copy after each pause, with the variants in turn.
+// It returns one response, and discards the later ones, such as ErrWrongNumber for a write that was overtaken.
+func (s *Session) sendCopies(
+	ctx context.Context, via *http.Transport, server int, patience time.Duration, pauses []time.Duration, variants ...request,
+) response {
+	if !s.client.mayBeBalanced() {
+		return s.client.send(ctx, via, server, variants[0], patience)
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, errSilence)
+	defer cancel()
+	results := make(chan response, 1+len(pauses))
+	var isArriving atomic.Bool
+	send := func(index int) {
+		r, began := variants[index%len(variants)], time.Now()
+		// A copy would only slow a large response down.
+		if r.method == "GET" {
+			r.onSuccess = func() { isArriving.Store(true) }
+		}
+		result := s.client.send(ctx, via, server, r, patience)
+		result.took, result.isCopied = time.Since(began), index > 0
+		results <- result
+	}
+	var last response
+	isSent := false
+	for due, sent, failed := time.After(0), 0, 0; ; {
+		select {
+		case <-due:
+			if isArriving.Load() {
+				continue
+			}
+			go send(sent)
+			if sent < len(pauses) {
+				due = time.After(pauses[sent])
+			}
+			sent++
+		case result := <-results:
+			if !result.isInconclusive() {
+				// The copies of a poll all get its result at the same time.
+				if result.isCopied && !variants[0].mayBlock {
+					s.pace.suspect()
+				}
+				result.isCopied = sent > 1
+				return result
+			}
+			if isSent = isSent || result.isSent; last.status == 0 {
+				last = result
+			}
+			if failed++; failed == sent {
+				last.isCopied, last.isSent = sent > 1, isSent
+				return last
+			}
+		}
+	}
+}
+
+// isInconclusive reports whether another copy of the request can do better.
+func (r response) isInconclusive() bool {
+	// A copy can exceed a limit that an earlier one has passed.
+	isLimited := r.status == http.StatusTooManyRequests && !r.isReply()
+	// ErrNotRenewed is the leader's decision, and can name revoked grants.
+	return isLimited || r.isServerFailure() && r.err.Code != ErrNotRenewed
+}
