@@ -159,6 +159,8 @@ def test_the_ways_to_connect(
         folkmoot.connect()
     with pytest.raises(folkmoot.ConfigurationError, match="HOST:PORT"):
         folkmoot.connect("no port", **files)
+    with pytest.raises(folkmoot.ConfigurationError, match="has a scheme"):
+        folkmoot.connect([f"http://{endpoint}"], **files)
     with pytest.raises(folkmoot.ConfigurationError, match="token"):
         folkmoot.connect(context=context, token="not a token")
     with pytest.raises(folkmoot.Refused, match="timeout"):

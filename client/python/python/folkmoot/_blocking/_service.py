@@ -94,7 +94,7 @@ def run(
         reason = _run_once(work, session, shutdown)
         if reason is None or shutdown.is_set() or _connections.exiting:
             return
-        _log.warning("running the work again with a new session: %s", reason)
+        _log.warning("continuing with a new session: %s", reason)
         if time.monotonic() - began >= _STEADY:
             pause = _PAUSE_FIRST
 

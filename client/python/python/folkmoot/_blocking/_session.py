@@ -12,7 +12,14 @@ from typing import Any, Literal, TypeVar
 
 from folkmoot import _connections, _native, codes
 from folkmoot._values import Guard, Node, SessionState, Stat, Written, expected, to_bytes, to_json
-from folkmoot.errors import FolkmootError, NodeExists, NoNode, NoParent, OutcomeUnknown
+from folkmoot.errors import (
+    ConfigurationError,
+    FolkmootError,
+    NodeExists,
+    NoNode,
+    NoParent,
+    OutcomeUnknown,
+)
 
 from ._base import Scoped, Stream, wait
 from ._grants import Election, Grant, GrantRequest, Lock, Semaphore, name_at
@@ -61,12 +68,19 @@ def connect(
     environment = os.environ if context is None else {}
     if endpoints is None:
         endpoints = environment.get("FOLKMOOT_ENDPOINTS", "")
+    if not isinstance(endpoints, str):
+        endpoints = ",".join(endpoints)
+    if "://" in endpoints:
+        raise ConfigurationError(
+            f"an endpoint in {endpoints!r} has a scheme, but this client does not use HTTP: "
+            "write HOST:PORT with the port for native clients"
+        )
     settings: dict[str, object] = {
         name: value or environment.get(f"FOLKMOOT_{name.upper()}") or None
         for name, value in given.items()
     }
     settings.update(
-        endpoints=endpoints if isinstance(endpoints, str) else ",".join(endpoints),
+        endpoints=endpoints,
         token=token,
         environment=context is None,
         learn_servers=learn_servers,
