@@ -61,7 +61,7 @@ impl Barrier {
             let operation = leave_of(&mount, &parse(&reply).ok()?);
             Some(FollowUp {
                 after: std::time::Duration::ZERO,
-                on_abandoned: release_again(operation.clone(), None),
+                on_abandoned: release_again(operation.clone(), ()),
                 operation,
             })
         });
@@ -106,7 +106,7 @@ impl Participant {
     pub async fn leave(mut self) -> Result<(), CallError> {
         let Barrier { session, mount, .. } = &self.barrier;
         let leave = invoke(mount, "leave", json(&self.entered));
-        let in_background = (leave_of(mount, &self.entered), None);
+        let in_background = (leave_of(mount, &self.entered), ());
         release(session, leave, in_background, &mut self.left).await
     }
 }
@@ -118,7 +118,7 @@ impl Drop for Participant {
         }
         let operation = leave_of(&self.barrier.mount, &self.entered);
         let command = Command::Request {
-            pending: PendingRequest::detached(release_again(operation.clone(), None)),
+            pending: PendingRequest::detached(release_again(operation.clone(), ())),
             operation,
             guards: Vec::new(),
         };

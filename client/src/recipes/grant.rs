@@ -248,7 +248,10 @@ impl GrantRequest {
             let reply = self.ask(millis, &turn).await?.reply().await?;
             let mut held = GrantGuard::in_turn(&self.session, &self.mount, &reply, turn.clone())?;
             let guard = held.guard();
-            held.is_repeat |= ends.include(&guard);
+            held.is_repeat |= match ends.include(&guard) {
+                Some(has_ended) => has_ended,
+                None => self.has_ended(&guard).await?,
+            };
             if !held.is_repeat || self.is_counted(&guard).await? {
                 held.is_repeat = false;
                 return Ok(held);
@@ -267,6 +270,14 @@ impl GrantRequest {
                 return Err(already_held(&guard));
             }
             wait = left();
+        }
+    }
+
+    async fn has_ended(&self, guard: &Guard) -> Result<bool, CallError> {
+        match self.session.exists(&guard.path).await {
+            Ok(stat) => Ok(stat.is_none_or(|stat| stat.czxid != guard.token)),
+            Err(ReadError::NoResponse(unanswered)) => Err(unanswered.into()),
+            Err(_) => Ok(false),
         }
     }
 
@@ -297,9 +308,8 @@ impl GrantRequest {
                 return None;
             };
             let grant: Grant = parse(&reply).ok()?;
-            if holders.defer_release(&grant.guard(&mount)) {
-                return None;
-            }
+            let guard = grant.guard(&mount);
+            let turn = (turn, holders.release_unused(&guard)?);
             let operation = release_of(&mount, &grant);
             Some(FollowUp {
                 after: Duration::ZERO,
@@ -364,7 +374,7 @@ pub(crate) fn pause_before_repeat(error: &CallError) -> Option<Duration> {
 /// Returns the follow-up to a release whose caller has given up: another release, if the first one
 /// failed temporarily. The turn lasts until the grant is released. Otherwise, a late release could
 /// end the next grant, which can have the same token.
-pub(crate) fn release_again(operation: Operation, turn: Turn) -> OnAbandoned {
+pub(crate) fn release_again(operation: Operation, turn: impl Send + 'static) -> OnAbandoned {
     Box::new(move |result| {
         let error = result.map_err(CallError::from).err();
         let Some(after) = error.as_ref().and_then(pause_before_repeat) else {
@@ -385,7 +395,7 @@ pub(crate) fn release_again(operation: Operation, turn: Turn) -> OnAbandoned {
 pub(crate) async fn release(
     session: &Session,
     operation: Operation,
-    in_background: (Operation, Turn),
+    in_background: (Operation, impl Clone + Send + Sync + 'static),
     released: &mut bool,
 ) -> Result<(), CallError> {
     // Otherwise, the release would fail once another grant of this session has ended.

@@ -1,5 +1,6 @@
 //! A grant while the program holds it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_client_core::{LeaseView, SessionState, grant_lease};
@@ -7,6 +8,7 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Guard, Operation};
 use tokio::sync::watch;
 
+use super::holders::Releasing;
 use super::{Grant, GrantError, Turn, release, release_again, release_of};
 use crate::error::CallError;
 use crate::plugins::call::parse;
@@ -191,7 +193,8 @@ impl GrantGuard {
     pub async fn release(mut self) -> Result<(), GrantError> {
         self.forget();
         let operation = self.release.clone();
-        let in_background = (operation.clone(), self.turn.clone());
+        let releasing = self.session.holders().releasing(&self.guard);
+        let in_background = (operation.clone(), (self.turn.clone(), releasing));
         let released = &mut self.released;
         match release(&self.session, operation, in_background, released).await {
             Err(CallError::Rejected { code, .. }) if code == "not-holder" => {
@@ -202,9 +205,12 @@ impl GrantGuard {
         }
     }
 
-    fn release_in_background(&self) {
+    fn release_in_background(&self, releasing: &Arc<Releasing>) {
         let operation = self.release.clone();
-        let on_abandoned = release_again(operation.clone(), self.turn.clone());
+        let on_abandoned = release_again(
+            operation.clone(),
+            (self.turn.clone(), Arc::clone(releasing)),
+        );
         let command = Command::Request {
             operation,
             guards: Vec::new(),
@@ -218,14 +224,15 @@ impl GrantGuard {
 impl Drop for GrantGuard {
     fn drop(&mut self) {
         let holders = self.session.holders();
+        let releasing = holders.releasing(&self.guard);
         if !self.released {
             self.forget();
             if self.is_repeat {
-                holders.defer_release(&self.guard);
+                holders.release_unused(&self.guard);
             } else {
-                self.release_in_background();
+                self.release_in_background(&releasing);
             }
         }
-        holders.remove(&self.guard, || self.release_in_background());
+        holders.remove(&self.guard, || self.release_in_background(&releasing));
     }
 }

@@ -8,7 +8,7 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::Guard;
 use tokio::sync::broadcast::{self, error::TryRecvError};
 
-/// The number of ended grants that a request can look back on. A plugin repeats a grant without a wait.
+/// The number of ended grants that a request can look back on.
 const ENDS_KEPT: usize = 64;
 
 #[derive(Clone, Debug, Default)]
@@ -17,7 +17,32 @@ pub(crate) struct Holders(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     grants: BTreeMap<(Zxid, String), Held>,
+    /// The number of [`Releasing`] for each grant.
+    releasing: BTreeMap<(Zxid, String), usize>,
     ends: Option<broadcast::Sender<Guard>>,
+}
+
+/// Exists while a release is on its way, or waits to be repeated.
+#[derive(Debug)]
+pub(super) struct Releasing(Holders, Guard);
+
+impl Drop for Releasing {
+    fn drop(&mut self) {
+        let (mut state, key) = (self.0.state(), key(&self.1));
+        if let Some(count @ 2..) = state.releasing.remove(&key) {
+            state.releasing.insert(key, count - 1);
+        }
+        state.announce_end(&self.1);
+    }
+}
+
+impl State {
+    fn announce_end(&self, guard: &Guard) {
+        if let Some(ends) = &self.ends {
+            // This fails only if no request is in progress.
+            let _ = ends.send(guard.clone());
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -28,22 +53,28 @@ struct Held {
 }
 
 impl Holders {
-    /// Records a guard, and returns whether the grant has another one.
+    /// Records a guard, and returns whether the grant has another one, or is being released.
     pub(super) fn add(&self, guard: &Guard) -> bool {
         let mut state = self.state();
         let held = state.grants.entry(key(guard)).or_default();
         held.guards += 1;
-        held.guards > 1
+        held.guards > 1 || state.releasing.contains_key(&key(guard))
     }
 
-    /// Leaves the release of a reply to the last guard. Returns false if there is no guard.
-    pub(super) fn defer_release(&self, guard: &Guard) -> bool {
+    pub(super) fn releasing(&self, guard: &Guard) -> Arc<Releasing> {
+        *self.state().releasing.entry(key(guard)).or_default() += 1;
+        Arc::new(Releasing(self.clone(), guard.clone()))
+    }
+
+    /// Begins the release of a reply that no caller got, or leaves it to the grant's last guard.
+    pub(super) fn release_unused(&self, guard: &Guard) -> Option<Arc<Releasing>> {
         let mut state = self.state();
-        let Some(held) = state.grants.get_mut(&key(guard)) else {
-            return false;
-        };
-        held.unused += 1;
-        true
+        if let Some(held) = state.grants.get_mut(&key(guard)) {
+            held.unused += 1;
+            return None;
+        }
+        *state.releasing.entry(key(guard)).or_default() += 1;
+        Some(Arc::new(Releasing(self.clone(), guard.clone())))
     }
 
     /// Removes a guard. The last one sends the deferred releases, before any request that follows.
@@ -56,10 +87,7 @@ impl Holders {
         if held.guards == 0 {
             (0..held.unused).for_each(|_| release());
             state.grants.remove(&key(guard));
-            if let Some(ends) = &state.ends {
-                // This fails only if no request is in progress.
-                let _ = ends.send(guard.clone());
-            }
+            state.announce_end(guard);
         }
     }
 
@@ -90,16 +118,18 @@ fn key(guard: &Guard) -> (Zxid, String) {
     (guard.token, guard.path.clone())
 }
 
-/// The grants that have lost their last guard since this was created.
+/// The grants that were released, or have lost their last guard, since this was created.
 pub(super) struct Ends(broadcast::Receiver<Guard>);
 
 impl Ends {
-    pub(super) fn include(mut self, guard: &Guard) -> bool {
+    /// Returns none if too many grants have ended to tell.
+    pub(super) fn include(mut self, guard: &Guard) -> Option<bool> {
         loop {
             match self.0.try_recv() {
-                Ok(ended) if ended == *guard => return true,
-                Ok(_) | Err(TryRecvError::Lagged(_)) => {}
-                Err(_) => return false,
+                Ok(ended) if ended == *guard => return Some(true),
+                Ok(_) => {}
+                Err(TryRecvError::Lagged(_)) => return None,
+                Err(_) => return Some(false),
             }
         }
     }

@@ -432,3 +432,44 @@ async fn a_grant_that_is_released_before_its_repeat_arrives_is_asked_for_again()
     serve(&mut inbox, "acquire", granted(11)).await;
     assert_eq!(second.await.unwrap().unwrap().token(), Zxid(11));
 }
+
+#[tokio::test]
+async fn a_retry_does_not_take_the_grant_that_its_abandoned_attempt_releases() {
+    let (session, mut inbox) = unattended(None);
+    let plain = plain(&session);
+    let mut abandoned = Box::pin(plain.acquire());
+    begin(&mut abandoned).await;
+    let (_, first) = request(&mut inbox).await;
+    drop(abandoned);
+    assert!(matches!(next(&mut inbox).await, Command::Cancel { .. }));
+    let (guard, ()) = tokio::join!(plain.acquire(), async {
+        let _release = first.answer(granted(9)).expect("a release");
+        serve(&mut inbox, "acquire", granted(9)).await;
+        show_count(&mut inbox, "").await;
+        serve(&mut inbox, "release", released()).await;
+        serve(&mut inbox, "acquire", granted(11)).await;
+    });
+    assert_eq!(guard.unwrap().token(), Zxid(11));
+}
+
+#[tokio::test]
+async fn a_request_that_has_missed_many_ends_reads_whether_its_grant_exists() {
+    let (session, mut inbox) = unattended(None);
+    let plain = plain(&session);
+    let (guard, ()) = tokio::join!(plain.acquire(), async {
+        let (_, acquire) = request(&mut inbox).await;
+        for token in (9..200).map(Zxid) {
+            let path = "/locks/holders/l".to_owned();
+            drop(session.holders().releasing(&Guard { path, token }));
+        }
+        acquire.answer(granted(9));
+        let Command::Read { answer, .. } = next(&mut inbox).await else {
+            panic!("not a read");
+        };
+        let _ = answer.0.send(Ok((Zxid(10), ReadOutcome::Exists(None))));
+        show_count(&mut inbox, "").await;
+        serve(&mut inbox, "release", released()).await;
+        serve(&mut inbox, "acquire", granted(300)).await;
+    });
+    assert_eq!(guard.unwrap().token(), Zxid(300));
+}

@@ -38,7 +38,7 @@ impl Driver {
             } else if event == GrantEvent::Release {
                 let release = following.release.clone();
                 let id = self.core.submit(release.clone(), Vec::new());
-                let pending = PendingRequest::detached(release_again(release, None));
+                let pending = PendingRequest::detached(release_again(release, ()));
                 self.pending.insert(id, pending);
             }
         }
