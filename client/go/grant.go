@@ -126,6 +126,10 @@ func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
 	g := &Grant{session: s, claim: c, receipt: granted.receipt, isNested: otherTurn != nil}
 	result.decodeReply(&g.reply)
 	if err := g.begin(ctx, asked, granted.Duration); err == errReleased {
+		// Asking at once would raise the count as fast as the last holder lowers it.
+		if err := s.awaitHolder(ctx, claim{takesTurns: true}, late.guardAt(c.mount), otherTurn); err != nil {
+			return nil, err
+		}
 		return s.hold(ctx, c)
 	} else if err != nil {
 		s.spawn(func() { giveBack(result) })
@@ -195,7 +199,7 @@ func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *
 		if outer == nil {
 			return errReleased
 		}
-		g.claim.settled = outer.claim.settled
+		g.claim.givenUp, g.claim.settled = outer.claim.givenUp, outer.claim.settled
 	}
 	g.tenure = s.holdLocked(g.receipt.guardAt(g.claim.mount), s.until)
 	s.grants = append(s.grants, g)
@@ -245,7 +249,9 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 	s.grants = slices.DeleteFunc(s.grants, func(other *Grant) bool { return other == g })
 	isLast := s.holderLocked(g.guard) == nil
 	s.mu.Unlock()
-	call(g.claim.givenUp)
+	if isLast {
+		call(g.claim.givenUp)
+	}
 	return func() *Error {
 		var err *Error
 		if isLast {

@@ -327,3 +327,24 @@ func TestAReentrantLockEndsWithItsLastHolder(t *testing.T) {
 	Is(t, inner.Release(ctx), nil)
 	Is(t, errorOf(other.TryAcquire(ctx)), nil)
 }
+
+func TestGoroutinesThatShareAReentrantLockAllGetIt(t *testing.T) {
+	server(t).Run(t, "mount", "add", "/nested", "lock", "--config", `{"reentrant":true}`)
+	s, name := server(t).Session(t), map[string]string{"name": "a"}
+	var all []func(*testing.T) (int, error)
+	for range 6 {
+		all = append(all, Async(func() (rounds int, err error) {
+			for ; rounds < 10 && err == nil; rounds++ {
+				var held *Grant
+				if held, err = s.Hold(ctx, "/nested", name); err == nil {
+					err = held.Release(ctx)
+				}
+			}
+			return rounds, err
+		}))
+	}
+	for _, result := range all {
+		Equal(t, Must(result(t)), 10)
+	}
+	Is(t, errorOf(NewLock(server(t).Session(t), "/nested", "a").TryAcquire(ctx)), nil)
+}
