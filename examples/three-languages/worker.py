@@ -13,7 +13,8 @@ def say(id: str, text: str) -> None:
 
 
 class Worker(folkmoot.PartitionHandler):
-    def __init__(self, session: folkmoot.Session, id: str) -> None:
+    def __init__(self, session: folkmoot.Session, id: str, settings: folkmoot.Cache) -> None:
+        self.settings = settings
         self.session = session
         self.id = id
 
@@ -22,8 +23,10 @@ class Worker(folkmoot.PartitionHandler):
         # The cluster refuses this write if the partition has moved in the meantime.
         fenced = self.session.guarded_by(partition.guard)
         entry = f"{self.id} {partition.id} {partition.token}"
+        node = self.settings.get("/settings/prefix")
+        prefix = node.data.decode() if node else "entry-"
         try:
-            fenced.create("/handovers/entry-", entry, sequential=True)
+            fenced.create(f"/handovers/{prefix}", entry, sequential=True)
         except folkmoot.FolkmootError as error:
             print(f"{self.id}: cannot record partition {partition.id}: {error}", file=sys.stderr)
 
@@ -38,7 +41,7 @@ def main(id: str, timeout: float) -> None:
     def work(session: folkmoot.Session, _: folkmoot.Stop) -> None:
         with (
             session.group("workers").join(id, f"{id}.example:9000") as member,
-            member.partitions(Worker(session, id)) as owner,
+            member.partitions(Worker(session, id, settings)) as owner,
         ):
             owner.wait_ended()
 
@@ -49,7 +52,8 @@ def main(id: str, timeout: float) -> None:
 
     signal.signal(signal.SIGINT, shut_down)
     signal.signal(signal.SIGTERM, shut_down)
-    folkmoot.run(work, session_timeout=timeout)
+    with folkmoot.cache("/settings") as settings:
+        folkmoot.run(work, session_timeout=timeout)
 
 
 if __name__ == "__main__":

@@ -52,18 +52,23 @@ func run(arguments []string) error {
 		return err
 	}
 	defer client.Close()
+	settings, err := client.Cache(ctx, "/settings")
+	if err != nil {
+		return err
+	}
+	defer settings.Close()
 	return client.Run(ctx, func(ctx context.Context, session *folkmoot.Session) error {
-		return work(ctx, session, id)
+		return work(ctx, session, settings, id)
 	})
 }
 
 // work owns partitions for as long as one session lasts.
-func work(ctx context.Context, session *folkmoot.Session, id string) error {
+func work(ctx context.Context, session *folkmoot.Session, settings *folkmoot.Cache, id string) error {
 	me, err := folkmoot.NewGroup(session, "workers").Join(ctx, id, folkmoot.MemberSpec{Address: id + ".example:9000"})
 	if err != nil {
 		return err
 	}
-	owner, err := me.Own(ctx, folkmoot.Handler{Serve: func(p *folkmoot.Partition) { serve(session, id, p) }})
+	owner, err := me.Own(ctx, folkmoot.Handler{Serve: func(p *folkmoot.Partition) { serve(session, settings, id, p) }})
 	if err != nil {
 		return err
 	}
@@ -77,11 +82,15 @@ func work(ctx context.Context, session *folkmoot.Session, id string) error {
 }
 
 // serve runs while the worker owns a partition. The next owner begins when it has returned.
-func serve(session *folkmoot.Session, id string, partition *folkmoot.Partition) {
+func serve(session *folkmoot.Session, settings *folkmoot.Cache, id string, partition *folkmoot.Partition) {
 	fmt.Println(id, "assigned", partition.ID, partition.Token())
 	entry := fmt.Appendf(nil, "%s %d %d", id, partition.ID, partition.Token())
+	prefix := "entry-"
+	if node, exists := settings.Get("/settings/prefix"); exists {
+		prefix = string(node.Data)
+	}
 	// The guard refuses the write if another worker has become the owner in the meantime.
-	_, err := session.Create(partition.Lease(), "/handovers/entry-", entry,
+	_, err := session.Create(partition.Lease(), "/handovers/"+prefix, entry,
 		folkmoot.WithSequential(), folkmoot.WithGuard(partition.Guard()))
 	if err != nil {
 		log.Println(id, "cannot record its partition:", err)

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use folkmoot_client::{
-    Client, ClientConfig, Grant, Group, MemberSpec, NodeKind, PartitionHandler, PartitionId,
+    Cache, Client, ClientConfig, Grant, Group, MemberSpec, NodeKind, PartitionHandler, PartitionId,
     ServiceError, Session, Stop,
 };
 use tokio::signal::unix::{SignalKind, signal};
@@ -12,6 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 struct Worker {
     id: String,
     session: Session,
+    settings: Cache,
 }
 
 impl PartitionHandler for Worker {
@@ -22,7 +23,12 @@ impl PartitionHandler for Worker {
         let as_owner = self.session.guarded_by(grant.guard());
         let entry = format!("{id} {partition} {token}");
         let kind = NodeKind::PERSISTENT_SEQUENTIAL;
-        if let Err(error) = as_owner.create("/handovers/entry-", entry, kind).await {
+        let prefix = self.settings.get("/settings/prefix");
+        let prefix = prefix
+            .as_ref()
+            .map_or("entry-".into(), |node| String::from_utf8_lossy(&node.data));
+        let path = format!("/handovers/{prefix}");
+        if let Err(error) = as_owner.create(&path, entry, kind).await {
             eprintln!("{id} cannot record partition {partition}: {error}");
         }
     }
@@ -37,12 +43,18 @@ impl PartitionHandler for Worker {
 }
 
 /// Owns partitions for as long as one session lasts.
-async fn work(id: &str, session: Session, stop: Stop) -> Result<(), ServiceError> {
+async fn work(
+    id: &str,
+    settings: &Cache,
+    session: Session,
+    stop: Stop,
+) -> Result<(), ServiceError> {
     let spec = MemberSpec::at(format!("{id}.example:9000"));
     let me = Group::new(&session, "workers").join(id, spec).await?;
     let worker = Worker {
         id: id.to_owned(),
         session: session.clone(),
+        settings: settings.clone(),
     };
     let owner = me.partitions(worker).await?;
     tokio::select! {
@@ -55,6 +67,9 @@ async fn work(id: &str, session: Session, stop: Stop) -> Result<(), ServiceError
 }
 
 async fn run(id: &str, timeout: Duration) -> Result<(), ServiceError> {
+    let config = ClientConfig::from_environment()?.session_timeout(timeout);
+    let client = Client::connect(config).await?;
+    let settings = client.cache("/settings").await?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let shutdown = async {
@@ -64,10 +79,8 @@ async fn run(id: &str, timeout: Duration) -> Result<(), ServiceError> {
         }
         println!("{id} stopping");
     };
-    let config = ClientConfig::from_environment()?.session_timeout(timeout);
-    let client = Client::connect(config).await?;
     client
-        .run(shutdown, |session, stop| work(id, session, stop))
+        .run(shutdown, |session, stop| work(id, &settings, session, stop))
         .await
 }
 

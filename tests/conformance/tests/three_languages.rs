@@ -66,6 +66,7 @@ async fn handovers(cluster: &Cluster) -> Vec<String> {
     let session = open_session(cluster).await;
     let mut entries = Vec::new();
     for name in session.children("/handovers").await.unwrap().names {
+        assert!(name.starts_with("gain-"), "{name} ignores the settings");
         let node = session.get(&format!("/handovers/{name}")).await.unwrap();
         entries.push(String::from_utf8(node.data).unwrap());
     }
@@ -96,6 +97,7 @@ fn workers_in_three_languages_share_a_map() {
             cli.run_ok(&command.split(' ').collect::<Vec<_>>());
         }
     }
+    cli.run_ok(&["put", "--parents", "/settings/prefix", "gain-"]);
 
     // All workers append to one file, which so has the order of their lines.
     let file = cluster.folder().join("workers.log");
