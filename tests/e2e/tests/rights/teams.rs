@@ -1,6 +1,6 @@
 //! Each team works in its own area with the usual commands, and nowhere else.
 
-use folkmoot_e2e::{Cli, Cluster, guest};
+use folkmoot_e2e::{Cli, Cluster, guest, wait_until};
 use serde_json::{Value, json};
 
 use super::{TEAMS, apply, denied, permitted, run, user};
@@ -60,8 +60,13 @@ fn a_team_installs_and_mounts_only_in_its_own_area() {
     );
     let own = json!(["/teams/shop/visits"]);
     assert_eq!(listed(&shop, "mount list", "path"), own);
-    let top = run(&shop, "plugin top --once").succeeded().stdout;
-    assert!(top.contains("visits") && !top.contains("private"), "{top}");
+    let top = || {
+        let top = run(&shop, "plugin top --once").succeeded().stdout;
+        assert!(!top.contains("private"), "{top}");
+        top
+    };
+    // The leader publishes its figures every 100 ms. Those with the last call have all calls.
+    wait_until("the team's own mount", || top().find("visits"), top);
 
     denied(
         &shop,
