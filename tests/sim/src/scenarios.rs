@@ -145,6 +145,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R38" => copies::members_that_restart_together_keep_their_replicas,
     "R38" => copies::no_restart_or_lag_costs_the_last_copy,
     "R41" => copies::owners_that_cannot_serve_lose_no_copy,
+    "R38" => copies::a_slow_member_loses_only_the_copies_that_another_one_takes,
     "R38" => copies::slow_members_keep_their_copies_until_a_healthy_one_joins,
     "R38" => copies::a_lagging_copy_outlasts_the_wait_for_its_owner,
     "R37" => replicas::frozen_partitions_are_repaired_and_drained_but_not_balanced,

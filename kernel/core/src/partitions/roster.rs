@@ -148,9 +148,10 @@ impl MemberCache {
         record.spec.frozen && present.len() >= replicas as usize && present.iter().all(stays)
     }
 
-    /// Returns whether a healthy member could get a replica of this partition. One that has returned and has
+    /// Reserves room for a partition on a healthy member, and returns false if there is none.
+    /// One that has returned and has
     /// nothing ready yet does not count: after a restart of all members, each would replace the others.
-    pub(super) fn has_spare(
+    pub(super) fn reserve_spare(
         &mut self,
         view: &impl View,
         record: &MapRecord,
@@ -179,17 +180,35 @@ impl MemberCache {
                 .map(|(member, _)| (*member, counts.room(*member)))
                 .collect();
             self.spare = Some(spare);
+            if self
+                .spare
+                .iter()
+                .flatten()
+                .any(|(_, room)| !room.is_empty())
+            {
+                // Earlier transactions have reserved room for those that wait for a plan.
+                let all = view.partitions(map).into_iter();
+                for waiting in all.filter_map(|it| view.partition(map, it)) {
+                    if waiting.assignment.replicas.is_empty() {
+                        self.reserve(waiting);
+                    }
+                }
+            }
         }
-        let Some(PartitionRecord {
+        view.partition(map, partition)
+            .is_some_and(|it| self.reserve(it))
+    }
+
+    fn reserve(
+        &mut self,
+        PartitionRecord {
             spec, assignment, ..
-        }) = view.partition(map, partition)
-        else {
-            return false;
-        };
+        }: &PartitionRecord,
+    ) -> bool {
         let pin = spec
             .pin
             .filter(|pin| self.facts.get(pin).is_some_and(MemberView::lives));
-        self.spare.iter().flatten().any(|(member, room)| {
+        let found = self.spare.iter_mut().flatten().find(|(member, room)| {
             replica_on(assignment, *member).is_none()
                 && pin.is_none_or(|pin| pin == *member)
                 && (spec.allowed.is_empty() || spec.allowed.contains(member))
@@ -198,7 +217,14 @@ impl MemberCache {
                     .iter()
                     .zip(room)
                     .all(|(weight, room)| weight <= room)
-        })
+        });
+        let Some((_, room)) = found else {
+            return false;
+        };
+        for (room, weight) in room.iter_mut().zip(&spec.weights) {
+            *room -= weight;
+        }
+        true
     }
 
     /// Returns the members that were looked up.

@@ -465,16 +465,19 @@ impl<V: View> Steps<'_, V> {
         }
         let now = self.stamp.log_time;
         let latest = now.plus_millis(self.map.config.prepare_timeout_ms);
-        if !self.roster.has_spare(self.view, self.map, self.partition) {
-            return Some(latest);
-        }
         let awaited = assignment.replicas.iter().filter_map(|replica| {
             let facts = self.facts(replica.member);
             facts
                 .offline_until
                 .filter(|_| facts.is_within_offline_delay(now))
         });
-        Some(awaited.max()?.min(latest))
+        if let Some(until) = awaited.max() {
+            return Some(until.min(latest));
+        }
+        let is_replaced = self
+            .roster
+            .reserve_spare(self.view, self.map, self.partition);
+        (!is_replaced).then_some(latest)
     }
 
     /// Returns the wait of a moving partition that has no owner and no ready replica.

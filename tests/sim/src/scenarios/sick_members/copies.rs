@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::replicas::{POLICIES, move_to, patient, roles, set_health, with_members};
 use super::*;
 
-const WORLDS: u64 = 150;
+const WORLDS: u64 = 300;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 /// The steps in which a member catches up at most, which is less than the prepare timeout.
 const SLOW_STEPS: u64 = 7;
@@ -236,4 +236,31 @@ pub(in super::super) fn a_lagging_copy_outlasts_the_wait_for_its_owner() -> Outc
     shards.pass(500)?;
     let is_as_before = shards.owners() == [owner] && shards.held(follower) == 1;
     expect(is_as_before, &shards, "the partition has moved")
+}
+
+/// The first partition is pinned, the second has an allow list, and there is room for one of the others.
+pub(in super::super) fn a_slow_member_loses_only_the_copies_that_another_one_takes() -> Outcome {
+    let mut shards = with_members(Policy::Kernel, 5, config(1), &["a"])?;
+    let pinned = PartitionChange {
+        pin: Some(Some("a".to_owned())),
+        ..PartitionChange::default()
+    };
+    let listed = PartitionChange {
+        allowed: Some(vec!["a".to_owned()]),
+        ..PartitionChange::default()
+    };
+    for (partition, change) in [(0, pinned), (1, listed)] {
+        let partitions = vec![PartitionId(partition)];
+        shards.operate(MapOperation::Change { partitions, change })?;
+    }
+    let spec = MemberSpec {
+        capacity: vec![1],
+        ..MemberSpec::at("b")
+    };
+    shards.join_as("b", Health::Well, spec)?;
+    shards.crash("a")?;
+    shards.join("a", Health::NeverReady)?;
+    shards.pass(3_500)?;
+    let is_right = shards.owners() == ["", "", "b", "", ""] && shards.held("a") == 4;
+    expect(is_right, &shards, "a last copy is dropped for nothing")
 }
