@@ -123,7 +123,7 @@ func (s *Session) exchange(w *write) response {
 	defer func() { s.number <- next }()
 
 	var pause backoff
-	// unserved is the refusal of a server whose release lacks the route, or of a proxy.
+	// unserved is the refusal of a server whose release lacks the route.
 	var unserved *Error
 	patience := s.patience(writePatience)
 	for isUncertain := false; ; s.sleep(s.ctx, pause.next(retryPause)) {
@@ -180,7 +180,7 @@ func (s *Session) exchange(w *write) response {
 		case !isUncertain || err.Code == ErrBadRequest || err.Code == ErrTooLarge:
 			// No attempt has consumed the number: every server refuses a malformed request.
 			return result
-		case err.Code == ErrNoRoute || err.Code == ErrBadReply && result.status/100 == 4:
+		case err.Code == ErrNoRoute:
 			unserved = err
 		}
 		w.mu.Lock()

@@ -191,3 +191,13 @@ func TestAWatchResumesAfterItsLastIdAndAsksAllServersForLostEvents(t *testing.T)
 	Equal(t, watch.Position(), 9)
 	Is(t, m.Err(), nil)
 }
+
+func TestAnUncertainWriteOutlastsTheRefusalOfAProxy(t *testing.T) {
+	m := newMock(t, 1)
+	m.answersBeats.Store(true)
+	result := m.acquire(background)
+	m.expect(1, "acquire").drop()
+	m.expect(1, "acquire").respond(404, "<html></html>")
+	m.expect(1, "acquire").reply(200, granted)
+	Equal(t, Must(result(t)).Token(), 9)
+}
