@@ -269,6 +269,11 @@ impl GrantRequest {
             } else if holders.contains(&guard) {
                 return Err(already_held(&guard));
             }
+            // While a release fails, each request would get the same grant, and add a release.
+            tokio::select! {
+                () = holders.released(&guard) => {}
+                unanswered = self.session.unreachable() => return Err(unanswered.into()),
+            }
             wait = left();
         }
     }

@@ -103,6 +103,14 @@ impl Holders {
         }
     }
 
+    /// Waits until no release of a grant is on its way.
+    pub(super) async fn released(&self, guard: &Guard) {
+        let mut ends = self.ends();
+        while self.state().releasing.contains_key(&key(guard)) {
+            let _ = ends.0.recv().await;
+        }
+    }
+
     pub(super) fn ends(&self) -> Ends {
         let mut state = self.state();
         let create = || broadcast::channel(ENDS_KEPT).0;

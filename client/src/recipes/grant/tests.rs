@@ -413,6 +413,8 @@ async fn a_lock_waits_for_a_holder_of_another_type() {
     for _ in 0..2 {
         serve(&mut inbox, "release", released()).await;
     }
+    assert!(inbox.try_recv().is_err(), "it overtakes the releases");
+    begin(&mut second).await;
     serve(&mut inbox, "acquire", granted(11)).await;
     assert_eq!(second.await.unwrap().token(), Zxid(11));
 }
@@ -443,10 +445,15 @@ async fn a_retry_does_not_take_the_grant_that_its_abandoned_attempt_releases() {
     drop(abandoned);
     assert!(matches!(next(&mut inbox).await, Command::Cancel { .. }));
     let (guard, ()) = tokio::join!(plain.acquire(), async {
-        let _release = first.answer(granted(9)).expect("a release");
+        let release = first.answer(granted(9)).expect("a release");
         serve(&mut inbox, "acquire", granted(9)).await;
         show_count(&mut inbox, "").await;
         serve(&mut inbox, "release", released()).await;
+        for _ in 0..3 {
+            tokio::task::yield_now().await;
+        }
+        assert!(inbox.try_recv().is_err(), "it overtakes the first release");
+        assert!((release.on_abandoned)(released()).is_none());
         serve(&mut inbox, "acquire", granted(11)).await;
     });
     assert_eq!(guard.unwrap().token(), Zxid(11));
