@@ -153,7 +153,8 @@ def test_lost_waits_for_a_thread(
     assert handler.calls[-3:] == ["revoked", "returns", "lost"]
 
 
-@pytest.mark.parametrize(("slow", "timeout"), [("assigned", 300), ("revoked", 3)])
+# A first partition takes up to a fifth of the timeout, and the leave must take far less than all.
+@pytest.mark.parametrize(("slow", "timeout"), [("assigned", 50), ("revoked", 3)])
 def test_a_leave_cancels_an_endless_task(
     session: Session, group: str, slow: str, timeout: float
 ) -> None:
@@ -182,7 +183,7 @@ def test_a_leave_cancels_an_endless_task(
                 await member.partitions(Recorder())
             owner = await member.partitions(Slow())
             await eventually(lambda: calls)
-            await asyncio.wait_for(member.leave(), PATIENCE / 2)
+            await asyncio.wait_for(member.leave(), 20)
             assert await owner.wait_ended(PATIENCE) and owner.owned() == []
 
     asyncio.run(main())
