@@ -40,14 +40,16 @@ pub(super) fn read_after_an_unknown_outcome(stage: &Stage) -> Verdict {
 
     client.proxy.requests(Traffic::HoldOlder(Instant::now()));
     let get = json!({"op": "get", "path": node});
-    let early = client.begin(get.clone());
+    let (begun, early) = (Instant::now(), client.begin(get.clone()));
     let early = client.reply(early)?;
+    let waited = begun.elapsed().as_millis();
     client.proxy.heal();
     let result = eventually("a session completes its writes", || {
         Ok(Some(stage.value(&node)).filter(|value| value == "written"))
     })?;
-    // The read can reach its own deadline while it waits.
-    let is_right = early["ok"]["data"] == result || early["error"]["retryable"] == true;
+    // The read can reach its own deadline while it waits, but must not fail before that.
+    let has_waited = early["error"]["retryable"] == true && waited >= limit * 9 / 10;
+    let is_right = early["ok"]["data"] == result || has_waited;
     ensure(RULE, is_right, early)?;
     same(RULE, given_time(|| client.ok(get))?["data"].take(), result)
 }
