@@ -228,7 +228,7 @@ impl Caller {
         Self(home)
     }
 
-    /// Lets the next request of a session choose its caller anew.
+    /// Forgets which caller serves a session, so that its next request selects one.
     pub(super) fn forget_home(&self, secret: SecretHash) {
         let key = self.home_key(secret);
         lock(&self.0.homes).remove(&key);

@@ -38,7 +38,7 @@ pub(super) fn life_of_a_follower(stage: &Stage) -> Verdict {
     };
     let (map, whole) = map_of_one(stage, config);
     let (mut first, mut next) = two_members(stage, false)?;
-    next.gets("a ready replica is told to follow", "follow", 0)?;
+    next.gets("a ready replica receives `follow`", "follow", 0)?;
     next.decline(whole, "unready")?;
     next.gets("a follower that lags prepares again", "prepare", 1)?;
     next.gets("a follower that has caught up follows again", "follow", 1)?;
@@ -46,7 +46,11 @@ pub(super) fn life_of_a_follower(stage: &Stage) -> Verdict {
     let before = first.count("follow")?;
     stage.must(map.move_to(whole, vec!["next".to_owned(), "first".to_owned()]));
     next.assigned()?;
-    first.gets("a former owner is told to keep following", "follow", before)?;
+    first.gets(
+        "a former owner that keeps its replica receives `follow`",
+        "follow",
+        before,
+    )?;
 
     stage.must(map.split(whole));
     let parts = stage.must(map.view()).partitions.into_iter();
