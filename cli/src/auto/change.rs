@@ -1,6 +1,5 @@
 //! Whether servers with `[auto]` can take a new configuration, with a restart of one after the other.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -29,12 +28,9 @@ pub(crate) async fn check_change(
     let next = next.instructions();
     let listed = present.map(listed).transpose()?.unwrap_or_default();
     let until = Instant::now() + ELECTION;
-    let judge = |status: &ClusterStatus| {
-        check_rollout((&listed, &next), &traces.lineage, &sightings(status))
-    };
     let mut status = admin.status().await?;
     loop {
-        let verdict = judge(&status);
+        let verdict = check_rollout((&listed, &next), &traces.lineage, &sightings(&status));
         // A new pod can lack its network for a moment. Servers that answer without a leader can be electing
         // one, also beside a stray cluster that has one.
         let is_final = match verdict {
@@ -45,11 +41,19 @@ pub(crate) async fn check_change(
             return describe(verdict, &status);
         }
         tokio::time::sleep(LOOK_EVERY).await;
-        let later = admin.status().await?;
-        // Silence does not undo an answer, and any sign that the cluster serves counts.
-        let is_whole = answering(&later).is_superset(&answering(&status));
-        if is_whole || judge(&later) == Err(Hazard::ReplacesServing) {
-            status = later;
+        let earlier = std::mem::replace(&mut status, admin.status().await?);
+        // Silence does not undo an answer, so the latest one of each server counts.
+        for answered in earlier
+            .endpoints
+            .into_iter()
+            .filter(|it| it.server().is_some())
+        {
+            let mut later = status.endpoints.iter_mut();
+            match later.find(|it| it.endpoint == answered.endpoint) {
+                Some(later) if later.server().is_some() => {}
+                Some(silent) => *silent = answered,
+                None => status.endpoints.push(answered),
+            }
         }
     }
 }
@@ -67,11 +71,6 @@ fn listed(path: &Path) -> Result<Vec<String>, Failure> {
         .transpose();
     let servers = servers.map_err(Failure::configuration)?.unwrap_or_default();
     Ok(servers.iter().map(Addresses::peer).collect())
-}
-
-fn answering(status: &ClusterStatus) -> BTreeSet<&str> {
-    let answered = status.endpoints.iter().filter(|it| it.server().is_some());
-    answered.map(|it| it.endpoint.as_str()).collect()
 }
 
 fn sightings(status: &ClusterStatus) -> Vec<Sighting> {
