@@ -41,7 +41,7 @@ const LISTED_MAX: usize = 10;
 pub(crate) struct Load {
     /// Import FILE at this path instead of the exported one.
     #[arg(long, value_name = "PATH")]
-    to: Option<NodePath>,
+    pub(super) to: Option<NodePath>,
     /// Replace the values and times to live of existing nodes that differ from FILE.
     #[arg(long)]
     overwrite: bool,

@@ -19,7 +19,6 @@ use std::pin::{Pin, pin};
 
 use folkmoot_client::{ClientConfig, Session};
 use folkmoot_proto::split_last;
-use folkmoot_proto::zookeeper::ROOT;
 use serde::Serialize;
 
 use self::check::{Checked, LeftOut, OWN, QUOTA, add_own_node, check, is_reserved};
@@ -287,7 +286,7 @@ impl Copier<'_> {
             // A parent that was created after it was read has an event of its own, as has the node.
             let has_parent = |parent| self.copied.contains(parent) && !removed.contains(parent);
             let parent = split_last(&node.path).map_or("/", |(parent, _)| parent);
-            let is_kept = node.path == ROOT || has_parent(parent);
+            let is_kept = node.path == self.options.root() || has_parent(parent);
             if is_kept {
                 self.copied.insert(node.path.clone());
             }

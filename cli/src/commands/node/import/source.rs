@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use folkmoot_proto::zookeeper::ROOT;
 
 use super::files;
 use super::live::Live;
@@ -57,6 +58,11 @@ impl Import {
     /// Returns whether the command runs until an interrupt, and then copies the last changes.
     pub(crate) fn follows(&self) -> bool {
         self.from_zookeeper.is_some() && !self.once && !self.verify
+    }
+
+    /// Returns the cluster's path of the copy's top.
+    pub(super) fn root(&self) -> String {
+        (self.load.to.as_ref()).map_or(ROOT.to_owned(), ToString::to_string)
     }
 
     pub(super) fn source(&self) -> String {
