@@ -2,30 +2,17 @@
 
 use std::collections::HashSet;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use folkmoot_proto::limits::ACL_ENTRIES_MAX;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::zookeeper::{
     AclEntry, Identity, SASL, SESSION, SUPER, parse_network, permission,
 };
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::jute::{Malformed, Reader, Write};
 
 /// The size of the entries that replace those for `auth` in one list. A short list could otherwise
 /// grow to gigabytes.
 const EXPANDED_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Returns the identity of a name and password, such as `ann:secret`. Only the hash is stored, in
-/// ZooKeeper's form, so that existing lists stay valid.
-pub(crate) fn digest_identity(credentials: &[u8]) -> Identity {
-    let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, credentials);
-    let name = credentials.split(|byte| *byte == b':').next();
-    let name = String::from_utf8_lossy(name.unwrap_or_default());
-    let hash = BASE64_STANDARD.encode(hash.as_ref());
-    Identity::new("digest", format!("{name}:{hash}"))
-}
 
 pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Vec<AclEntry>, Malformed> {
     reader.list(|reader| {
@@ -151,7 +138,7 @@ mod tests {
     #[test]
     fn the_hash_of_a_password_is_that_of_zookeeper() {
         // From `DigestAuthenticationProvider.generateDigest("super:test")`.
-        let identity = digest_identity(b"super:test");
+        let identity = crate::DigestAlgorithm::Sha1.identity(b"super:test");
         assert_eq!(identity.id, "super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
     }
 

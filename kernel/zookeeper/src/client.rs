@@ -50,7 +50,10 @@ const WRITES_MAX: usize = 1024;
 pub(crate) struct Client {
     id: StreamId,
     pub(crate) address: SocketAddr,
+    /// Those that match entries of lists: `named`, the session, and the other hashes of passwords.
     pub(crate) identities: Identities,
+    /// Those for `whoAmI` and `auth`, with one hash for each password.
+    named: Identities,
     /// Its identity for the cluster's roles. The others are for access control lists.
     pub(crate) credential: Arc<Credential>,
     /// Whether its certificate gets another identity at feature level 3.
@@ -179,6 +182,7 @@ impl Client {
         Self {
             id,
             address,
+            named: identities.clone(),
             identities,
             credential: Arc::new(credential),
             has_former_name: false,
@@ -348,7 +352,7 @@ impl Client {
                     return Ok(());
                 }
                 self.traffic.requested(now, kind);
-                let request = records::read_request(kind, frame, &self.identities);
+                let request = records::read_request(kind, frame, &self.named);
                 let malformed = Request::Local(Local::Fails(errors::MARSHALLING));
                 let mut request = request.unwrap_or(malformed);
                 if self.is_read_only {

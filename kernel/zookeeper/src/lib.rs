@@ -21,6 +21,7 @@
 mod acl;
 mod backlog;
 mod client;
+mod digest;
 mod errors;
 mod identity;
 mod jute;
@@ -48,6 +49,7 @@ use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
 use self::client::Client;
+pub use self::digest::DigestAlgorithm;
 pub use self::identity::Certificate;
 use self::identity::Naming;
 pub use self::records::kernel_path;
@@ -85,6 +87,8 @@ pub struct GatewayConfig {
     /// The name and hash of an identity that may do everything, as in ZooKeeper's
     /// `DigestAuthenticationProvider.superDigest`.
     pub super_digest: Option<String>,
+    /// The hash with which an entry for `auth` is stored.
+    pub digest_algorithm: DigestAlgorithm,
     /// The users who can authenticate with SASL.
     pub sasl: Option<sasl::Sasl>,
     /// Whether clients that ask for it can read while this server has no leader.
@@ -103,6 +107,7 @@ impl GatewayConfig {
             connection,
             timeouts_ms: TIMEOUTS_MS,
             super_digest: None,
+            digest_algorithm: DigestAlgorithm::default(),
             sasl: None,
             read_only_mode: false,
             watch_bytes_max: WATCH_BYTES_MAX,

@@ -29,6 +29,9 @@ pub struct ZooKeeper {
     /// `superDigest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub super_digest: Option<String>,
+    /// The hash with which an entry for `auth` is stored, like ZooKeeper's `digestAlg`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest_algorithm: Option<folkmoot_zookeeper::DigestAlgorithm>,
     /// Lets clients that ask for it read while this server has no leader, like ZooKeeper's
     /// `readonlymode.enabled`.
     #[serde(default)]
@@ -96,6 +99,7 @@ impl ZooKeeper {
             timeout_min_ms: default_timeout_min_ms(),
             timeout_max_ms: default_timeout_max_ms(),
             super_digest: None,
+            digest_algorithm: None,
             read_only_mode: false,
             dump: false,
             connections_per_address_max: None,

@@ -7,32 +7,26 @@ use folkmoot_proto::Tick;
 use folkmoot_proto::access::{Proof, SASL_PREFIX, ZOOKEEPER};
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::reply::Refusal;
-use folkmoot_proto::zookeeper::{self, Identity, SASL, SESSION, SUPER};
+use folkmoot_proto::zookeeper::{self, Identity, SASL, SUPER};
 
 use super::{Answer, Client, Phase};
-use crate::acl::digest_identity;
 use crate::identity::Login;
 use crate::jute::Write as _;
 use crate::records::{self, Auth, Local};
 use crate::sasl::Failure;
-use crate::{Action, Shared, errors};
+use crate::{Action, DigestAlgorithm, Shared, errors};
 
 /// The size of a client's identities, which each of its writes repeats: about a thousand users.
 const IDENTITIES_BYTES_MAX: usize = 64 * 1024;
+/// The size up to which they include the other hashes of passwords: about 80 users.
+const ALL_HASHES_BYTES_MAX: usize = 32 * 1024;
 
 impl Client {
     pub(super) fn authenticate(&mut self, now: Tick, xid: i32, auth: &Auth, cx: &mut Shared) {
         let is_accepted = match auth.scheme.as_str() {
             "digest" => {
-                let identity = digest_identity(&auth.credentials);
-                let is_super = cx.config.super_digest.as_ref() == Some(&identity.id);
-                let added = [is_super.then(|| Identity::new(SUPER, "")), Some(identity)];
-                for identity in added.into_iter().flatten() {
-                    if !self.identities.contains(&identity) {
-                        self.identities.to_mut().insert(0, identity);
-                    }
-                }
-                let bytes = self.identities.bytes();
+                self.add_password(&auth.credentials, cx);
+                let bytes = self.named.bytes();
                 if bytes > IDENTITIES_BYTES_MAX {
                     let reason = format!(
                         "its identities have {bytes} bytes, and at most {IDENTITIES_BYTES_MAX} are \
@@ -48,6 +42,29 @@ impl Client {
         };
         let error = if is_accepted { 0 } else { errors::AUTH_FAILED };
         self.answer_at_once(now, xid, error, &[], cx);
+    }
+
+    fn add_identity(&mut self, identity: Identity) {
+        self.named.to_mut().insert(0, identity.clone());
+        self.identities.to_mut().insert(0, identity);
+    }
+
+    fn add_password(&mut self, credentials: &[u8], cx: &Shared) {
+        let named = cx.config.digest_algorithm.identity(credentials);
+        if self.named.contains(&named) {
+            return;
+        }
+        let hashes = DigestAlgorithm::ALL.map(|algorithm| algorithm.identity(credentials));
+        let is_super = |hash: &Identity| cx.config.super_digest.as_ref() == Some(&hash.id);
+        if hashes.iter().any(is_super) && !self.has_scheme(SUPER) {
+            self.add_identity(Identity::new(SUPER, ""));
+        }
+        let others = Vec::from_iter(hashes.into_iter().filter(|hash| *hash != named));
+        let others = zookeeper::Identities::from(others);
+        self.add_identity(named);
+        if self.identities.bytes() + others.bytes() <= ALL_HASHES_BYTES_MAX {
+            self.identities.to_mut().extend_from_slice(&others);
+        }
     }
 
     /// Handles a token of SASL. Like `addAuth`, it takes effect before the requests that wait.
@@ -73,11 +90,9 @@ impl Client {
                     if sasl.is_some_and(|sasl| sasl.super_users.contains(&user))
                         && !self.has_scheme(SUPER)
                     {
-                        self.identities.to_mut().insert(0, Identity::new(SUPER, ""));
+                        self.add_identity(Identity::new(SUPER, ""));
                     }
-                    self.identities
-                        .to_mut()
-                        .insert(0, Identity::new(SASL, user.clone()));
+                    self.add_identity(Identity::new(SASL, user.clone()));
                     if self.can_log_in(cx) {
                         return self.begin_login(now, user, Some((xid, body)), cx);
                     }
@@ -240,12 +255,8 @@ impl Client {
                 (zxid, error) = (0, errors::SASL_REQUIRED);
             }
             Local::WhoAmI => {
-                let identities = self
-                    .identities
-                    .iter()
-                    .filter(|identity| identity.scheme != SESSION);
-                body.count(identities.clone().count());
-                for identity in identities {
+                body.count(self.named.len());
+                for identity in self.named.iter() {
                     body.text(&identity.scheme);
                     let user = identity.id.split(':').next().unwrap_or_default();
                     let is_digest = identity.scheme == "digest";

@@ -181,3 +181,45 @@ fn hellos_get_zookeepers_answers() {
     let last_seen = 1 << 60;
     assert_eq!(answer(Hello { last_seen, ..NEW }), None);
 }
+
+#[test]
+fn a_password_matches_each_algorithm_and_auth_stores_one() {
+    // `ann:secret` in SHA-1, SHA-256, SHA3-256, SHA-384 and SHA-512, from Python's hashlib.
+    let hashes = [
+        "ann:7RJfAeIvrl4zdj6sS2fXrQHDvHM=",
+        "ann:gW+b8HZum3TwTstGfpl32bPArFr4tjcyRtV13gDSyK0=",
+        "ann:UX6NEyZzCavaSL9pxCOlQRya9nMGxytoMcPFAs8Q+FA=",
+        "ann:Sl0dTVBjjRRRX5iyGW057QMtzMofC5ylGHCoRsF7YguIenlsgHuMZLd22RA2u07S",
+        "ann:lVMYHROV+NGkSUWy/Es9qho4J4cgm1epH8EgdfP8F7i0eLt92R/Aea8IKNSohiaNjifc0cxJFw64HTSR91JmxQ==",
+    ];
+    let settings =
+        "digest_algorithm = 'SHA-256'\nsuper_digest = 'super:lK75jTNcA+U9vtVEw5vB51mj/w4='";
+    let (_cluster, gateways) = start(1, settings);
+    let mut clients = ["ann:secret", "ann:guess", "super:secret"].map(|user| {
+        let mut client = session(&gateways[0]);
+        client
+            .ask(AUTH, body().int(0).text("digest").text(user))
+            .unwrap();
+        client
+    });
+    let node = |path: &str, scheme, id| body().text(path).text("").acl(scheme, id).int(0);
+    for (number, hash) in hashes.into_iter().enumerate() {
+        let path = format!("/{number}");
+        clients[0].ask(CREATE, node(&path, "digest", hash)).unwrap();
+        for (client, error) in clients.iter_mut().zip([None, Some(NO_AUTH), None]) {
+            let read = client.ask(GET_DATA, body().text(&path).flag(false));
+            let written = client.ask(SET_DATA, body().text(&path).text("").int(-1));
+            assert_eq!([read.err(), written.err()], [error; 2], "{hash}");
+        }
+    }
+    let (ann, get_acl, who_am_i) = (&mut clients[0], 6, 107);
+    ann.ask(CREATE, node("/own", "auth", "")).unwrap();
+    let list = ann.ask(get_acl, body().text("/own")).unwrap();
+    assert!(list.0.starts_with(&body().acl("digest", hashes[1]).0));
+    let names = ann.ask(who_am_i, body()).unwrap();
+    assert!(
+        names
+            .0
+            .starts_with(&body().int(2).text("digest").text("ann").0)
+    );
+}

@@ -210,6 +210,7 @@ impl ZooKeeperThread {
             connection: ConnectionId(ids.next()),
             timeouts_ms: (config.timeout_min_ms, config.timeout_max_ms),
             super_digest: config.super_digest.clone(),
+            digest_algorithm: config.digest_algorithm.unwrap_or_default(),
             sasl,
             read_only_mode: config.read_only_mode,
             watch_bytes_max: match config.watch_bytes_max {
