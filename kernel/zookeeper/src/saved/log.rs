@@ -68,6 +68,9 @@ pub(super) enum Change {
         acl: Vec<AclEntry>,
         version: i32,
     },
+    OpenSession {
+        timeout_ms: i32,
+    },
     CloseSession,
 }
 
@@ -169,7 +172,10 @@ impl Transaction {
                 self.changes.extend(paths.into_iter().map(Change::Delete));
                 Change::CloseSession
             }
-            kind::CREATE_SESSION | kind::CHECK => return Ok(()),
+            kind::CREATE_SESSION => Change::OpenSession {
+                timeout_ms: reader.int()?,
+            },
+            kind::CHECK => return Ok(()),
             _ => return Err(Malformed),
         };
         self.changes.push(change);

@@ -31,6 +31,8 @@ pub struct Tree {
     /// parent. The usage of quotas and `/zookeeper/config` are as saved: ZooKeeper computes them
     /// again when it starts.
     pub nodes: BTreeMap<String, Node>,
+    /// The open sessions, with their timeouts in milliseconds.
+    pub sessions: BTreeMap<i64, i32>,
 }
 
 /// A node, with its stat as a client sees it.

@@ -142,7 +142,11 @@ impl Replay {
                         self.state.unknown_acls.remove(&path);
                     }
                 }
+                Change::OpenSession { timeout_ms } => {
+                    self.state.timeouts.insert(session, timeout_ms);
+                }
                 Change::CloseSession => {
+                    self.state.timeouts.remove(&session);
                     for path in self.owned.remove(&session).unwrap_or_default() {
                         let node = self.state.nodes.get(&path);
                         if node.is_some_and(|node| node.ephemeral_owner == session) {
@@ -206,7 +210,11 @@ impl Replay {
             }
         }
         let zxid = last.max(self.state.latest);
-        Ok(Tree { zxid, nodes })
+        Ok(Tree {
+            zxid,
+            nodes,
+            sessions: self.state.timeouts,
+        })
     }
 }
 

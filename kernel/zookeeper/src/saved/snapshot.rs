@@ -15,7 +15,10 @@ const OPEN: i64 = -1;
 
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
+    /// All sessions that the files name.
     pub(super) sessions: BTreeSet<i64>,
+    /// The timeouts of the open ones, in milliseconds.
+    pub(super) timeouts: BTreeMap<i64, i32>,
     /// With `cversion` and `ephemeral_owner` as ZooKeeper stores them: see [`super::Replay`].
     pub(super) nodes: BTreeMap<String, Node>,
     /// The nodes with a list that was first used after the lists had been written.
@@ -45,7 +48,8 @@ impl Snapshot {
         let acls = reader.list(|reader| Ok((reader.long()?, acl(reader)?)))?;
         let acls: BTreeMap<_, _> = acls.into_iter().chain([(OPEN, Vec::new())]).collect();
         let mut snapshot = Self {
-            sessions: sessions.into_iter().map(|(id, _timeout)| id).collect(),
+            sessions: sessions.iter().map(|(id, _)| *id).collect(),
+            timeouts: sessions.into_iter().collect(),
             ..Self::default()
         };
         let mut nodes = Vec::new();
