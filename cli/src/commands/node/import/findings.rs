@@ -32,6 +32,7 @@ pub(super) enum Kind {
     Quota,
     Reserved,
     HiddenLife,
+    AssumedContainer,
     Changed,
     OnlyHere,
 }
@@ -87,6 +88,10 @@ impl Kind {
             }
             Self::Changed => {
                 "ZooKeeper has changed while it was read: stop its clients, and repeat the command"
+            }
+            Self::AssumedContainer => {
+                "only one side has these empty nodes, which are taken for removed containers: \
+                 --from-snapshot shows whether they are"
             }
             Self::OnlyHere => "nodes exist only here: pass --delete to delete them",
         }

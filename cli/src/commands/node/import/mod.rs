@@ -134,11 +134,14 @@ impl Copier<'_> {
     }
 
     async fn verify(&self, tree: Tree, last: Last, out: Output) -> Result<(), Failure> {
-        let pass = self.examine(tree).await?;
-        let mut differences = verify::compare(self.session, &pass.checked, &pass.left_out).await?;
-        let surplus = pass.surplus.iter();
-        differences
-            .extend(surplus.map(|path| Difference::in_whole_node(shown(path), "is only here")));
+        let mut pass = self.examine(tree).await?;
+        let mut differences = verify::compare(
+            self.session,
+            &mut pass.checked,
+            &pass.left_out,
+            &pass.surplus,
+        )
+        .await?;
         let findings = pass.checked.findings.list();
         for Finding { kind, paths, .. } in &findings {
             if kind.is_loss() && !self.options.accept_loss {

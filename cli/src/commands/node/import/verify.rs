@@ -5,12 +5,13 @@ use std::time::UNIX_EPOCH;
 
 use folkmoot_client::Session;
 use folkmoot_proto::client::KernelOperation::ImportCompare;
-use folkmoot_proto::import::{self, CopiedNode, Present, decode_items};
+use folkmoot_proto::import::{self, CopiedNode, History, Present, decode_items};
 use folkmoot_proto::zookeeper::Life;
-use folkmoot_proto::{WallTime, split_last};
+use folkmoot_proto::{WallTime, Zxid, split_last};
 use serde::Serialize;
 
 use super::check::{Checked, LeftOut, OWN};
+use super::findings::Kind;
 use super::target::Calls;
 use super::tree::shown;
 use crate::commands::node::progress::Progress;
@@ -35,16 +36,52 @@ impl Difference {
     }
 }
 
-/// Returns the differences of the nodes that an import would copy.
+/// Returns the differences of the nodes that an import would copy, and of those at `surplus`.
 pub(super) async fn compare(
     session: &Session,
-    checked: &Checked,
+    checked: &mut Checked,
     left_out: &LeftOut,
+    surplus: &[String],
 ) -> Result<Vec<Difference>, Failure> {
+    let mut unequal = Vec::new();
+    for (node, present) in ask(session, &checked.nodes).await? {
+        unequal.push(present.map_or(Unequal::There(node), |here| Unequal::Both(node, here)));
+    }
+    // No node has this zxid, so the cluster describes each one, and shows whether it has a value.
+    let probe = |path: &String, data| CopiedNode {
+        path: path.clone(),
+        data,
+        history: History {
+            czxid: Zxid(u64::MAX),
+            ..History::default()
+        },
+        ..CopiedNode::default()
+    };
+    let both = |path| [probe(path, None), probe(path, Some(Vec::new()))];
+    let probes: Vec<_> = surplus.iter().flat_map(both).collect();
+    for pair in ask(session, &probes).await?.chunks(2) {
+        if let [(node, null), (_, empty)] = *pair {
+            let here = null.filter(|null| null.has_same_value).or(empty);
+            unequal.push(Unequal::Here(&node.path, here));
+        }
+    }
+    let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    let (differences, assumed) = explain(&checked.nodes, unequal, left_out, now);
+    for path in assumed {
+        checked.findings.add(Kind::AssumedContainer, path);
+    }
+    Ok(differences)
+}
+
+/// Returns the nodes that differ, each with the cluster's node at its path.
+async fn ask<'a>(
+    session: &Session,
+    nodes: &'a [CopiedNode],
+) -> Result<Vec<(&'a CopiedNode, Option<Present>)>, Failure> {
     let (mut calls, mut progress) = (Calls::new(session, ImportCompare), Progress::new());
-    for (done, node) in checked.nodes.iter().enumerate() {
+    for (done, node) in nodes.iter().enumerate() {
         calls.add(node, node.transaction_bytes()).await?;
-        progress.show(|| format!("compared {done} of {} nodes", checked.nodes.len()));
+        progress.show(|| format!("compared {done} of {} nodes", nodes.len()));
     }
     let bad_reply = || Code::BadReply.because("the cluster's comparison is unreadable");
     let (mut first, mut unequal) = (0, Vec::new());
@@ -52,79 +89,130 @@ pub(super) async fn compare(
         for import::Difference { index, present } in
             decode_items(&reply).map_err(|_| bad_reply())?
         {
-            let node = checked.nodes.get(first + index as usize);
-            let node = node.ok_or_else(bad_reply)?;
+            let node = nodes.get(first + index as usize).ok_or_else(bad_reply)?;
             if node.path != OWN {
                 unequal.push((node, present));
             }
         }
         first += items;
     }
-    let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
-    Ok(explain(&checked.nodes, &unequal, left_out, now))
+    Ok(unequal)
 }
 
-/// Returns the differences that the removal of emptied containers and expired nodes does not explain.
-/// Both lists are in the order of their paths.
-fn explain(
-    nodes: &[CopiedNode],
-    unequal: &[(&CopiedNode, Option<Present>)],
-    left_out: &LeftOut,
-    now: WallTime,
-) -> Vec<Difference> {
-    let mut removed: HashSet<&str> = HashSet::new();
-    let mut removed_children: HashMap<&str, u32> = HashMap::new();
-    let mut differences = Vec::new();
-    // Children come first, because their removal can empty the parent.
-    for &(node, present) in unequal.iter().rev() {
-        let path = node.path.as_str();
-        let children = removed_children.get(path).copied().unwrap_or(0);
-        if let Some(present) = present {
-            differences.extend(describe(node, present, left_out, children));
-            continue;
-        }
-        let is_due = match node.life {
-            Some(Life::Container) => node.history.cversion > 0 || children > 0,
-            Some(Life::TimeToLive { millis }) => {
-                node.history.mtime.0.saturating_add(millis) < now.0
-            }
-            Some(Life::Unlimited) | None => false,
-        };
-        let prefix = format!("{path}/");
-        let later = nodes
-            .iter()
-            .skip(nodes.partition_point(|other| other.path < prefix));
-        let mut below = later.take_while(|other| other.path.starts_with(&prefix));
-        if is_due && below.all(|other| removed.contains(other.path.as_str())) {
-            removed.insert(path);
-            let parent = split_last(path).map_or("/", |(parent, _)| parent);
-            *removed_children.entry(parent).or_default() += 1;
-        } else {
-            differences.push(Difference::in_whole_node(shown(path), "is missing here"));
+/// The sides that have a node which differs.
+#[derive(Clone, Copy)]
+enum Unequal<'a> {
+    Both(&'a CopiedNode, Present),
+    There(&'a CopiedNode),
+    /// Compared with a node without a value. `None` if it was removed after it was listed.
+    Here(&'a str, Option<Present>),
+}
+
+impl<'a> Unequal<'a> {
+    fn path(self) -> &'a str {
+        match self {
+            Self::Both(node, _) | Self::There(node) => &node.path,
+            Self::Here(path, _) => path,
         }
     }
-    differences
 }
 
+/// The numbers of a node's children that were due, and that only one side has removed.
+#[derive(Clone, Copy, Default)]
+struct Removed {
+    here: u32,
+    there: u32,
+}
+
+/// Returns the differences that the removal of emptied containers, expired nodes and ephemeral nodes
+/// does not explain, and the nodes that are only assumed to be containers.
+fn explain<'a>(
+    nodes: &[CopiedNode],
+    mut unequal: Vec<Unequal<'a>>,
+    left_out: &LeftOut,
+    now: WallTime,
+) -> (Vec<Difference>, Vec<&'a str>) {
+    let (mut removed, mut unexplained) = (HashMap::<&str, Removed>::new(), HashSet::new());
+    let (mut differences, mut assumed) = (Vec::new(), Vec::new());
+    // Children come first, because their removal can empty the parent.
+    unequal.sort_unstable_by(|a, b| b.path().cmp(a.path()));
+    for one in unequal {
+        let path = one.path();
+        let parent = split_last(path).map_or("/", |(parent, _)| parent);
+        let children =
+            (!unexplained.contains(path)).then(|| removed.remove(path).unwrap_or_default());
+        let (life, history, is_empty, message) = match one {
+            Unequal::Both(node, present) => {
+                differences.extend(describe(node, present, left_out, children));
+                continue;
+            }
+            Unequal::Here(_, None) => {
+                removed.entry(parent).or_default().there += 1;
+                continue;
+            }
+            Unequal::There(node) => {
+                let is_empty = node.data.as_ref().is_none_or(Vec::is_empty);
+                (
+                    node.life.unwrap_or_default(),
+                    node.history,
+                    is_empty,
+                    "is missing here",
+                )
+            }
+            Unequal::Here(_, Some(here)) => {
+                (here.life, here.history, here.has_same_value, "is only here")
+            }
+        };
+        let is_hidden = |top: &CopiedNode| top.life.is_none() && top.path != path;
+        let is_due = match life {
+            Life::Container => history.cversion > 0,
+            Life::TimeToLive { millis } => history.mtime.0.saturating_add(millis) < now.0,
+            // A running ZooKeeper does not show its containers. Those of recipes never have a value.
+            Life::Unlimited => {
+                nodes.first().is_some_and(is_hidden)
+                    && is_empty
+                    && history.version == 0
+                    && history.cversion > 0
+            }
+        };
+        if is_due && children.is_some() {
+            let siblings = removed.entry(parent).or_default();
+            match one {
+                Unequal::There(_) => siblings.here += 1,
+                _ => siblings.there += 1,
+            }
+            assumed.extend((life == Life::Unlimited).then_some(path));
+        } else {
+            unexplained.insert(parent);
+            differences.push(Difference::in_whole_node(shown(path), message));
+        }
+    }
+    (differences, assumed)
+}
+
+/// `removed` is `None` if one side lacks a child that was not due.
 fn describe(
     node: &CopiedNode,
     present: Present,
     left_out: &LeftOut,
-    removed_children: u32,
+    removed: Option<Removed>,
 ) -> Vec<Difference> {
     let (mut there, here) = (node.history, present.history);
-    // The import has chosen this zxid, in another epoch of ZooKeeper.
-    if left_out.children(&node.path) > 0 && here.pzxid.0.is_multiple_of(1 << 32) {
-        there.pzxid = here.pzxid;
-    }
-    // Some children may have been removed only after their parent was compared.
-    let changes = here.cversion.wrapping_sub(there.cversion);
-    if (1..=removed_children).contains(&changes) && here.pzxid > there.pzxid {
-        (there.cversion, there.pzxid) = (here.cversion, here.pzxid);
+    let next_child = node.next_child.unwrap_or(present.next_child);
+    // Both sides have created the same children. Each gives a removal a zxid of its own, and the
+    // import chooses one by ZooKeeper's epoch for the children that it leaves out.
+    if let Some(removed) = removed
+        && next_child == present.next_child
+        && (here.pzxid > there.pzxid || removed.there > 0 || left_out.children(&node.path) > 0)
+    {
+        // Some children may have been removed only after their parent was compared.
+        let least = there.cversion.wrapping_sub(removed.there);
+        if here.cversion.wrapping_sub(least) <= removed.here + removed.there {
+            (there.cversion, there.pzxid) = (here.cversion, here.pzxid);
+        }
     }
     let long = |there: u64, here: u64| (there.cast_signed(), here.cast_signed());
     let int = |there: u32, here: u32| (there.cast_signed().into(), here.cast_signed().into());
-    let next_child = node.next_child.unwrap_or(present.next_child);
     let numbers: [(_, (i64, i64)); 9] = [
         ("czxid", long(there.czxid.0, here.czxid.0)),
         ("mzxid", long(there.mzxid.0, here.mzxid.0)),
@@ -170,24 +258,23 @@ fn life_text(life: Life) -> String {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_proto::Zxid;
-    use folkmoot_proto::import::History;
-
     use super::*;
 
-    /// Returns the differences if a container and its child are gone from a root with this `cversion`.
-    fn found(child: Life, cversion: u32) -> Vec<String> {
-        let lives = [
-            ("/zk", Life::Unlimited),
-            ("/zk/a", Life::Container),
-            ("/zk/a/b", child),
-        ];
-        let nodes = lives.map(|(path, life)| CopiedNode {
+    fn node(path: &str, life: Option<Life>, cversion: u32) -> CopiedNode {
+        CopiedNode {
             path: path.to_owned(),
-            life: Some(life),
+            life,
+            history: History {
+                cversion,
+                ..History::default()
+            },
+            next_child: Some(0),
             ..CopiedNode::default()
-        });
-        let root = Present {
+        }
+    }
+
+    fn present(life: Life, cversion: u32) -> Present {
+        Present {
             has_same_value: true,
             has_same_acl: true,
             is_ephemeral: false,
@@ -197,15 +284,64 @@ mod tests {
                 pzxid: Zxid(9),
                 ..History::default()
             },
-            life: Life::Unlimited,
+            life,
             next_child: 0,
-        };
-        let unequal = Vec::from_iter(nodes.iter().zip([Some(root), None, None]));
-        let found = explain(&nodes, &unequal, &LeftOut::default(), WallTime(100));
-        found
+        }
+    }
+
+    fn lines(root: &CopiedNode, here: Present, below: &[Unequal<'_>]) -> Vec<String> {
+        let unequal = [&[Unequal::Both(root, here)], below].concat();
+        let nodes = std::slice::from_ref(root);
+        let (found, assumed) = explain(nodes, unequal, &LeftOut::default(), WallTime(100));
+        let found = found
             .iter()
-            .map(|one| format!("{} {}", one.path, one.field))
+            .map(|one| format!("{} {}", one.path, one.field));
+        found
+            .chain(assumed.iter().map(|path| format!("{path}?")))
             .collect()
+    }
+
+    /// Returns the differences if a container and its child are gone from a root with this `cversion`.
+    fn found(child: Life, cversion: u32) -> Vec<String> {
+        let gone = [
+            node("/zk/a", Some(Life::Container), 1),
+            node("/zk/a/b", Some(child), 0),
+        ];
+        let root = node("/zk", Some(Life::Unlimited), 0);
+        lines(
+            &root,
+            present(Life::Unlimited, cversion),
+            &gone.each_ref().map(Unequal::There),
+        )
+    }
+
+    #[test]
+    fn both_sides_may_remove_a_child_but_not_create_one() {
+        let (root, mut here) = (node("/zk", None, 2), present(Life::Unlimited, 2));
+        assert!(lines(&root, here, &[]).is_empty());
+        here.next_child = 1;
+        assert_eq!(lines(&root, here, &[]), ["/ pzxid", "/ next_sequence"]);
+    }
+
+    #[test]
+    fn the_source_may_remove_only_nodes_that_were_due() {
+        let found = |shown_life, child| {
+            let below = [Unequal::Here("/zk/a", Some(child))];
+            lines(
+                &node("/zk", shown_life, 2),
+                present(Life::Unlimited, 1),
+                &below,
+            )
+        };
+        assert!(found(None, present(Life::Container, 2)).is_empty());
+        assert!(found(None, present(Life::TimeToLive { millis: 99 }, 0)).is_empty());
+        let mut emptied = present(Life::Unlimited, 2);
+        assert_eq!(found(None, emptied), ["/zk/a?"]);
+        let real = ["/a node", "/ pzxid", "/ cversion"];
+        assert_eq!(found(Some(Life::Unlimited), emptied), real);
+        assert_eq!(found(None, present(Life::Unlimited, 0)), real);
+        emptied.has_same_value = false;
+        assert_eq!(found(None, emptied), real);
     }
 
     #[test]
