@@ -1,10 +1,13 @@
-"""Run the test suites of ZooKeeper's clients, unmodified, against clusters of three servers."""
+"""Run the test suites of ZooKeeper's clients, unmodified, against clusters of three servers,
+and take random trees from ZooKeeper to such clusters and back."""
 
 import argparse
 import collections
 import contextlib
 import os
 import re
+import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -13,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import servers
+import zookeepers
 
 HERE = Path(__file__).resolve().parent
 # The directory for installed packages and for logs.
@@ -36,6 +40,8 @@ class Suite:
     npm: str = ""
     # Whether it starts and stops servers itself, through kazoo's harness.
     starts_servers: bool = False
+    # Whether it starts real ZooKeepers, and clusters of its own.
+    starts_zookeepers: bool = False
 
 
 SUITES = {
@@ -43,18 +49,34 @@ SUITES = {
     "zk-shell": Suite("zk_shell.tests", f"zk-shell==1.3.4 {KAZOO}", starts_servers=True),
     "tooz": Suite("tooz.tests.test_coordination tooz.tests.test_partitioner", TOOZ),
     "tools": Suite("test_tools", debian="zookeeper zookeeper-bin", npm="node-zookeeper-client@1.1.3"),
+    "trips": Suite(
+        "test_trips",
+        debian="" if zookeepers.VARIABLES["3.8"] in os.environ else "zookeeper",
+        starts_zookeepers=True,
+    ),
 }
 
 
 def main():
     parser = argparse.ArgumentParser(prog="cargo xtask compat", description=__doc__)
     parser.add_argument("suites", nargs="*", help=f"some of {', '.join(SUITES)} (default: all)")
-    names = parser.parse_args().suites or SUITES
+    parser.add_argument("--seeds", type=seeds, default="0..2", help="for trips (default: 0..2)")
+    arguments = parser.parse_args()
+    os.environ["SEEDS"] = " ".join(map(str, arguments.seeds))
+    names = arguments.suites or SUITES
     if unknown := set(names) - set(SUITES):
         parser.error(f"there is no suite {unknown.pop()}: choose from {', '.join(SUITES)}")
     failed = [name for name in names if not check(name)]
     if failed:
         sys.exit(f"unexpected results of {', '.join(failed)}: see the logs in {WORK}")
+
+
+def seeds(text: str) -> range:
+    """Parses one seed, or a range such as 0..10, which excludes its end."""
+    first, _, end = text.partition("..")
+    if selected := range(int(first), int(end or int(first) + 1)):
+        return selected
+    raise ValueError(text)
 
 
 def check(name):
@@ -83,11 +105,16 @@ def install(suite, directory):
     if suite.npm:
         subprocess.run(["npm", "install", "--silent", "--prefix", directory, suite.npm], check=True)
     packages = suite.debian.split()
-    if packages and subprocess.run(["dpkg", "--status", *packages], capture_output=True).returncode:
+    if packages and not shutil.which("dpkg"):
+        sys.exit(f"this suite needs Debian's packages ({suite.debian}): see docs/internals/testing.md")
+    status = ["dpkg", "--status", *packages]
+    if packages and subprocess.run(status, capture_output=True, check=False).returncode:
         if os.geteuid() != 0:
             sys.exit(f"packages are missing: run `sudo apt-get install {suite.debian}`")
         subprocess.run(["apt-get", "update", "-qq"], check=True)
         subprocess.run(["apt-get", "install", "-qq", *packages], check=True)
+    if suite.starts_zookeepers:
+        zookeepers.install(directory)
 
 
 def run(suite, directory):
@@ -105,8 +132,12 @@ def run(suite, directory):
             environment |= {"ZOOKEEPER_VERSION": "3.8.0", "ZOOKEEPER_CLASSPATH": "unused"}
             # With it, kazoo's tests expect the settings of kazoo's own CI.
             environment.pop("CI", None)
+        elif suite.starts_zookeepers:
+            # The data and the logs of a failed trip remain until the next run.
+            kept = [f"--basetemp={directory / 'failed'}", "-o", "tmp_path_retention_policy=failed"]
+            environment["PYTEST_ADDOPTS"] = shlex.join(kept)
         else:
-            gateways = stack.enter_context(servers.cluster(temporary / "cluster", log))
+            gateways = stack.enter_context(servers.cluster(temporary / "cluster", log, {}))
             environment["GATEWAYS"] = ",".join(gateways)
             environment["TOOZ_TEST_URL"] = f"zookeeper://{gateways[0]}?timeout=5"
         options = f"-v -p no:cacheprovider -W ignore --timeout 300 --tb short --pyargs {suite.modules}"

@@ -8,7 +8,9 @@ ADDRESSES = os.environ["GATEWAYS"].split(",")
 
 
 def run(*command):
-    ran = subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    ran = subprocess.run(
+        command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
+    )
     assert ran.returncode == 0, ran.stdout
     return ran.stdout
 

@@ -33,7 +33,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          that each case fails with a wrong client
   upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
-                         gateway: kazoo, zk-shell, tooz, tools
+                         gateway: kazoo, zk-shell, tooz, tools. `trips [--seeds 0..2]` takes random
+                         trees from a real ZooKeeper to Folkmoot and back
   schemathesis [OPTIONS] Install schemathesis, and test a server against its OpenAPI document
   soak [--hours H]       Run the simulator on new seeds, and print the result
   mutants                Remove each rule of the kernel once, find a check that fails, and write
