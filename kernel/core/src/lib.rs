@@ -42,3 +42,4 @@ mod turn;
 pub use folkmoot_mutation as mutation;
 
 pub use transaction::import::can_import;
+pub use transaction::zookeeper::children_ever;

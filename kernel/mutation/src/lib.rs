@@ -84,6 +84,10 @@ mutations! {
     HandleWithoutGuards = "R13",
     /// An import can give the node of a grant an earlier token.
     ImportBelowMount = "R13",
+    /// After an export, ZooKeeper continues below the zxids of the cluster.
+    ExportBelowCluster = "R13",
+    /// An export replaces newer nodes of ZooKeeper without a report.
+    ExportOverNewer = "R13",
     /// Warm instances are kept when the overlay that they remember is discarded.
     KeepInstances = "R14",
     /// A warm instance is kept after a call whose writes were undone.

@@ -10,6 +10,7 @@ mod components;
 mod consensus;
 mod detection;
 mod execution;
+mod exports;
 mod followers;
 mod gateway;
 mod identities;
@@ -73,6 +74,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R23" => log::a_segment_continues_its_own_log,
     "R25" => log::a_checkpoint_ahead_of_its_log_is_refused,
     "R3" => imports::the_zxid_jumps_between_two_batches,
+    "R13" => exports::an_export_repeats_no_token,
     "R13" => imports::an_import_revives_no_grant,
     "R3" => execution::a_refused_batch_discards_the_overlay,
     "R6" => execution::a_deletion_shows_in_the_parent,

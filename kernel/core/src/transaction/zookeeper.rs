@@ -209,7 +209,8 @@ fn copy(draft: &mut TransactionBuilder, new: NewNode) -> Result<String, Refusal>
 }
 
 /// Returns the number of children that a node has ever had in this cluster.
-pub(super) fn children_ever(path: &str, stat: &Stat) -> u32 {
+#[must_use]
+pub fn children_ever(path: &str, stat: &Stat) -> u32 {
     // `cversion` counts creations and deletions, and the children are those that were not deleted.
     let created = (stat.cversion + stat.num_children) / 2;
     match path {

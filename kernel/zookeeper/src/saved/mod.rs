@@ -3,7 +3,9 @@
 //! ZooKeeper writes a snapshot while it serves clients. So a snapshot is *fuzzy*: it contains all
 //! transactions up to the zxid in its name, and parts of later ones. The logs complete it. A
 //! [`Replay`] begins with a snapshot, applies the logs in their order, and returns the [`Tree`].
+//! An [`export`] goes the other way.
 
+pub mod export;
 mod log;
 mod replay;
 mod snapshot;

@@ -11,7 +11,7 @@ use crate::jute::{Malformed, Reader};
 /// The end of a seal.
 const SLASH: &[u8] = b"\0\0\0\x01/";
 /// The number that stands for the open access control list.
-const OPEN: i64 = -1;
+pub(super) const OPEN: i64 = -1;
 
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {

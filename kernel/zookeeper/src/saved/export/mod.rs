@@ -1,0 +1,377 @@
+//! Turns nodes of the cluster into a snapshot of ZooKeeper.
+//!
+//! An export replaces a subtree of ZooKeeper's tree, which is that of a new ZooKeeper by default.
+//! `newer` finds the changes that this would undo, `settings` lists what ZooKeeper needs for the
+//! result, and `encode` produces the bytes.
+
+mod encode;
+mod newer;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::iter::successors;
+
+use folkmoot_core::children_ever;
+use folkmoot_core::state::{View, is_within};
+use folkmoot_mutation::{self as mutation, Mutation};
+use folkmoot_proto::limits::TTL_MS_MAX;
+use folkmoot_proto::zookeeper::{
+    AclEntry, Attributes, CALL_RESULTS, CONFIG, Life, ROOT, check_characters,
+};
+use folkmoot_proto::{NodePath, WallTime, Zxid};
+
+pub use self::settings::Setting;
+use super::{Node, Replay, Tree, parent};
+use crate::records::{client_path, kernel_path};
+
+/// The number of epochs by which ZooKeeper begins above the cluster. It refuses a client that has seen
+/// a later zxid, and the cluster can go on: an epoch lasts for 2^32 of its transactions.
+const EPOCHS_SKIPPED: u64 = 64;
+const OWN: &str = "/zookeeper";
+const OWN_CONFIG: &str = "/zookeeper/config";
+/// The nodes that every ZooKeeper has below its root.
+const OWN_NODES: [&str; 3] = [OWN, OWN_CONFIG, "/zookeeper/quota"];
+
+/// Nodes by ZooKeeper's paths. As in a snapshot, `cversion` counts only the creations of children, and
+/// thus is the next sequence number.
+type Stored = BTreeMap<String, Node>;
+
+/// The reason why there is no export.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExportError {
+    #[error(
+        "{0} is not a path of ZooKeeper's clients: export {ROOT}, or a node below it other than {ROOT}{OWN}"
+    )]
+    BadSource(String),
+    #[error("ZooKeeper does not accept nodes at {0}: choose another path with --to")]
+    BadTarget(String),
+    #[error("{0} does not exist")]
+    NoNode(String),
+    #[error("{0} belongs to a session or a plugin: choose another path")]
+    Owned(String),
+    #[error("ZooKeeper has no epoch left above the zxid {0:#x}")]
+    NoEpoch(u64),
+}
+
+/// A difference between the export and one of its sources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Finding {
+    /// ZooKeeper's node has a change that the cluster lacks.
+    Newer,
+    /// ZooKeeper has an ephemeral node in the subtree.
+    InUse,
+    /// The nodes of a mount are left out.
+    Mounted,
+    /// ZooKeeper refuses or reserves the path. The nodes below it are left out too.
+    BadPath,
+    /// The node becomes permanent.
+    BadLife,
+    /// An entry of the access control list is exported, but does not work in ZooKeeper.
+    BadAcl,
+    /// A password has a hash of another algorithm than most in the snapshot.
+    MixedDigests,
+    /// An ephemeral node of the cluster is left out.
+    Ephemeral,
+    /// ZooKeeper's node is removed, because the cluster lacks it.
+    Removed,
+}
+
+/// The top of a subtree in the cluster, and its path in ZooKeeper.
+#[derive(Clone, Copy, Debug)]
+pub struct Route<'a> {
+    from: &'a str,
+    to: &'a str,
+}
+
+impl<'a> Route<'a> {
+    /// Checks both paths. Without `to`, ZooKeeper's clients keep their paths.
+    pub fn new(from: &'a str, to: Option<&'a str>) -> Result<Self, ExportError> {
+        let own_path = client_path(from);
+        if NodePath::check(from).is_err() || !is_within(from, ROOT) || is_within(own_path, OWN) {
+            return Err(ExportError::BadSource(from.to_owned()));
+        }
+        let to = to.unwrap_or(own_path);
+        if NodePath::check(to).is_err() || is_refused(to) || is_within(to, OWN) {
+            return Err(ExportError::BadTarget(to.to_owned()));
+        }
+        Ok(Self { from, to })
+    }
+
+    #[must_use]
+    pub fn to(&self) -> &'a str {
+        self.to
+    }
+
+    fn target(&self, path: &str) -> String {
+        match path.strip_prefix(self.from).unwrap_or_default() {
+            "" => self.to.to_owned(),
+            below => [self.to.trim_end_matches('/'), below].concat(),
+        }
+    }
+}
+
+/// The content of a snapshot, and the report on it.
+#[derive(Debug)]
+pub struct Export {
+    /// The zxid for the name of the snapshot. It begins an epoch.
+    pub zxid: i64,
+    /// The number of the cluster's nodes, without those that every ZooKeeper has below its root.
+    pub exported: usize,
+    /// Each path is that of the side which has the node.
+    pub findings: BTreeMap<Finding, Vec<String>>,
+    nodes: Stored,
+    sessions: BTreeMap<i64, i32>,
+}
+
+impl Export {
+    /// Replaces a subtree of `zookeeper` with one of the cluster. Missing parents get the time `now`.
+    pub fn new(
+        cluster: &impl View,
+        route: Route<'_>,
+        zookeeper: Option<Tree>,
+        now: WallTime,
+    ) -> Result<Self, ExportError> {
+        let is_merge = zookeeper.is_some();
+        let tree = zookeeper.unwrap_or_else(new_tree);
+        let mut export = Self {
+            zxid: first_zxid(cluster.zxid(), tree.zxid)?,
+            exported: 0,
+            findings: BTreeMap::new(),
+            nodes: stored(tree.nodes),
+            sessions: tree.sessions,
+        };
+        let mut subtree = export.read(cluster, route)?;
+        export.exported = subtree
+            .keys()
+            .filter(|path| !OWN_NODES.contains(&path.as_str()))
+            .count();
+        if route.to == "/" {
+            export.add_own_nodes(&mut subtree);
+        }
+        let replaced = export
+            .nodes
+            .extract_if(.., |path, _| is_within(path, route.to));
+        let replaced: Stored = replaced.collect();
+        if is_merge {
+            export.supersede(&replaced, &mut subtree, route.to);
+        }
+        if replaced.is_empty() {
+            // The list of a parent decides who can delete the subtree.
+            let acl = |path: &str| match client_path(route.from) == route.to {
+                true => cluster.acl(&kernel_path(path)).to_vec(),
+                false => Vec::new(),
+            };
+            export.add_parents(route.to, acl, now)?;
+            if let Some(root) = export.nodes.get_mut("/").filter(|_| !is_merge) {
+                root.acl = acl("/");
+            }
+        }
+        export.nodes.append(&mut subtree);
+        for path in settings::with_rare_digests(&export.nodes) {
+            export.report(Finding::MixedDigests, &path);
+        }
+        export
+            .findings
+            .values_mut()
+            .for_each(|paths| paths.sort_unstable());
+        Ok(export)
+    }
+
+    fn report(&mut self, finding: Finding, path: &str) {
+        self.findings
+            .entry(finding)
+            .or_default()
+            .push(path.to_owned());
+    }
+
+    /// Returns the nodes of the cluster that ZooKeeper can have.
+    fn read(&mut self, cluster: &impl View, route: Route<'_>) -> Result<Stored, ExportError> {
+        let (mut nodes, mut pending) = (Stored::new(), vec![route.from.to_owned()]);
+        while let Some(path) = pending.pop() {
+            if path == CALL_RESULTS || path == CONFIG {
+                continue;
+            }
+            let Some(mut node) = convert(cluster, &path) else {
+                return Err(ExportError::NoNode(path));
+            };
+            let target = route.target(&path);
+            let obstacle = if cluster.mount_covering(&path).is_some() {
+                Some(Finding::Mounted)
+            } else if node.ephemeral_owner != 0 {
+                Some(Finding::Ephemeral)
+            } else {
+                (is_refused(&target) || target == OWN_CONFIG).then_some(Finding::BadPath)
+            };
+            if let Some(finding) = obstacle {
+                let Some(parent) = parent(&target).and_then(|path| nodes.get_mut(path)) else {
+                    return Err(ExportError::Owned(path));
+                };
+                // To a client, the node was deleted, as at the end of a session.
+                parent.pzxid = self.zxid;
+                self.report(finding, &path);
+                continue;
+            }
+            if !can_have_life(&target, node.life) {
+                node.life = Life::Unlimited;
+                self.report(Finding::BadLife, &path);
+            }
+            if node.acl.iter().any(is_unusable) {
+                self.report(Finding::BadAcl, &path);
+            }
+            let names = cluster.children(&path, None, usize::MAX).into_iter();
+            pending.extend(names.rev().map(|name| format!("{path}/{name}")));
+            nodes.insert(target, node);
+        }
+        Ok(nodes)
+    }
+
+    /// Completes a whole tree with the nodes that ZooKeeper needs.
+    fn add_own_nodes(&self, tree: &mut Stored) {
+        if !tree.contains_key(OWN)
+            && let Some(root) = tree.get_mut("/")
+        {
+            root.cversion = root.cversion.saturating_add(1);
+        }
+        for (path, node) in OWN_NODES
+            .iter()
+            .filter_map(|path| self.nodes.get_key_value(*path))
+        {
+            tree.entry(path.clone()).or_insert_with(|| node.clone());
+        }
+    }
+
+    /// Reports what `subtree` undoes in `replaced`, and raises its counters so that none goes back.
+    fn supersede(&mut self, replaced: &Stored, subtree: &mut Stored, top: &str) {
+        let newer = newer::find(replaced, subtree, top);
+        for (path, old) in replaced {
+            let is_newer = newer.contains(path.as_str());
+            if old.ephemeral_owner != 0 {
+                self.report(Finding::InUse, path);
+            } else if is_newer {
+                self.report(Finding::Newer, path);
+            } else if !subtree.contains_key(path) {
+                self.report(Finding::Removed, path);
+            }
+            let Some(node) = subtree.get_mut(path).filter(|_| is_newer) else {
+                continue;
+            };
+            if (old.mzxid, &old.data) != (node.mzxid, &node.data) {
+                node.version = node.version.max(old.version.saturating_add(1));
+                (node.mzxid, node.mtime) = (self.zxid, node.mtime.max(old.mtime));
+            }
+            let aversion = old.aversion.saturating_add((old.acl != node.acl).into());
+            node.aversion = node.aversion.max(aversion);
+            // Each child of the cluster can be a further creation for ZooKeeper's clients.
+            if old.pzxid != node.pzxid {
+                (node.cversion, node.pzxid) =
+                    (node.cversion.saturating_add(old.cversion), self.zxid);
+            }
+        }
+    }
+
+    /// Creates the missing parents of a new node, and counts it as a child.
+    fn add_parents(
+        &mut self,
+        path: &str,
+        acl: impl Fn(&str) -> Vec<AclEntry>,
+        now: WallTime,
+    ) -> Result<(), ExportError> {
+        for path in successors(parent(path), |path| parent(path)) {
+            if let Some(node) = self.nodes.get_mut(path) {
+                if node.ephemeral_owner != 0 {
+                    return Err(ExportError::Owned(path.to_owned()));
+                }
+                (node.cversion, node.pzxid) = (node.cversion.saturating_add(1), self.zxid);
+                break;
+            }
+            let node = Node {
+                data: Some(Vec::new()),
+                acl: acl(path),
+                czxid: self.zxid,
+                mzxid: self.zxid,
+                pzxid: self.zxid,
+                ctime: now.0.cast_signed(),
+                mtime: now.0.cast_signed(),
+                cversion: 1,
+                ..Node::default()
+            };
+            self.nodes.insert(path.to_owned(), node);
+        }
+        Ok(())
+    }
+}
+
+fn new_tree() -> Tree {
+    // Only files can have an unknown access control list.
+    Replay::from_nothing().finish().unwrap_or_default()
+}
+
+/// Returns the zxid at which ZooKeeper continues, so that fencing tokens keep rising (rule R13).
+fn first_zxid(cluster: Zxid, zookeeper: i64) -> Result<i64, ExportError> {
+    let last = match mutation::is_on(Mutation::ExportBelowCluster) {
+        true => zookeeper.cast_unsigned(),
+        false => cluster.0.max(zookeeper.cast_unsigned()),
+    };
+    let epoch = i32::try_from((last >> 32) + EPOCHS_SKIPPED);
+    Ok(i64::from(epoch.map_err(|_| ExportError::NoEpoch(last))?) << 32)
+}
+
+/// Converts each `cversion` from the number that clients see.
+fn stored(mut nodes: BTreeMap<String, Node>) -> Stored {
+    let mut children = BTreeMap::<_, i32>::new();
+    for parent in nodes.keys().filter_map(|path| parent(path)) {
+        *children.entry(parent.to_owned()).or_default() += 1;
+    }
+    for (path, node) in &mut nodes {
+        let twice = node
+            .cversion
+            .wrapping_add(children.get(path).copied().unwrap_or(0));
+        node.cversion = (twice.cast_unsigned() / 2).cast_signed();
+    }
+    nodes
+}
+
+/// Returns a node of the cluster as ZooKeeper stores it.
+fn convert(cluster: &impl View, path: &str) -> Option<Node> {
+    let (node, none) = (cluster.node(path)?, Attributes::default());
+    let (stat, attributes) = (node.stat, cluster.attributes(path).unwrap_or(&none));
+    // ZooKeeper derives `cversion` and the next sequence number from one counter. Neither may go back.
+    let created = (stat.cversion.wrapping_add(stat.num_children) as u32).div_ceil(2);
+    let next = children_ever(path, &stat).wrapping_add(attributes.earlier_children);
+    Some(Node {
+        data: (!attributes.is_null || !node.data.is_empty()).then(|| node.data.to_vec()),
+        acl: attributes.acl.clone(),
+        life: attributes.life,
+        ephemeral_owner: stat
+            .ephemeral_owner
+            .map_or(0, |owner| owner.0.cast_signed()),
+        czxid: stat.czxid.0.cast_signed(),
+        mzxid: stat.mzxid.0.cast_signed(),
+        pzxid: stat.pzxid.0.cast_signed(),
+        ctime: stat.ctime.0.cast_signed(),
+        mtime: stat.mtime.0.cast_signed(),
+        version: stat.version as i32,
+        cversion: created.cast_signed().max(next.cast_signed()),
+        aversion: attributes.acl_version.cast_signed(),
+    })
+}
+
+fn is_refused(path: &str) -> bool {
+    check_characters(path).is_err() || path.contains(char::is_control)
+}
+
+fn can_have_life(path: &str, life: Life) -> bool {
+    match life {
+        Life::Unlimited => true,
+        Life::TimeToLive { millis } if !(1..=TTL_MS_MAX).contains(&millis) => false,
+        _ => path != "/" && !OWN_NODES.contains(&path),
+    }
+}
+
+/// ZooKeeper 3.8 matches no IPv6 address, and garbles characters beyond U+FFFF in its next snapshot.
+fn is_unusable(AclEntry { identity, .. }: &AclEntry) -> bool {
+    (identity.scheme == "ip" && identity.id.contains(':'))
+        || identity.id.contains(|c| c > '\u{ffff}')
+}

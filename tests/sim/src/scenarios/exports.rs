@@ -1,0 +1,46 @@
+//! Scenarios of an export to ZooKeeper.
+
+use folkmoot_core::state::View as _;
+use folkmoot_proto::client::Operation;
+use folkmoot_proto::codec::Compact as _;
+use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::zookeeper::ROOT;
+use folkmoot_proto::{WallTime, Zxid};
+use folkmoot_zookeeper::saved::Replay;
+use folkmoot_zookeeper::saved::export::{Export, Finding, Route};
+
+use super::leader::{Leader, create};
+
+/// ZooKeeper continues above the cluster's tokens. A second export reports the sequence numbers that
+/// ZooKeeper has issued since the first one (rule R13).
+pub(super) fn an_export_repeats_no_token() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    leader.raise_feature_level()?;
+    let mut client = leader.open(1)?;
+    let floor = Zxid(1 << 50).to_compact();
+    let advance = Operation::call(KERNEL.to_owned(), "import-advance".to_owned(), floor);
+    for operation in [advance, create(ROOT, false), create("/zk/app", false)] {
+        leader.call_ok(&mut client, operation)?;
+    }
+    let export = |tree| {
+        Route::new("/zk/app", None)
+            .and_then(|route| Export::new(leader.state(), route, tree, WallTime(0)))
+            .map_err(|error| error.to_string())
+    };
+    let first = export(None)?;
+    if first.zxid.cast_unsigned() <= leader.state().zxid().0 {
+        return Err(format!("ZooKeeper continues at {:#x}", first.zxid));
+    }
+    let read = Replay::from_snapshot(first.zxid, &mut first.encode().as_slice());
+    let mut tree = read
+        .and_then(Replay::finish)
+        .map_err(|error| error.to_string())?;
+    tree.nodes
+        .get_mut("/app")
+        .ok_or("/app is missing")?
+        .cversion += 2;
+    match export(Some(tree))?.findings.contains_key(&Finding::Newer) {
+        true => Ok(()),
+        false => Err("ZooKeeper issues a sequence number again".to_owned()),
+    }
+}
