@@ -215,3 +215,9 @@ fn ttl(text: &str) -> Result<Duration, String> {
         false => Err("expected 1 ms to 34 years".to_owned()),
     }
 }
+
+/// Parses the top of a subtree, which can end with a slash.
+pub(super) fn top(text: &str) -> Result<folkmoot_proto::NodePath, folkmoot_proto::PathError> {
+    let trimmed = text.strip_suffix('/').filter(|rest| rest.len() > 1);
+    trimmed.unwrap_or(text).parse()
+}

@@ -37,22 +37,21 @@ const LISTED_MAX: usize = 10;
 
 /// The options for a file.
 #[derive(Debug, Args)]
-#[group(conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
 pub(crate) struct Load {
-    /// Import FILE at this path instead of the exported one.
-    #[arg(long, value_name = "PATH")]
+    /// Import at this path instead of the original one. For ZooKeeper's nodes, it is within /zk.
+    #[arg(long, value_name = "PATH", value_parser = super::args::top)]
     pub(super) to: Option<NodePath>,
     /// Replace the values and times to live of existing nodes that differ from FILE.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
     overwrite: bool,
     /// Keep existing nodes that differ from FILE.
-    #[arg(long, conflicts_with = "overwrite")]
+    #[arg(long, conflicts_with = "overwrite", conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
     keep_existing: bool,
     /// Check FILE and count the changes, but write nothing.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
     dry_run: bool,
     /// Fail unless the node at PATH has the czxid TOKEN, a fencing token. Can be repeated.
-    #[arg(long = "guard", value_name = "PATH=TOKEN", value_parser = super::args::guard)]
+    #[arg(long = "guard", value_name = "PATH=TOKEN", value_parser = super::args::guard, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
     guards: Vec<folkmoot_client::Guard>,
 }
 

@@ -31,6 +31,8 @@ pub(super) fn is_reserved(path: &str) -> bool {
 pub(super) struct Checked {
     /// In the order of their paths.
     pub(super) nodes: Vec<CopiedNode>,
+    /// The placeholders that the top needs, parents first.
+    pub(super) ancestors: Vec<CopiedNode>,
     /// The zxid above which the cluster continues.
     pub(super) floor: Zxid,
     pub(super) findings: Findings,
@@ -140,7 +142,20 @@ pub(super) fn check(
             node.history.pzxid = floor;
         }
     }
+    let ancestors = if nodes.is_empty() {
+        Vec::new()
+    } else {
+        tree.ancestors
+    };
+    let is_closed =
+        |entry: &AclEntry| entry.permissions == 0 || kind_of(entry).is_some_and(Kind::is_loss);
+    for node in &ancestors {
+        if node.acl.iter().any(is_closed) {
+            findings.add(Kind::ClosedAncestor, &node.path);
+        }
+    }
     Ok(Checked {
+        ancestors,
         nodes,
         floor,
         findings,

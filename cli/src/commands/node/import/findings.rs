@@ -25,6 +25,8 @@ pub(super) enum Kind {
     UnknownScheme,
     MissingLogs,
     CutLog,
+    Changed,
+    StillRunning,
     Memory,
     Ephemeral,
     ReplacedFile,
@@ -33,7 +35,7 @@ pub(super) enum Kind {
     Reserved,
     HiddenLife,
     AssumedContainer,
-    Changed,
+    ClosedAncestor,
     OnlyHere,
 }
 
@@ -87,7 +89,16 @@ impl Kind {
                  live, so their copies are permanent: --from-snapshot keeps them"
             }
             Self::Changed => {
-                "ZooKeeper has changed while it was read: stop its clients, and repeat the command"
+                "nodes have changed in ZooKeeper while the command ran: stop their clients, and \
+                 repeat the command"
+            }
+            Self::StillRunning => {
+                "the subtree has ephemeral nodes, so its application can still write to ZooKeeper: \
+                 stop it, and wait until its sessions have ended"
+            }
+            Self::ClosedAncestor => {
+                "a new parent of the subtree admits fewer clients than its original, whose access \
+                 control list is hidden or unusable: set its list as the superuser if they need it"
             }
             Self::AssumedContainer => {
                 "only one side has these empty nodes, which are taken for removed containers: \

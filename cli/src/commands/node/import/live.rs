@@ -4,15 +4,17 @@
 //! whether the node has children and how large its value is, so that the remaining reads can be
 //! joined into requests with replies of a limited size.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
-use folkmoot_proto::import::CopiedNode;
+use folkmoot_core::state::is_within;
+use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::split_last;
-use folkmoot_proto::zookeeper::AclEntry;
-use folkmoot_zookeeper::kernel_path;
+use folkmoot_proto::zookeeper::{AclEntry, Identity};
 use folkmoot_zookeeper::source::{Error, Found, Read, Reply, Request, Stat};
 
+use super::check::OWN;
 use super::connection::Connection;
+use super::scope::{Scope, placeholder};
 use super::tree::{Tree, next_child};
 use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure};
@@ -25,29 +27,62 @@ const MULTI_BYTES_MAX: usize = 128 * 1024;
 const READ_BYTES: usize = 512;
 /// The expected size of a child's name.
 const NAME_BYTES: usize = 256;
+/// Up to this size, a value in a `multiRead` is a cheaper way to a stat than a request of its own.
+const SMALL_BYTES_MAX: usize = 2048;
 const DEFAULT_PORT: u16 = 2181;
 
 pub(super) struct Live {
     connection: Connection,
-    /// The chroot; empty if there is none.
-    root: String,
+    scope: Scope,
     has_multi_read: bool,
 }
 
 /// A node whose access control list was read.
 struct Begun<'a> {
     path: &'a str,
-    /// The path with the chroot.
+    /// ZooKeeper's path.
     whole: &'a str,
     acl: Vec<AclEntry>,
     stat: Stat,
 }
 
+/// The stats of a tree, which show whether the source has changed since it was read.
+pub(super) struct Marks {
+    began: i64,
+    nodes: Vec<Mark>,
+}
+
+struct Mark {
+    path: String,
+    history: History,
+    acl_version: u32,
+    bytes: usize,
+}
+
+impl From<&Tree> for Marks {
+    fn from(tree: &Tree) -> Self {
+        let mark = |node: &CopiedNode| Mark {
+            path: node.path.clone(),
+            history: node.history,
+            acl_version: node.acl_version,
+            bytes: node.data.as_ref().map_or(0, Vec::len),
+        };
+        // The stats of ZooKeeper's own nodes differ between its servers.
+        let nodes = tree.nodes.iter().filter(|node| !is_within(&node.path, OWN));
+        Self {
+            began: tree.began,
+            nodes: nodes.map(mark).collect(),
+        }
+    }
+}
+
 impl Live {
-    /// Connects to one of the servers in `HOST:PORT,HOST:PORT/CHROOT`.
-    pub(super) async fn connect(from: &str, auth: Option<&str>) -> Result<Self, Failure> {
-        let plain = from.replace("tcp://", "");
-        let (servers, root) = plain.split_at(plain.find('/').unwrap_or(plain.len()));
+    /// Connects to one of the servers in `HOST:PORT,HOST:PORT`.
+    pub(super) async fn connect(
+        servers: &str,
+        auth: Option<&str>,
+        scope: Scope,
+    ) -> Result<Self, Failure> {
         let mut connection = open(servers, auth).await?;
         let probe = connection.ask(Request::Reads(&[(Read::Data, "/")])).await;
         let has_multi_read = probe.is_ok_and(|reply| Reply::parse(&reply).is_ok());
@@ -57,7 +92,7 @@ impl Live {
         }
         Ok(Self {
             connection,
-            root: root.trim_end_matches('/').to_owned(),
+            scope,
             has_multi_read,
         })
     }
@@ -72,8 +107,10 @@ impl Live {
             let text = "following changes needs ZooKeeper 3.6 or later: pass --once";
             return Err(Code::Zookeeper.because(text));
         }
-        let root = self.whole("/");
-        let reply = self.connection.ask(Request::Watch(&root)).await?;
+        let reply = self
+            .connection
+            .ask(Request::Watch(&self.scope.from))
+            .await?;
         let watched = Reply::parse(&reply).map(drop);
         watched.map_err(|error| failed("cannot follow changes", error))
     }
@@ -82,38 +119,106 @@ impl Live {
     pub(super) async fn changes(&mut self) -> Result<Vec<String>, Failure> {
         let mut paths = BTreeSet::new();
         for whole in self.connection.changes().await? {
-            let path = match whole.strip_prefix(&self.root) {
-                Some("") => "/",
-                Some(path) if path.starts_with('/') => path,
-                _ => continue,
-            };
-            paths.extend(split_last(path).map(|(parent, _)| parent.to_owned()));
-            paths.insert(path.to_owned());
+            let parent = split_last(&whole).map(|(parent, _)| parent);
+            paths.extend(parent.and_then(|parent| self.scope.target(parent)));
+            paths.extend(self.scope.target(&whole));
         }
         Ok(paths.into_iter().collect())
     }
 
-    /// Reads all nodes.
-    pub(super) async fn read_all(&mut self) -> Result<Tree, Failure> {
-        // The connected server may be behind the others.
-        let root = self.whole("/");
-        let synced = self.connection.ask(Request::Sync(&root)).await?;
+    /// Lets the connected server catch up with its leader, and returns its last zxid.
+    async fn sync(&mut self) -> Result<i64, Failure> {
+        let synced = self.connection.ask(Request::Sync(&self.scope.from)).await?;
         let synced = Reply::parse(&synced).map(|reply| reply.zxid);
-        let began = synced.map_err(|error| failed("cannot read the last changes", error))?;
+        synced.map_err(|error| failed("cannot read the last changes", error))
+    }
+
+    /// Reads all nodes, but takes those that have not changed from an earlier result.
+    pub(super) async fn read_all(&mut self, earlier: Tree) -> Result<Tree, Failure> {
+        let began = self.sync().await?;
         let mut tree = Tree::at(began);
-        let (mut pending, mut progress) = (vec!["/".to_owned()], Progress::new());
+        tree.began = began;
+        let mut known = HashSet::<String>::from_iter(self.changed(&Marks::from(&earlier)).await?);
+        known.extend(earlier.ephemeral.into_iter().chain(earlier.unreadable));
+        known.insert(self.scope.to.clone());
+        for node in earlier.nodes {
+            // The parts of a node that changed while it was read can be of different moments.
+            let is_sure = !is_later(&node, earlier.began) && !is_within(&node.path, OWN);
+            match is_sure && !known.contains(&node.path) {
+                true => tree.push(node),
+                false => _ = known.insert(node.path),
+            }
+        }
+        let (mut pending, mut progress) = (Vec::from_iter(known.clone()), Progress::new());
+        known.extend(tree.nodes.iter().map(|node| node.path.clone()));
         while !pending.is_empty() {
             let group = pending.split_off(pending.len().saturating_sub(GROUP));
-            self.read(&group, &mut tree, Some(&mut pending)).await?;
+            let mut below = Vec::new();
+            self.read(&group, &mut tree, Some(&mut below)).await?;
+            pending.extend(below.into_iter().filter(|path| !known.contains(path)));
             progress.show(|| format!("read {} nodes so far", tree.nodes.len()));
         }
         if tree.nodes.is_empty() && tree.unreadable.is_empty() {
-            let text = format!("ZooKeeper has no persistent node {root}: correct the address");
-            return Err(Code::Zookeeper.because(text));
+            return Err(self.scope.missing());
         }
-        let is_later = |node: &CopiedNode| node.history.last_zxid().0.cast_signed() > began;
-        tree.has_changed = tree.nodes.iter().any(is_later) || !tree.gone.is_empty();
+        tree.ancestors = self.read_ancestors().await?;
+        tree.has_changed = tree.nodes.iter().any(|node| is_later(node, began))
+            || tree.gone.iter().any(|path| !known.contains(path));
         Ok(tree.sorted())
+    }
+
+    async fn read_ancestors(&mut self) -> Result<Vec<CopiedNode>, Failure> {
+        let mut ancestors = Vec::new();
+        for (path, model) in self.scope.ancestors() {
+            let reply = self.connection.ask(Request::Acl(model)).await?;
+            let acl = match Reply::parse(&reply).and_then(|mut reply| reply.acl()) {
+                Ok((acl, _)) => acl,
+                // Any permission could be more than the original grants.
+                Err(Error::NoAuth) => vec![AclEntry {
+                    permissions: 0,
+                    identity: Identity::new("world", "anyone"),
+                }],
+                Err(error) => return Err(failed(&format!("cannot read {model}"), error)),
+            };
+            ancestors.push(placeholder(path, acl));
+        }
+        Ok(ancestors)
+    }
+
+    /// Returns the nodes whose value, list or children have changed. Events would not show all of
+    /// them: a new list has none.
+    pub(super) async fn changed(&mut self, marks: &Marks) -> Result<Vec<String>, Failure> {
+        let (mut changed, mut progress) = (Vec::new(), Progress::new());
+        if marks.nodes.is_empty() || self.sync().await? == marks.began {
+            return Ok(changed);
+        }
+        for (done, group) in marks.nodes.chunks(GROUP).enumerate() {
+            progress.show(|| format!("checked {} nodes for changes", done * GROUP));
+            let group = group
+                .iter()
+                .map(|mark| (mark, self.scope.source(&mark.path)));
+            let (small, large): (Vec<_>, Vec<_>) =
+                group.partition(|(mark, _)| mark.bytes <= SMALL_BYTES_MAX);
+            let reads = small
+                .iter()
+                .map(|(mark, whole)| (Read::Data, whole.as_str(), mark.bytes));
+            let values = self.read_joined(&Vec::from_iter(reads)).await?;
+            let stats = values.into_iter().map(|found| match found? {
+                Found::Data(_, stat) => Ok(stat),
+                Found::Children(_) => Err(Error::Malformed),
+            });
+            let requests = large.iter().map(|(_, whole)| (Request::Stat(whole), 0));
+            let replies = self.connection.ask_all(requests).await?;
+            let stats = stats.chain(replies.iter().map(|reply| Reply::parse(reply)?.stat()));
+            for ((mark, whole), stat) in small.iter().chain(&large).zip(stats) {
+                match stat.map(|stat| (stat.history, stat.acl_version)) {
+                    Ok(found) if found == (mark.history, mark.acl_version) => {}
+                    Ok(_) | Err(Error::NoNode | Error::NoAuth) => changed.push(mark.path.clone()),
+                    Err(error) => return Err(failed(&format!("cannot read {whole}"), error)),
+                }
+            }
+        }
+        Ok(changed)
     }
 
     /// Reads these nodes, without those below them.
@@ -132,7 +237,7 @@ impl Live {
         tree: &mut Tree,
         mut below: Option<&mut Vec<String>>,
     ) -> Result<(), Failure> {
-        let wholes: Vec<String> = paths.iter().map(|path| self.whole(path)).collect();
+        let wholes: Vec<String> = paths.iter().map(|path| self.scope.source(path)).collect();
         let begun = self.read_lists(paths, &wholes, tree).await?;
         let descends = below.is_some();
         let lists_children = |node: &Begun<'_>| descends && node.stat.children > 0;
@@ -160,15 +265,16 @@ impl Live {
                 }
             };
             if stat.is_ephemeral {
-                tree.ephemeral.push(kernel_path(node.path));
+                tree.ephemeral.push(node.path.to_owned());
                 continue;
             }
             if let Some(below) = &mut below {
-                let parent = node.path.trim_end_matches('/');
-                below.extend(names.iter().map(|name| [parent, "/", name].concat()));
+                let parent = node.whole.trim_end_matches('/');
+                let children = names.iter().map(|name| [parent, "/", name].concat());
+                below.extend(children.filter_map(|child| self.scope.target(&child)));
             }
             tree.push(CopiedNode {
-                path: kernel_path(node.path),
+                path: node.path.to_owned(),
                 data,
                 acl: node.acl,
                 acl_version: node.stat.acl_version,
@@ -196,7 +302,7 @@ impl Live {
                 reply.acl()
             });
             match list {
-                Ok((_, stat)) if stat.is_ephemeral => tree.ephemeral.push(kernel_path(path)),
+                Ok((_, stat)) if stat.is_ephemeral => tree.ephemeral.push(path.clone()),
                 Ok((acl, stat)) => begun.push(Begun {
                     path,
                     whole,
@@ -212,7 +318,7 @@ impl Live {
         let replies = self.connection.ask_all(requests).await?;
         for ((path, _), reply) in closed.iter().zip(&replies) {
             match Reply::parse(reply).and_then(|mut reply| reply.stat()) {
-                Ok(stat) if stat.is_ephemeral => tree.ephemeral.push(kernel_path(path)),
+                Ok(stat) if stat.is_ephemeral => tree.ephemeral.push((*path).clone()),
                 stat => leave_out(tree, path, stat.err().unwrap_or(Error::NoAuth))?,
             }
         }
@@ -260,14 +366,10 @@ impl Live {
         }
         Ok(results)
     }
+}
 
-    /// Returns a path with the chroot.
-    fn whole(&self, path: &str) -> String {
-        match path {
-            "/" if !self.root.is_empty() => self.root.clone(),
-            path => [&self.root, path].concat(),
-        }
-    }
+fn is_later(node: &CopiedNode, zxid: i64) -> bool {
+    node.history.last_zxid().0.cast_signed() > zxid && !is_within(&node.path, OWN)
 }
 
 /// Opens a session with the first server that accepts one.
@@ -296,8 +398,8 @@ async fn open(servers: &str, auth: Option<&str>) -> Result<Connection, Failure> 
 /// Records a node that could not be read.
 fn leave_out(tree: &mut Tree, path: &str, error: Error) -> Result<(), Failure> {
     match error {
-        Error::NoNode => tree.gone.push(kernel_path(path)),
-        Error::NoAuth => tree.unreadable.push(kernel_path(path)),
+        Error::NoNode => tree.gone.push(path.to_owned()),
+        Error::NoAuth => tree.unreadable.push(path.to_owned()),
         error => return Err(failed(&format!("cannot read {path}"), error)),
     }
     Ok(())

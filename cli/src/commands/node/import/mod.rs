@@ -9,6 +9,7 @@ mod connection;
 mod files;
 mod findings;
 mod live;
+mod scope;
 mod source;
 mod target;
 mod tree;
@@ -22,12 +23,12 @@ use folkmoot_proto::split_last;
 use serde::Serialize;
 
 use self::check::{Checked, LeftOut, OWN, QUOTA, add_own_node, check, is_reserved};
-use self::findings::{Finding, Kind};
-use self::live::Live;
+use self::findings::{Finding, Findings, Kind};
+use self::live::{Live, Marks};
 pub(crate) use self::source::Import;
 use self::source::RETRY;
 use self::target::Target;
-use self::tree::{Last, Tree, shown};
+use self::tree::{Last, Tree};
 use self::verify::Difference;
 use crate::args::Global;
 use crate::connect::{self, interrupt};
@@ -58,6 +59,7 @@ pub(crate) async fn run(
     options: &Import,
     out: Output,
 ) -> Result<(), Failure> {
+    options.scope().check()?;
     // It is polled from the beginning, so that no signal is lost.
     let mut interrupted = pin!(interrupt());
     let mut copier = Copier {
@@ -65,19 +67,40 @@ pub(crate) async fn run(
         options,
         config: connect::config(global)?,
         copied: BTreeSet::new(),
+        earlier: Tree::default(),
     };
     if options.follows() {
         copier.follow(interrupted.as_mut()).await?;
         interrupted.set(interrupt());
     }
+    let mut live = None;
     let last_pass = async {
         target::check_level(session).await?;
-        let tree = options.read().await?;
+        let mut tree = options
+            .read(&mut live, std::mem::take(&mut copier.earlier))
+            .await?;
         let last = tree.last();
         if options.verify {
             return copier.verify(tree, last, out).await;
         }
-        let checked = copier.copy_all(tree, true).await?.checked;
+        let marks = live.is_some().then(|| Marks::from(&tree));
+        if live.is_some() && options.subtree.is_some() && !tree.ephemeral.is_empty() {
+            let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
+            tree.findings.push((Kind::StillRunning, count));
+        }
+        let mut checked = copier.copy_all(tree, true).await?.checked;
+        if let Some(marks) = marks {
+            let changed = async |live: &mut Live| live.changed(&marks).await;
+            let mut late = Findings::default();
+            for path in options.ask(&mut live, changed).await? {
+                late.add(Kind::Changed, &path);
+                checked.findings.add(Kind::Changed, &path);
+            }
+            if !options.accept_loss {
+                late.refuse_loss()?;
+            }
+            late.warn();
+        }
         let document = Copied {
             last,
             nodes: checked.count(),
@@ -88,11 +111,15 @@ pub(crate) async fn run(
         let text = format!("{text}\n{}", document.last.text);
         out.print(&text, &document)
     };
-    tokio::select! {
+    let result = tokio::select! {
         biased;
-        () = interrupted => Err(Failure::interrupted()),
+        () = interrupted => return Err(Failure::interrupted()),
         result = last_pass => result,
+    };
+    if let Some(live) = live {
+        live.close().await;
     }
+    result
 }
 
 /// The state of an import.
@@ -102,6 +129,8 @@ struct Copier<'a> {
     config: ClientConfig,
     /// The nodes that were copied while following. They are deleted with their originals.
     copied: BTreeSet<String>,
+    /// The source at the beginning of following, so that later passes read only its changes.
+    earlier: Tree,
 }
 
 /// Both trees.
@@ -114,8 +143,10 @@ struct Pass {
 }
 
 impl Copier<'_> {
-    async fn examine(&self, tree: Tree) -> Result<Pass, Failure> {
-        let (target, mut left_out) = (Target::read(self.session).await?, LeftOut::default());
+    async fn examine(&self, mut tree: Tree) -> Result<Pass, Failure> {
+        let target = Target::read(self.session, &self.options.root()).await?;
+        tree.ancestors = scope::missing_ancestors(self.session, tree.ancestors).await?;
+        let mut left_out = LeftOut::default();
         let mut checked = check(tree, &target, &mut left_out)?;
         if self.options.from_zookeeper.is_some() {
             checked.findings.add_for_all(Kind::HiddenLife);
@@ -248,12 +279,13 @@ impl Copier<'_> {
     ) -> Result<std::convert::Infallible, Failure> {
         // Changes during the copy are events, too.
         live.watch().await?;
+        self.earlier = live.read_all(std::mem::take(&mut self.earlier)).await?;
         let Pass {
             checked,
             mut left_out,
             target,
             ..
-        } = self.copy_all(live.read_all().await?, false).await?;
+        } = self.copy_all(self.earlier.clone(), false).await?;
         let nodes = checked.count();
         drop(checked);
         *has_copied = true;
@@ -299,6 +331,7 @@ impl Copier<'_> {
     }
 
     async fn write(&mut self, checked: &Checked, removed: &[String]) -> Result<(), Failure> {
+        scope::create_ancestors(self.session, &checked.ancestors).await?;
         target::write(self.session, checked, removed).await?;
         for path in removed {
             self.copied.remove(path);

@@ -11,7 +11,6 @@ use folkmoot_proto::client::KernelOperation::{
 use folkmoot_proto::import::{CopiedNode, ITEMS_MAX};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::split_last;
-use folkmoot_proto::zookeeper::ROOT;
 
 use super::check::Checked;
 use crate::commands::node::progress::Progress;
@@ -31,7 +30,7 @@ pub(super) struct Target {
     pub(super) limits: Limits,
     /// The paths of all mounts.
     pub(super) mounts: Vec<String>,
-    /// The nodes that ZooKeeper's clients see, and whether each is ephemeral.
+    /// The nodes at and below the copy's top, and whether each is ephemeral.
     pub(super) nodes: BTreeMap<String, bool>,
 }
 
@@ -42,16 +41,16 @@ pub(super) async fn check_level(session: &Session) -> Result<(), Failure> {
 }
 
 impl Target {
-    pub(super) async fn read(session: &Session) -> Result<Self, Failure> {
+    pub(super) async fn read(session: &Session, top: &str) -> Result<Self, Failure> {
         session.sync().await?;
         let limits = session.get("/folkmoot/limits").await?.data;
         let limits = serde_json::from_slice(&limits).map_err(|error| {
             Code::BadReply.because(format!("cannot read the cluster's limits: {error}"))
         })?;
         let mounts = session.mounts().await?.into_iter();
-        let (snapshot, _) = match session.watch_and_read(WatchOptions::recursive(ROOT)).await {
+        let (snapshot, _) = match session.watch_and_read(WatchOptions::recursive(top)).await {
             Err(error @ WatchError::TimedOut { .. }) => {
-                let advice = "The cluster lists all nodes below /zk: pass a longer --timeout";
+                let advice = "The cluster lists all nodes of the copy: pass a longer --timeout";
                 return Err(Failure::from(error).and(advice));
             }
             read => read?,

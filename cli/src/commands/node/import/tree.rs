@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use folkmoot_proto::import::{CopiedNode, History, ZXID_MAX};
 use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{WallTime, Zxid, split_last};
-use folkmoot_zookeeper::{kernel_path, saved};
+use folkmoot_zookeeper::saved;
 use serde::Serialize;
 
 use super::findings::Kind;
+use super::scope::{Scope, placeholder};
 use crate::commands::session::time;
 use crate::failure::{Code, Failure};
 
@@ -27,7 +28,7 @@ pub(super) struct Last {
 }
 
 /// All nodes of the source, or those that have changed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Tree {
     /// The last transaction of the source.
     zxid: i64,
@@ -37,10 +38,14 @@ pub(super) struct Tree {
     pub(super) findings: Vec<(Kind, String)>,
     /// In the order of their paths, so that parents come first.
     pub(super) nodes: Vec<CopiedNode>,
+    /// Placeholders for the nodes above the copy, parents first.
+    pub(super) ancestors: Vec<CopiedNode>,
     pub(super) ephemeral: Vec<String>,
     pub(super) unreadable: Vec<String>,
     /// Nodes that were listed or reported, and do not exist any more.
     pub(super) gone: Vec<String>,
+    /// The last transaction of a running source before its nodes were read.
+    pub(super) began: i64,
     /// Whether the nodes are of different moments.
     pub(super) has_changed: bool,
 }
@@ -98,10 +103,13 @@ impl Tree {
         }
         Ok(floor)
     }
-}
 
-impl From<saved::Tree> for Tree {
-    fn from(saved: saved::Tree) -> Self {
+    /// Returns the part of ZooKeeper's files that is copied.
+    pub(super) fn cut(saved: saved::Tree, scope: &Scope) -> Result<Self, Failure> {
+        let top = saved.nodes.get(&scope.from);
+        if top.is_none_or(|top| top.ephemeral_owner != 0) {
+            return Err(scope.missing());
+        }
         let mut children: HashMap<String, u32> = HashMap::new();
         for (parent, _) in saved.nodes.keys().filter_map(|path| split_last(path)) {
             match children.get_mut(parent) {
@@ -110,9 +118,17 @@ impl From<saved::Tree> for Tree {
             }
         }
         let mut tree = Self::at(saved.zxid);
+        for (path, model) in scope.ancestors() {
+            let model = saved.nodes.get(model).ok_or_else(|| scope.missing())?;
+            tree.ancestors.push(placeholder(path, model.acl.clone()));
+        }
         for (path, node) in saved.nodes {
+            let Some(target) = scope.target(&path) else {
+                tree.see_time(node.mzxid, node.mtime.cast_unsigned());
+                continue;
+            };
             if node.ephemeral_owner != 0 {
-                tree.ephemeral.push(kernel_path(&path));
+                tree.ephemeral.push(target);
                 continue;
             }
             let history = History {
@@ -126,7 +142,7 @@ impl From<saved::Tree> for Tree {
             };
             let children = children.get(&path).copied().unwrap_or_default();
             tree.push(CopiedNode {
-                path: kernel_path(&path),
+                path: target,
                 data: node.data,
                 acl: node.acl,
                 acl_version: node.aversion.cast_unsigned(),
@@ -135,7 +151,7 @@ impl From<saved::Tree> for Tree {
                 next_child: Some(next_child(history.cversion, children)),
             });
         }
-        tree
+        Ok(tree)
     }
 }
 
