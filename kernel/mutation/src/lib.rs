@@ -68,6 +68,12 @@ mutations! {
     ExecuteRepeated = "R10",
     /// Completing a wait that has ended returns true to the plugin.
     DeadWaitCompleted = "R11",
+    /// A ZooKeeper client that gives up can delete a grant's result that it has not read.
+    UnreadGrantDeleted = "R11",
+    /// A ZooKeeper client cannot withdraw a call of an earlier connection.
+    EarlierCallsForgotten = "R11",
+    /// The gateway confirms a withdrawal that has arrived after the grant.
+    LateWithdrawalConfirmed = "R11",
     /// Plugins are not notified of the end of sessions.
     SessionEndNotQueued = "R12",
     /// An event is dropped if its handler faults.
@@ -80,6 +86,8 @@ mutations! {
     SkipWithoutResync = "R12",
     /// A guard holds while there is any node at its path.
     GuardByPresence = "R13",
+    /// The guard in a ZooKeeper client's `multi` always holds.
+    CheckedGuardIgnored = "R13",
     /// Writes through a lock's guarded session carry no guard.
     HandleWithoutGuards = "R13",
     /// An import can give the node of a grant an earlier token.
@@ -366,6 +374,10 @@ mutations! {
     ReleaseBeforeLost = "R49",
     /// A plugin gets no event when a client writes to its nodes.
     WriteNotQueued = "R50",
+    /// A call in a ZooKeeper client's `multi` creates a node in the mount.
+    CallLeavesNode = "R50",
+    /// The guard in a ZooKeeper client's `multi` needs no right.
+    CheckedGuardWithoutRight = "R54",
     /// The leader checks the rights of a write on the applied state, in place of the overlay.
     RightsOfAppliedState = "R54",
     /// Watches, listings and map watches continue after a document has removed their right.

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use rkyv::rancor::Fallible;
 
-use crate::client::Stat;
+use crate::Zxid;
+use crate::client::{Guard, Stat};
 use crate::codec::{Compact, DecodeError, Input};
 use crate::reply::Refusal;
 
@@ -29,6 +30,33 @@ pub const GATEWAY_NODES: [&str; 5] = [
     "/zk/zookeeper/quota",
     CALL_RESULTS,
 ];
+
+/// The beginning of the name of a node whose creation calls a recipe.
+pub const CALL_PREFIX: &str = "call:";
+/// The path for which [`ReadKind::Ephemerals`] returns the ids of the session's requests that wait.
+/// Only the gateway reads it, from its own server.
+pub const WAITING_REQUESTS: &str = "//waits";
+/// The beginning of a path that names a guard. ZooKeeper's clients cannot create nodes there, so
+/// that a server without guards refuses the check.
+pub const GUARDS: &str = "/zk/zookeeper/calls/guard";
+
+/// Returns the guard of a [`WriteOperation::Check`] of `GUARDS/TOKEN/PATH`, or `None` for an ordinary
+/// node. The token is decimal, and the path of the grant is relative to [`ROOT`].
+pub fn parse_guard(path: &str) -> Result<Option<Guard>, Refusal> {
+    let Some(rest) = path.strip_prefix(GUARDS) else {
+        return Ok(None);
+    };
+    let parse = || {
+        let (token, below) = rest.strip_prefix('/')?.split_once('/')?;
+        let token = Zxid(token.parse().ok().filter(|_| !token.starts_with('+'))?);
+        let path = format!("{ROOT}/{below}");
+        crate::NodePath::check(&path).ok()?;
+        Some(Guard { path, token })
+    };
+    parse().map(Some).ok_or_else(|| Refusal::BadArguments {
+        reason: "the guard is malformed: check /zookeeper/calls/guard/TOKEN/PATH".to_owned(),
+    })
+}
 
 /// Checks a path for the characters that ZooKeeper refuses, although the kernel accepts them. Java
 /// stores those beyond U+FFFF as surrogates, which it refuses too.
@@ -321,6 +349,7 @@ pub enum WriteOperation {
         acl: Vec<AclEntry>,
         version: Option<u32>,
     },
+    /// Checks a version, or [a guard](parse_guard).
     Check {
         path: String,
         version: Option<u32>,

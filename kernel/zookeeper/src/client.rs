@@ -18,18 +18,18 @@ use std::sync::Arc;
 use folkmoot_core::execution::{ClientEvent, StreamId};
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{AttachRefused, ClientFrame, Closure, Operation, ServerFrame};
-use folkmoot_proto::reply::Reply;
-use folkmoot_proto::zookeeper::{self, Identities};
-use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Ticket};
+use folkmoot_proto::zookeeper::Identities;
+use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick};
 
 use self::attachment::session_identity;
+use self::calls::{CallResult, Pending};
 use self::reads::{Reading, ReadsUnderWay};
 use crate::backlog::Backlog;
 use crate::errors;
 use crate::identity::Login;
 use crate::jute::{Malformed, Reader};
 use crate::lease::{Due, Lease};
-use crate::records::{self, Call, Change, Hello, Local, Purpose, Request};
+use crate::records::{self, Change, Hello, Local, Purpose, Request};
 use crate::sasl::Exchange;
 use crate::statistics::Traffic;
 use crate::turns::Turn;
@@ -79,6 +79,10 @@ pub(crate) struct Client {
     waiting: VecDeque<(i32, usize, Request)>,
     /// Requests whose replies are next, in order.
     under_way: VecDeque<UnderWay>,
+    /// The calls that wait or have an unread grant, by the paths of their results.
+    pending: BTreeMap<String, Pending>,
+    /// The read that finds the waits of earlier connections.
+    waits_read: Option<ReadId>,
     /// The results of calls that are being written to nodes, by the request that writes them.
     results: BTreeMap<RequestId, CallResult>,
     /// Those that cannot be written yet: the client is not served, or there was no room. The latter
@@ -140,18 +144,12 @@ enum Kind {
     Call(Change),
     /// The same, if it was refused under this id. The refusal is being written to a node.
     RefusedCall(Change, RequestId),
+    /// The cancellation of a wait, with the deletion that the client asked for.
+    Withdrawal(Change),
     /// The end of the session.
     Close,
     /// The creation of the root.
     CreateRoot,
-}
-
-/// The result of a call that the kernel keeps until it is acknowledged.
-#[derive(Debug)]
-struct CallResult {
-    ticket: Ticket,
-    call: RequestId,
-    reply: Reply,
 }
 
 /// The content of a reply.
@@ -200,6 +198,8 @@ impl Client {
             is_refused: false,
             waiting: VecDeque::new(),
             under_way: VecDeque::new(),
+            pending: BTreeMap::new(),
+            waits_read: None,
             results: BTreeMap::new(),
             postponed: Vec::new(),
             outstanding_bytes: 0,
@@ -384,7 +384,7 @@ impl Client {
                 return;
             }
             self.review_turn(now, cx);
-            if self.awaits_login(cx) || self.is_blocked() {
+            if self.awaits_login(cx) || self.is_blocked() || self.acknowledge_before_read(cx) {
                 return;
             }
             let Some((xid, bytes, request)) = self.waiting.pop_front() else {
@@ -448,7 +448,7 @@ impl Client {
     fn is_blocked(&self) -> bool {
         let is_alone = match self.under_way.back().map(|last| &last.kind) {
             // The next request may be about a node that the call creates.
-            Some(Kind::Close | Kind::Call(_) | Kind::RefusedCall(..)) => true,
+            Some(Kind::Close | Kind::Call(_) | Kind::RefusedCall(..) | Kind::Withdrawal(_)) => true,
             // Later reads must see what it has waited for.
             Some(Kind::Reads(reads)) => reads.purpose == Purpose::Sync,
             _ => false,
@@ -471,22 +471,14 @@ impl Client {
     /// Sends a request to the kernel.
     fn begin(&mut self, request: Request, cx: &mut Shared) -> Kind {
         match request {
-            Request::Write(change) => self.begin_change(change, cx),
-            Request::Call(Call {
-                change,
-                mount,
-                operation,
-                argument,
-            }) => {
-                let call = zookeeper::Call {
-                    identities: self.identities.clone(),
-                    mount,
-                    operation,
-                    argument,
-                };
-                self.write(Operation::ZooKeeperCall(Box::new(call)), cx);
-                Kind::Call(change)
-            }
+            Request::Write(change) => match self.withdrawn_by(&change) {
+                Some(request) => {
+                    self.write(Operation::CancelWait { request }, cx);
+                    Kind::Withdrawal(change)
+                }
+                None => self.begin_change(change, cx),
+            },
+            Request::Call(call) => self.begin_call(call, cx),
             Request::Close => {
                 self.write(Operation::CloseSession, cx);
                 Kind::Close
@@ -565,6 +557,9 @@ impl Client {
             }
             ServerFrame::ReadReply { id, zxid, result } => {
                 cx.see(zxid);
+                if self.waits_read == Some(id) {
+                    return self.handle_waits(result, cx);
+                }
                 if self.root_read == Some(id) {
                     return self.handle_root(now, zxid, &result, cx);
                 }

@@ -30,7 +30,7 @@ pub(crate) fn write_error(refusal: &Refusal) -> (i32, usize) {
     let code = match code {
         "no-node" | "no-parent" | "unknown-mount" => NO_NODE,
         "forbidden" | "access-denied" => NO_AUTH,
-        "bad-version" => -103,
+        "bad-version" | "guard-failed" => -103,
         "ephemeral-parent" => -108,
         "node-exists" => NODE_EXISTS,
         "not-empty" => -111,

@@ -7,7 +7,7 @@ use folkmoot_proto::NodePath;
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::zookeeper::{
-    Identity, Life, NewNode, ROOT, ReadKind, WriteOperation, check_characters,
+    CALL_PREFIX, GUARDS, Identity, Life, NewNode, ROOT, ReadKind, WriteOperation, check_characters,
 };
 
 use crate::acl;
@@ -25,8 +25,8 @@ pub(crate) use self::replies::{
 pub(crate) const PING: i32 = -2;
 /// The id of events in place of that of a request.
 pub(crate) const EVENT: i32 = -1;
-/// The beginning of the name of a node whose creation calls a recipe.
-const CALL: &str = "call:";
+/// The path whose children are the session's calls that wait, or have an unread grant.
+const PENDING: &str = "/zookeeper/calls/pending";
 /// The parent of the nodes with the results of calls.
 pub(crate) const RESULTS: &str = "/zookeeper/calls";
 /// The nodes of the gateway itself.
@@ -200,6 +200,10 @@ pub(crate) struct Item {
 pub(crate) enum Local {
     Ping,
     WhoAmI,
+    /// Lists the pending calls.
+    PendingCalls {
+        with_stat: bool,
+    },
     /// A `sync` of this path that an earlier one covers.
     Synced(String),
     AddWatch(String, Kinds),
@@ -271,7 +275,7 @@ pub(crate) fn read_request(
                         let argument = new.data.clone().unwrap_or_default();
                         Some((
                             mount.to_owned(),
-                            name.strip_prefix(CALL)?.to_owned(),
+                            name.strip_prefix(CALL_PREFIX)?.to_owned(),
                             argument,
                         ))
                     })
@@ -371,7 +375,10 @@ pub(crate) fn read_request(
             let path = body.text()?;
             let watch = armed(Kinds::CHILDREN, body.boolean()?);
             let with_stat = kind == operation::GET_CHILDREN_2;
-            one(ReadKind::Children, &path, watch, with_stat)
+            match path == PENDING {
+                true => Request::Local(Local::PendingCalls { with_stat }),
+                false => one(ReadKind::Children, &path, watch, with_stat),
+            }
         }
         operation::GET_ACL => one(ReadKind::Acl, &body.text()?, Kinds::default(), true),
         operation::COUNT_BELOW => one(ReadKind::CountBelow, &body.text()?, Kinds::default(), true),
@@ -528,6 +535,11 @@ fn read_write(
         operation::CHECK => {
             let version = version(body.int()?);
             match is_valid {
+                // A leader without guards looks for a node. No node reaches this version.
+                _ if path.starts_with(GUARDS) => WriteOperation::Check {
+                    path,
+                    version: Some(u32::MAX),
+                },
                 true => WriteOperation::Check { path, version },
                 false => refused("an invalid path"),
             }

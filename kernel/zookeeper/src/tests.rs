@@ -90,9 +90,13 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
     });
     kernel(&mut gateway, answer(7, refused));
     let (requests, reads) = sent(&mut gateway);
-    assert_eq!((requests.len(), reads), (0, 1));
+    assert_eq!((requests.len(), reads), (0, 2));
 
-    kernel(&mut gateway, found(1));
+    // The gateway reads the session's waits, and then the root.
+    let result = Ok(ReadOutcome::ZooKeeper(Box::new(Found::Paths(Vec::new()))));
+    let (id, zxid) = (ReadId(1), Zxid(22));
+    kernel(&mut gateway, ServerFrame::ReadReply { id, zxid, result });
+    kernel(&mut gateway, found(2));
     let (requests, _) = sent(&mut gateway);
     assert_eq!((requests[0].id, requests.len()), (RequestId(8), 1));
 }

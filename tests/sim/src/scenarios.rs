@@ -5,6 +5,7 @@ mod access;
 mod audit;
 mod auto;
 mod bugs;
+mod calls;
 mod client;
 mod components;
 mod consensus;
@@ -165,6 +166,11 @@ pub const ALL: &[Scenario] = scenarios! {
     "R53" => outages::sessions_survive_being_sent_away,
     "R53" => outages::a_few_late_clients_do_not_hold_the_dead,
     "R53" => outages::an_outage_holds_sessions_up_to_the_ceiling,
+    "R11" => calls::deleting_its_result_withdraws_a_call,
+    "R11" => calls::a_late_withdrawal_is_refused,
+    "R13" => calls::a_check_guards_a_multi,
+    "R50" => calls::a_call_leaves_no_node,
+    "R54" => calls::a_checked_guard_needs_a_right,
     "R44" => gateway::a_client_is_sent_nothing_without_its_leader,
     "R5" => servers::features_wait_for_all_servers,
     "R45" => servers::a_change_needs_both_majorities,

@@ -269,9 +269,13 @@ impl<V: View> Writer<'_, V> {
                 sequential,
                 life: _,
             }) => self.create(path, *sequential),
-            WriteOperation::Check { path, version: _ } => {
-                self.needs(Right::Read, Target::Path(path))
-            }
+            WriteOperation::Check { path, version: _ } => match zookeeper::parse_guard(path) {
+                Ok(None) => self.needs(Right::Read, Target::Path(path)),
+                Ok(Some(_)) if mutation::is_on(Mutation::CheckedGuardWithoutRight) => Ok(()),
+                Ok(Some(guard)) => self.guard(&guard),
+                // Its refusal depends on nothing but the request.
+                Err(_) => Ok(()),
+            },
             WriteOperation::Delete { path, version: _ } if self.is_own_result(path) => Ok(()),
             WriteOperation::Delete { path, version: _ }
             | WriteOperation::Set {

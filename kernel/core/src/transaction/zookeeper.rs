@@ -4,19 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use folkmoot_proto::client::{NodeKind, Stat, TreeOperation};
+use folkmoot_proto::client::{Guard, NodeKind, Stat, TreeOperation};
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::limits::ACL_ENTRIES_MAX;
+use folkmoot_proto::limits::{ACL_ENTRIES_MAX, GUARDS_MAX};
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::zookeeper::{
-    AclEntry, AclStat, Attributes, Identity, NewNode, ROOT, Write, WriteOperation, Written,
-    permission, permits,
+    AclEntry, AclStat, Attributes, CALL_PREFIX, Identity, NewNode, ROOT, Write, WriteOperation,
+    Written, parse_guard, permission, permits,
 };
 use folkmoot_proto::{NodePath, SessionId};
 
 use super::TransactionBuilder;
 use super::bounds::Bounds;
 use super::tree::{self, check_count};
+use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_LARGE_WRITES, View};
 
 /// The number of comparisons from which the result of a check is kept for the rest of a request.
@@ -49,6 +50,23 @@ impl Writer<'_> {
         Ok(stat)
     }
 
+    /// Checks a guard at its place among the operations (rule R13).
+    fn check_guard(&mut self, draft: &TransactionBuilder, guard: Guard) -> Result<(), Refusal> {
+        if draft.view().node(&guard.path).is_some() {
+            self.permitted(draft, &guard.path, permission::READ)?;
+        }
+        match tree::check_guards(draft, &[guard]) {
+            _ if mutation::is_on(Mutation::CheckedGuardIgnored) => Ok(()),
+            // The refusal becomes a text, and the client may lack the right to read the token.
+            Err(Refusal::GuardFailed { path, token, .. }) => Err(Refusal::GuardFailed {
+                path,
+                token,
+                current: None,
+            }),
+            checked => checked,
+        }
+    }
+
     /// Forgets the permissions on a node whose list may change.
     fn forget(&mut self, path: &str) {
         for bit in 0..permission::ALL.count_ones() {
@@ -57,6 +75,15 @@ impl Writer<'_> {
             }
         }
     }
+}
+
+/// Returns the first guards among the operations. These can be receipts, like those of a request.
+pub(crate) fn guards(write: &Write) -> impl Iterator<Item = Guard> {
+    let guards = write.operations.iter().filter_map(|one| match one {
+        WriteOperation::Check { path, .. } => parse_guard(path).ok().flatten(),
+        _ => None,
+    });
+    guards.take(GUARDS_MAX)
 }
 
 /// Executes all operations or none.
@@ -95,6 +122,9 @@ fn execute_one(
             return Ok(Written::Deleted);
         }
         WriteOperation::Check { path, version } => {
+            if let Some(guard) = parse_guard(&path)? {
+                return writer.check_guard(draft, guard).map(|()| Written::Checked);
+            }
             tree::parse(&path)?;
             let node = writer.permitted(draft, &path, permission::READ)?;
             return check_version(&path, version, node.stat.version).map(|()| Written::Checked);
@@ -157,6 +187,7 @@ fn create(
         found => found,
     }?;
     folkmoot_proto::zookeeper::check_characters(&new.path)?;
+    check_no_call(draft.view(), &new.path)?;
     let sequence = new.sequential.then(|| {
         let earlier = draft.view().attributes(&parent);
         let earlier = earlier.map_or(0, |attributes| attributes.earlier_children);
@@ -186,6 +217,20 @@ fn create(
     }
     let stat = stat_of(draft, &path)?;
     Ok(Written::Created { sequence, stat })
+}
+
+/// Refuses a node in a mount that has the name of a call. Its client would take the creation for the
+/// call (rule R50).
+fn check_no_call(view: &impl View, path: &str) -> Result<(), Refusal> {
+    let is_call = path.rsplit_once('/').is_some_and(|(parent, name)| {
+        name.starts_with(CALL_PREFIX) && view.mount_covering(parent).is_some()
+    });
+    if !is_call || mutation::is_on(Mutation::CallLeavesNode) {
+        return Ok(());
+    }
+    Err(Refusal::BadArguments {
+        reason: format!("{path} is a call: create it directly below its mount, outside a multi"),
+    })
 }
 
 /// Makes a node the same as `new`, which comes from another cluster. Returns its path.

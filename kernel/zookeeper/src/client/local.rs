@@ -279,6 +279,7 @@ impl Client {
                     cx.watches.remove(self.id, path, *kinds);
                 }
             }
+            Local::PendingCalls { with_stat } => self.list_pending(*with_stat, &mut body),
             Local::Fails(code) => error = *code,
             Local::Unknown => (zxid, error) = (u64::MAX, errors::UNIMPLEMENTED),
         }

@@ -38,7 +38,9 @@ impl Client {
 pub(super) fn restrict(request: Request) -> Request {
     let refused = Request::Local(Local::Fails(errors::NOT_READ_ONLY));
     match request {
-        Request::Write(_) | Request::Call(_) => refused,
+        Request::Write(_) | Request::Call(_) | Request::Local(Local::PendingCalls { .. }) => {
+            refused
+        }
         Request::Reads(reads) if reads.purpose == Purpose::Sync => refused,
         Request::Close => Request::Local(Local::Close),
         Request::Reads(_) | Request::Local(_) => request,

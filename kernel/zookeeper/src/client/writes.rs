@@ -1,5 +1,6 @@
 //! Writes, which are repeated after a change of the leader, and their replies.
 
+use folkmoot_core::mutation::{self, Mutation};
 use folkmoot_proto::client::{ClientFrame, Operation, Request as Sent, request_bytes};
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -12,6 +13,7 @@ use crate::{Shared, errors};
 
 impl Client {
     pub(super) fn begin_change(&mut self, mut change: Change, cx: &mut Shared) -> Kind {
+        self.protect_pending(&mut change);
         let write = |operations| {
             Operation::ZooKeeper(Box::new(zookeeper::Write {
                 identities: self.identities.clone(),
@@ -50,7 +52,10 @@ impl Client {
         if let Some((_, text)) = self.probe.take_if(|(probe, _)| *probe == id) {
             let is_own = matches!(&reply, Err(Refusal::MultiRefused { reason, .. }) if reason.contains(&text));
             return match is_own {
-                true => self.find_root(cx),
+                true => {
+                    self.find_waits(cx);
+                    self.find_root(cx);
+                }
                 false => self.probe(text, cx),
             };
         }
@@ -66,11 +71,10 @@ impl Client {
                 return self.close(cx);
             }
             let error = reply.map_or_else(|refusal| errors::write_error(&refusal).0, |_| 0);
-            if error == 0 || error == errors::NODE_EXISTS {
-                let tickets = vec![result.ticket];
-                self.write(Operation::AcknowledgeCompletions { tickets }, cx);
-            } else {
+            if error != 0 && error != errors::NODE_EXISTS {
                 self.postponed.push(result);
+            } else if !result.is_grant() {
+                self.acknowledge(vec![result.ticket], cx);
             }
             return;
         }
@@ -96,9 +100,16 @@ impl Client {
     ) -> Option<Answer> {
         let mut body = Vec::new();
         let mut error = 0;
+        if matches!(write.kind, Kind::Call(_)) && reply.is_err() {
+            self.pending.remove(&self.result_path(write.write));
+        }
         match (&mut write.kind, reply) {
-            (Kind::Call(change), Err(Refusal::UnknownMount { .. })) => {
-                // It is an ordinary node.
+            (Kind::Withdrawal(_), Ok(outcome))
+                if outcome == Outcome::Cancelled
+                    || mutation::is_on(Mutation::LateWithdrawalConfirmed) => {}
+            (Kind::Withdrawal(change), Ok(_))
+            | (Kind::Call(change), Err(Refusal::UnknownMount { .. } | Refusal::BadPath { .. })) => {
+                // It is an ordinary write: the result has arrived first, or nothing is mounted.
                 let change = core::mem::take(change);
                 write.kind = self.begin_change(change, cx);
                 write.write = self.writes.last;

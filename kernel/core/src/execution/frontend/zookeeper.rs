@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal};
 use folkmoot_proto::zookeeper::{
-    AclEntry, AclStat, CALL_RESULTS, Found, Read, ReadKind, permission, permits,
+    AclEntry, AclStat, CALL_RESULTS, Found, Read, ReadKind, WAITING_REQUESTS, permission, permits,
 };
 use folkmoot_proto::{NodePath, ReadId, SessionId};
 
@@ -60,6 +60,12 @@ pub(super) fn find(
         kind,
     } = read;
     let mut room = Room(bytes_max);
+    if kind == ReadKind::Ephemerals && path == WAITING_REQUESTS {
+        let tickets = cx.state().waits_of_session(session).into_iter();
+        let waits = tickets.filter_map(|ticket| cx.state().wait(ticket));
+        let ids = waits.map(|wait| wait.request.0.to_string());
+        return Ok(found(Found::Paths(ids.collect())));
+    }
     if kind == ReadKind::Ephemerals {
         let paths = ephemerals(cx.state(), session, &path, room);
         if paths.is_err() {

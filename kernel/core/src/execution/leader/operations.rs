@@ -73,9 +73,14 @@ pub(super) fn execute(
         Operation::ZooKeeper(login) if login.login_user().is_some() => {
             access::log_in(draft, session, login.login_user().unwrap_or_default())
         }
-        Operation::ZooKeeper(operations) => write(draft, guards, |draft| {
-            zookeeper::execute(draft, session, *operations)
-        }),
+        Operation::ZooKeeper(operations) => {
+            let guards: Vec<_> = zookeeper::guards(&operations)
+                .chain(guards.iter().cloned())
+                .collect();
+            write(draft, &guards, |draft| {
+                zookeeper::execute(draft, session, *operations)
+            })
+        }
         Operation::CheckPolicy { choice } => policies::begin_try(draft, (session, request), choice),
         call @ (Operation::Invoke { .. }
         | Operation::ZooKeeperCall(_)

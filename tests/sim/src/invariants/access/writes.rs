@@ -8,7 +8,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
-use folkmoot_proto::zookeeper::{GATEWAY_NODES, WriteOperation};
+use folkmoot_proto::zookeeper::{GATEWAY_NODES, WriteOperation, parse_guard};
 use folkmoot_proto::{SessionId, Zxid};
 
 use super::{is_cut, may_read};
@@ -190,7 +190,11 @@ fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Op
     };
     let on_zookeeper = |operation: &WriteOperation| match operation {
         WriteOperation::Refused(_) => true,
-        WriteOperation::Check { path, .. } => has(Right::Read, path),
+        WriteOperation::Check { path, .. } => match parse_guard(path) {
+            Ok(Some(guard)) => has(Right::Read, &guard.path) || has(Right::Call, &guard.path),
+            Ok(None) => has(Right::Read, path),
+            Err(_) => true,
+        },
         WriteOperation::Create(new) | WriteOperation::Copy(new) => has(Right::Write, &new.path),
         WriteOperation::Delete { path, .. }
         | WriteOperation::Set { path, .. }
