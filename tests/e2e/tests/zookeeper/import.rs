@@ -7,7 +7,7 @@ use zookeeper_client::{Acls, AddWatchMode, CreateMode, Error, EventType};
 
 use super::{EPHEMERAL, PERSISTENT, connect, start, with_gateways};
 
-const FILES: &str = concat!(
+pub(super) const FILES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../cli/src/commands/node/import/files/fixtures/3.9.5"
 );

@@ -13,6 +13,7 @@ mod quotas;
 mod rare_requests;
 mod read_only;
 mod sasl;
+mod subtrees;
 mod tls;
 mod watches;
 mod words;

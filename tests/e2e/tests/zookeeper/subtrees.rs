@@ -1,0 +1,143 @@
+//! `folkmoot import --subtree`, while other applications run on both sides.
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+
+use folkmoot_e2e::Signal;
+use folkmoot_e2e::zookeeper::{self as wire, body, session};
+use zookeeper_client::{Acls, AddWatchMode, Error};
+
+use super::import::FILES;
+use super::{EPHEMERAL, PERSISTENT, connect, start, with_gateways};
+
+#[test]
+fn subtrees_move_one_by_one_and_disturb_nobody() {
+    with_gateways(1, async |_, gateways| {
+        let (cluster, copies) = start(1, "");
+        let (source, copy) = (connect(&gateways[0]).await, connect(&copies[0]).await);
+        for path in ["/t", "/t/app", "/t/app/a", "/t/app/b", "/t/app2"] {
+            source.create(path, b"1", &PERSISTENT).await.unwrap();
+        }
+        source.create("/t/app2/up", b"", &EPHEMERAL).await.unwrap();
+        source
+            .set_acl("/t", &Acls::anyone_read(), None)
+            .await
+            .unwrap();
+        let (held, _) = copy.create("/held", b"", &EPHEMERAL).await.unwrap();
+        let root = copy.set_data("/", b"mine", None).await.unwrap();
+        let mut watcher = copy.watch("/held", AddWatchMode::Persistent).await.unwrap();
+
+        let cli = cluster.cli();
+        let from = ["import", "--from-zookeeper", &gateways[0], "--subtree"];
+        let import = |more: &[&'static str]| [&from[..], more].concat();
+        let mut following = cli.start(&import(&["/t/app/", "--delete"]));
+        following.note("the copy", |line| line.contains("following changes"));
+        source.set_data("/t/app2", b"2", None).await.unwrap();
+        source.delete("/t/app/b", None).await.unwrap();
+        source
+            .set_acl("/t/app/a", &Acls::anyone_read(), None)
+            .await
+            .unwrap();
+        following.signal(Signal::INT);
+        assert_eq!(following.end().succeeded().json()["nodes"], 2);
+        cli.run_ok(&import(&["/t/app", "--verify"]));
+        assert_eq!(cli.children("/zk/t"), ["app"]);
+        let refused = copy.create("/t/new", b"", &PERSISTENT).await;
+        assert_eq!(refused.unwrap_err(), Error::NoAuth);
+
+        let sibling = import(&["/t/app2", "--once", "--delete"]);
+        cli.run(&sibling)
+            .failed(1, "import-loses", "can still write");
+        source.delete("/t/app2/up", None).await.unwrap();
+        cli.run_ok(&sibling);
+        assert_eq!(cli.children("/zk/t"), ["app", "app2"]);
+        cli.run_ok(&import(&["/t", "--once"]));
+        cli.run_ok(&import(&["/t", "--verify"]));
+        cli.run(&import(&["/none", "--once"]))
+            .failed(1, "zookeeper", "no persistent node /none");
+
+        let (value, after) = copy.get_data("/").await.unwrap();
+        assert_eq!(value, b"mine");
+        assert_eq!(
+            (after.mzxid, after.cversion),
+            (root.mzxid, root.cversion + 1)
+        );
+        let written = copy.set_data("/held", b"", Some(0)).await.unwrap();
+        assert_eq!(written.czxid, held.czxid);
+        assert_eq!(watcher.changed().await.path, "/held");
+    });
+}
+
+#[test]
+fn files_move_to_other_paths() {
+    let (cluster, _) = start(1, "");
+    let cli = cluster.cli();
+    for (subtree, to) in [("/n2", "/zk/new/place"), ("/", "/zk/whole/")] {
+        let import = [
+            "import",
+            "--from-snapshot",
+            FILES,
+            "--subtree",
+            subtree,
+            "--to",
+            to,
+        ];
+        cli.run_ok(&[&import[..], &["--delete"]].concat());
+        cli.run_ok(&[&import[..], &["--verify"]].concat());
+    }
+    cli.run_ok(&["stat", "/zk/new/place/n2/n2"]);
+    assert_eq!(cli.children("/zk/new"), ["place"]);
+    assert!(
+        !cli.children("/zk/whole")
+            .iter()
+            .any(|name| name == "zookeeper")
+    );
+}
+
+/// Returns an address that leads one client to `server`, and sets `path` before its second `sync`.
+fn write_after_the_read(server: &str, path: &'static str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (mut writer, mut server) = (session(server), TcpStream::connect(server).unwrap());
+    std::thread::spawn(move || {
+        let (mut client, _) = listener.accept().unwrap();
+        let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+        let (mut size, mut syncs) = ([0; 4], 0);
+        while client.read_exact(&mut size).is_ok() {
+            let mut frame = vec![0; u32::from_be_bytes(size) as usize];
+            client.read_exact(&mut frame).unwrap();
+            let is_sync = frame[4..8] == wire::SYNC.to_be_bytes();
+            syncs += u32::from(is_sync);
+            if is_sync && syncs == 2 {
+                writer
+                    .ask(wire::SET_DATA, body().text(path).text("late").int(-1))
+                    .unwrap();
+            }
+            server.write_all(&[&size[..], &frame].concat()).unwrap();
+        }
+    });
+    address
+}
+
+#[test]
+fn only_a_late_change_within_the_subtree_is_a_loss() {
+    let ((_source, sources), (cluster, _)) = (start(1, ""), start(1, ""));
+    let (mut source, cli) = (session(&sources[0]), cluster.cli());
+    for path in ["/app", "/app/a", "/app2"] {
+        source.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    let import = |changed| {
+        let from = write_after_the_read(&sources[0], changed);
+        cli.run(&[
+            "import",
+            "--once",
+            "--subtree",
+            "/app",
+            "--from-zookeeper",
+            &from,
+        ])
+    };
+    assert_eq!(import("/app2").succeeded().json()["nodes"], 2);
+    import("/app/a").failed(1, "import-loses", "\n  /app/a");
+}
