@@ -113,7 +113,19 @@ pub(super) async fn run(
     load: &Load,
     out: Output,
 ) -> Result<(), Failure> {
-    let tree = Tree::from_export(input::document(file, EXAMPLE)?, load.to.clone());
+    let export = input::document(file, EXAMPLE).map_err(|failure| {
+        if super::import::is_config(file) {
+            input::invalid(
+                file,
+                "the file is a configuration of ZooKeeper: pass it with --from-config",
+            )
+        } else if file.is_dir() {
+            failure.and("pass ZooKeeper's dataDir with --from-snapshot")
+        } else {
+            failure
+        }
+    });
+    let tree = Tree::from_export(export?, load.to.clone());
     let tree = tree.map_err(|mistake| input::invalid(file, mistake))?;
     let body = async |session: &Session| {
         // All later reads of the session are at least as recent as this one.

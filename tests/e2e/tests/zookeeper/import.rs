@@ -147,6 +147,12 @@ fn a_snapshot_without_its_logs_is_a_loss() {
         let snapshot = format!("{FILES}/version-2/snapshot.68");
         let import = ["import", "--from-snapshot", &snapshot];
         cli.run(&import).failed(1, "import-loses", "--data-log-dir");
+        let error = cli
+            .run(&[&import[..], &["--from-snapshot", FILES]].concat())
+            .error();
+        assert_eq!(error["findings"][0]["kind"], "doubtful-server", "{error}");
+        assert_eq!(error["servers"][1]["chosen"], true, "{error}");
+        assert_eq!(error["last_zxid"], 0x91);
         let copied = cli.ask(&[&import[..], &["--accept-loss"]].concat());
         assert_eq!(copied["findings"][0]["kind"], "missing-logs", "{copied}");
         let verify = [&import[..], &["--verify"]].concat();

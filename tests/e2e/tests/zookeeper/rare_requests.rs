@@ -212,11 +212,11 @@ fn a_password_matches_each_algorithm_and_auth_stores_one() {
             assert_eq!([read.err(), written.err()], [error; 2], "{hash}");
         }
     }
-    let (ann, get_acl, who_am_i) = (&mut clients[0], 6, 107);
+    let ann = &mut clients[0];
     ann.ask(CREATE, node("/own", "auth", "")).unwrap();
-    let list = ann.ask(get_acl, body().text("/own")).unwrap();
+    let list = ann.ask(GET_ACL, body().text("/own")).unwrap();
     assert!(list.0.starts_with(&body().acl("digest", hashes[1]).0));
-    let names = ann.ask(who_am_i, body()).unwrap();
+    let names = ann.ask(WHO_AM_I, body()).unwrap();
     assert!(
         names
             .0

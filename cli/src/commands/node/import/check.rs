@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::iter::successors;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use folkmoot_core::can_import;
 use folkmoot_core::state::is_within;
 use folkmoot_proto::import::CopiedNode;
 use folkmoot_proto::limits::ACL_ENTRIES_MAX;
 use folkmoot_proto::zookeeper::{AclEntry, ROOT, parse_network};
 use folkmoot_proto::{NodePath, Zxid, split_last};
+use folkmoot_zookeeper::DigestAlgorithm;
 
 use super::findings::{Findings, Kind};
 use super::target::Target;
@@ -115,7 +118,9 @@ pub(super) fn check(
         let path = &node.path;
         if is_reserved(path) {
             let has_value = node.data.as_ref().is_some_and(|data| !data.is_empty());
-            if has_value || (path != CONFIG && path != CALLS) {
+            if path != CONFIG && (has_value || path != CALLS) {
+                findings.add(Kind::ReservedPath, path);
+            } else if has_value {
                 findings.add(Kind::Reserved, path);
             }
             return false;
@@ -192,6 +197,8 @@ fn kinds_of(node: &CopiedNode, target: &Target, floor: Zxid) -> impl Iterator<It
         (Kind::EphemeralHere, target.is_ephemeral(path)),
         (Kind::HiddenAcl, has_entry(Kind::HiddenAcl)),
         (Kind::UnknownScheme, has_entry(Kind::UnknownScheme)),
+        (Kind::UnknownDigest, has_entry(Kind::UnknownDigest)),
+        (Kind::OtherDigest, has_entry(Kind::OtherDigest)),
         (Kind::Sasl, has_entry(Kind::Sasl)),
         (Kind::Quota, is_quota),
     ];
@@ -202,7 +209,20 @@ fn kinds_of(node: &CopiedNode, target: &Target, floor: Zxid) -> impl Iterator<It
 fn kind_of(entry: &AclEntry) -> Option<Kind> {
     let id = &entry.identity.id;
     match entry.identity.scheme.as_str() {
-        "digest" => id.ends_with(":x").then_some(Kind::HiddenAcl),
+        "digest" if id.ends_with(":x") => Some(Kind::HiddenAcl),
+        "digest" => match BASE64_STANDARD.decode(id.split_once(':')?.1).ok()?.len() {
+            // No hash is shorter than MD5, so no password has matched in ZooKeeper either.
+            ..16 => None,
+            bytes if bytes == DigestAlgorithm::Sha1.bytes() => None,
+            bytes
+                if DigestAlgorithm::ALL
+                    .iter()
+                    .any(|known| known.bytes() == bytes) =>
+            {
+                Some(Kind::OtherDigest)
+            }
+            _ => Some(Kind::UnknownDigest),
+        },
         "ip" => parse_network(id).is_none().then_some(Kind::UnknownScheme),
         "sasl" => Some(Kind::Sasl),
         "world" | "x509" => None,
@@ -216,6 +236,25 @@ mod tests {
     use folkmoot_proto::zookeeper::Identity;
 
     use super::*;
+
+    #[test]
+    fn the_size_of_a_hash_shows_whether_a_password_can_match() {
+        let (unknown, other) = (Some(Kind::UnknownDigest), Some(Kind::OtherDigest));
+        for (bytes, kind) in [
+            (15, None),
+            (16, unknown),
+            (20, None),
+            (28, unknown),
+            (32, other),
+        ] {
+            let id = format!("ann:{}", BASE64_STANDARD.encode(vec![7; bytes]));
+            let entry = AclEntry {
+                permissions: 1,
+                identity: Identity::new("digest", id),
+            };
+            assert_eq!(kind_of(&entry), kind);
+        }
+    }
 
     #[test]
     fn every_loss_is_found_and_leaves_out_the_nodes_below_it() {
@@ -238,6 +277,7 @@ mod tests {
             ("/hidden", 0, vec![entry("digest", "ann:x")]),
             ("/zookeeper", 0, Vec::new()),
             ("/zookeeper/config", 9, Vec::new()),
+            ("/zookeeper/calls", 9, Vec::new()),
             (&long, 0, Vec::new()),
         ] {
             tree.push(CopiedNode {
@@ -261,6 +301,7 @@ mod tests {
             (Kind::LargeAcl, "/list"),
             (Kind::HiddenAcl, "/hidden"),
             (Kind::UnknownScheme, "/large/below"),
+            (Kind::ReservedPath, "/zookeeper/calls"),
             (Kind::Sasl, "/kafka"),
             (Kind::Reserved, "/zookeeper/config"),
         ];

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::tree::shown;
-use crate::failure::{Code, Failure};
-use crate::ui::note;
+use super::tree::{Last, shown};
+use crate::args::Format;
+use crate::failure::{Code, Failure, report_json};
+use crate::ui::{Output, note};
 
 /// The number of paths in a warning for people. JSON has all of them.
 const EXAMPLES: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Unreadable,
     BadPath,
     LargeValue,
@@ -23,6 +24,10 @@ pub(super) enum Kind {
     EphemeralHere,
     HiddenAcl,
     UnknownScheme,
+    UnknownDigest,
+    ReservedPath,
+    LostSetting,
+    DoubtfulServer,
     MissingLogs,
     CutLog,
     Changed,
@@ -30,6 +35,10 @@ pub(super) enum Kind {
     Memory,
     Ephemeral,
     ReplacedFile,
+    OtherServers,
+    Running,
+    Setting,
+    OtherDigest,
     Sasl,
     Quota,
     Reserved,
@@ -72,6 +81,23 @@ impl Kind {
             Self::UnknownScheme => {
                 "no client can match an entry of the access control list: use the schemes world, \
                  digest, ip, x509 and sasl"
+            }
+            Self::UnknownDigest => {
+                "no password can match a hash in the access control list: use SHA-1, SHA-256, \
+                 SHA3-256, SHA-384 or SHA-512"
+            }
+            Self::ReservedPath => "the gateway needs this path, so the node is not copied: move it",
+            Self::LostSetting => "settings of ZooKeeper have no equivalent",
+            Self::DoubtfulServer => {
+                "another server can have later changes than the chosen one: complete its files, or \
+                 leave it out if the others are a majority"
+            }
+            Self::OtherServers => "the files of some servers are not used",
+            Self::Running => "ZooKeeper seems to be running: its later changes are not copied",
+            Self::Setting => "settings of ZooKeeper are not copied: check each server.toml",
+            Self::OtherDigest => {
+                "passwords have another hash than SHA-1, and keep working: for a way back, set \
+                 digest_algorithm to ZooKeeper's digestAlg"
             }
             Self::MissingLogs => "transaction logs are missing, and with them the last changes",
             Self::CutLog => "a log ends within a transaction, so later changes can be missing",
@@ -117,11 +143,22 @@ pub(super) struct Findings(BTreeMap<Kind, Vec<String>>, Vec<(Kind, String)>);
 #[derive(Serialize)]
 pub(super) struct Finding<'a> {
     pub(super) kind: Kind,
+    /// Whether it needs `--accept-loss`.
+    loss: bool,
     message: &'static str,
     /// As ZooKeeper's clients see them.
     pub(super) paths: &'a [String],
     #[serde(skip_serializing_if = "Vec::is_empty")]
     details: Vec<&'a str>,
+}
+
+#[derive(Serialize)]
+struct Refused<'a> {
+    #[serde(flatten)]
+    failure: &'a Failure,
+    #[serde(flatten)]
+    last: &'a Last,
+    findings: Vec<Finding<'a>>,
 }
 
 impl Findings {
@@ -150,6 +187,7 @@ impl Findings {
     pub(super) fn list(&self) -> Vec<Finding<'_>> {
         let finding = |(&kind, paths)| Finding {
             kind,
+            loss: Kind::is_loss(kind),
             message: Kind::message(kind),
             paths: Vec::as_slice(paths),
             details: self.details(kind).collect(),
@@ -158,15 +196,32 @@ impl Findings {
     }
 
     /// Fails with the whole report if something would be lost.
-    pub(super) fn refuse_loss(&self) -> Result<(), Failure> {
+    pub(super) fn refuse_loss(&self, last: &Last, out: Output) -> Result<(), Failure> {
         if !self.0.keys().any(|kind| kind.is_loss()) {
             return Ok(());
         }
         let text = "the import cannot keep everything, and has not copied these changes: remove the \
                     causes, or pass --accept-loss to copy the rest";
-        Err(Code::ImportLoses
-            .because(text)
-            .and_all(self.lines(|_| true)))
+        Err(self.refusal(Code::ImportLoses.because(text), last, out))
+    }
+
+    /// Adds the report to a failure. As JSON, it has further keys, and is printed here.
+    pub(super) fn refusal(&self, failure: Failure, last: &Last, out: Output) -> Failure {
+        let failure = failure.and(&last.text).and_all(self.lines(|_| true));
+        match out.format {
+            Format::Text => failure,
+            Format::Json => {
+                report_json(&Refused {
+                    failure: &failure,
+                    last,
+                    findings: self.list(),
+                });
+                Failure {
+                    message: String::new(),
+                    ..failure
+                }
+            }
+        }
     }
 
     /// Prints all findings to stderr.

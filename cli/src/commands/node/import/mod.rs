@@ -23,6 +23,7 @@ use folkmoot_proto::split_last;
 use serde::Serialize;
 
 use self::check::{Checked, LeftOut, OWN, QUOTA, add_own_node, check, is_reserved};
+pub(super) use self::files::is_config;
 use self::findings::{Finding, Findings, Kind};
 use self::live::{Live, Marks};
 pub(crate) use self::source::Import;
@@ -65,6 +66,7 @@ pub(crate) async fn run(
     let mut copier = Copier {
         session,
         options,
+        out,
         config: connect::config(global)?,
         copied: BTreeSet::new(),
         earlier: Tree::default(),
@@ -97,7 +99,7 @@ pub(crate) async fn run(
                 checked.findings.add(Kind::Changed, &path);
             }
             if !options.accept_loss {
-                late.refuse_loss()?;
+                checked.findings.refuse_loss(&last, out)?;
             }
             late.warn();
         }
@@ -126,6 +128,7 @@ pub(crate) async fn run(
 struct Copier<'a> {
     session: &'a Session,
     options: &'a Import,
+    out: Output,
     config: ClientConfig,
     /// The nodes that were copied while following. They are deleted with their originals.
     copied: BTreeSet<String>,
@@ -214,6 +217,7 @@ impl Copier<'_> {
     /// Copies the whole source. Only the last pass deletes nodes that were never copied.
     async fn copy_all(&mut self, mut tree: Tree, is_last: bool) -> Result<Pass, Failure> {
         tree.has_changed &= is_last;
+        let last = tree.last();
         let mut pass = self.examine(tree).await?;
         let (checked, target) = (&mut pass.checked, &pass.target);
         add_own_node(checked, target);
@@ -229,7 +233,7 @@ impl Copier<'_> {
             checked.findings.add_for_all(Kind::Memory);
         }
         if !self.options.accept_loss {
-            checked.findings.refuse_loss()?;
+            checked.findings.refuse_loss(&last, self.out)?;
         }
         checked.findings.warn();
         if !is_last {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use folkmoot_proto::NodePath;
 
-use super::files;
+use super::files::Ensemble;
+use super::findings::Kind;
 use super::live::Live;
 use super::scope::Scope;
 use super::tree::Tree;
@@ -22,7 +23,7 @@ pub(super) const RETRY: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: u32 = 10;
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("source").required(true))]
+#[command(group = ArgGroup::new("source").required(true).multiple(true))]
 pub(crate) struct Import {
     /// File that `folkmoot export` has written; `-` reads it from stdin.
     #[arg(group = "source", conflicts_with_all = ["data_log_dir", "auth", "once", "delete", "accept_loss", "verify"])]
@@ -30,14 +31,25 @@ pub(crate) struct Import {
     #[command(flatten)]
     pub(crate) load: Load,
     /// Addresses of the ZooKeeper servers: HOST:PORT, separated by commas.
-    #[arg(long, value_name = "HOST:PORT", group = "source")]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        group = "source",
+        conflicts_with = "file"
+    )]
     pub(super) from_zookeeper: Option<String>,
-    /// Read the files in ZooKeeper's dataDir, which also show containers and times to live.
-    #[arg(long, value_name = "DIR", group = "source")]
-    from_snapshot: Option<PathBuf>,
-    /// ZooKeeper's dataLogDir, if it has one.
+    /// Read the files in ZooKeeper's dataDir, which also show containers and times to live. Repeat it
+    /// for several servers, to take the newest.
+    #[arg(long, value_name = "DIR", group = "source", conflicts_with_all = ["file", "from_zookeeper"])]
+    from_snapshot: Vec<PathBuf>,
+    /// Read the directories that a zoo.cfg names, and report its settings. Can be repeated, and
+    /// combined with --from-snapshot.
+    #[arg(long, value_name = "FILE", group = "source")]
+    #[arg(conflicts_with_all = ["file", "from_zookeeper", "auth", "keep_existing", "guards"])]
+    from_config: Vec<PathBuf>,
+    /// ZooKeeper's dataLogDir, if it has one. For several servers, repeat it in their order.
     #[arg(long, value_name = "DIR", conflicts_with = "from_zookeeper")]
-    data_log_dir: Option<PathBuf>,
+    data_log_dir: Vec<PathBuf>,
     /// User of the scheme `digest` who may read all nodes and their access control lists, for
     /// example ZooKeeper's superuser.
     #[arg(long, value_name = "USER:PASSWORD", conflicts_with = "from_snapshot")]
@@ -51,7 +63,7 @@ pub(crate) struct Import {
     /// Delete nodes within the copied tree that ZooKeeper does not have.
     #[arg(long)]
     pub(super) delete: bool,
-    /// Copy the rest if some nodes cannot be kept, or if logs are missing or cut off.
+    /// Copy the rest if some nodes or settings cannot be kept, or if logs are missing or cut off.
     #[arg(long)]
     pub(super) accept_loss: bool,
     /// Change nothing, and list the differences between both trees.
@@ -85,9 +97,13 @@ impl Import {
     }
 
     pub(super) fn source(&self) -> String {
-        let directory = self.from_snapshot.as_deref().map(Path::display);
-        let directory = directory.map(|directory| directory.to_string());
-        (self.from_zookeeper.clone().or(directory)).unwrap_or_default()
+        let paths = self.from_snapshot.iter().chain(&self.from_config);
+        let paths = Vec::from_iter(paths.map(|path| path.display().to_string()));
+        match &paths[..] {
+            [] => self.from_zookeeper.clone().unwrap_or_default(),
+            [path] => path.clone(),
+            _ => format!("the newest of {}", paths.join(", ")),
+        }
     }
 
     pub(super) async fn connect(&self) -> Result<Live, Failure> {
@@ -101,21 +117,45 @@ impl Import {
         live: &mut Option<Live>,
         mut earlier: Tree,
     ) -> Result<Tree, Failure> {
-        if let Some(directory) = &self.from_snapshot {
-            let mut progress = Progress::new();
-            let mut show = |done: u64, all: u64| {
-                progress.show(|| format!("read {} of {} MiB", done >> 20, all >> 20));
-            };
-            let (tree, report) = files::read(directory, self.data_log_dir.as_deref(), &mut show)?;
-            let mut tree = Tree::cut(tree, &self.scope())?;
-            tree.findings = report.findings;
-            if let Some((zxid, millis)) = report.logged {
-                tree.see_time(zxid, millis.cast_unsigned());
-            }
-            return Ok(tree);
+        if self.from_zookeeper.is_none() {
+            return self.read_files();
         }
         let read = async |live: &mut Live| live.read_all(std::mem::take(&mut earlier)).await;
         self.ask(live, read).await
+    }
+
+    fn read_files(&self) -> Result<Tree, Failure> {
+        let ensemble = Ensemble::find(&self.from_snapshot, &self.from_config, &self.data_log_dir)?;
+        let mut progress = Progress::new();
+        let (tree, report, servers) = ensemble.read(&mut |path: &Path, done, all| {
+            progress.show(|| {
+                format!(
+                    "{}: read {} of {} MiB",
+                    path.display(),
+                    done >> 20,
+                    all >> 20
+                )
+            });
+        })?;
+        if servers.len() > 1 {
+            servers.iter().for_each(|server| note(server.line()));
+        }
+        let mut tree = Tree::cut(tree, &self.scope())?;
+        (tree.findings, tree.servers) = (report.findings, servers);
+        if report.has_changed {
+            // Other applications keep writing while a subtree moves.
+            let is_elsewhere = self.scope().from != "/" && tree.ephemeral.is_empty();
+            let kind = if is_elsewhere {
+                Kind::Running
+            } else {
+                Kind::Changed
+            };
+            tree.findings.push((kind, "a log has changed".to_owned()));
+        }
+        if let Some((zxid, millis)) = report.logged {
+            tree.see_time(zxid, millis.cast_unsigned());
+        }
+        Ok(tree)
     }
 
     /// Sends requests to the running source, and repeats them if the connection is lost.

@@ -8,6 +8,7 @@ use folkmoot_proto::{WallTime, Zxid, split_last};
 use folkmoot_zookeeper::saved;
 use serde::Serialize;
 
+use super::files::Server;
 use super::findings::Kind;
 use super::scope::{Scope, placeholder};
 use crate::commands::session::time;
@@ -23,6 +24,8 @@ pub(super) struct Last {
     last_zxid: i64,
     /// Since 1970. Only a log has the time of every transaction.
     last_time_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    servers: Vec<Server>,
     #[serde(skip)]
     pub(super) text: String,
 }
@@ -34,6 +37,8 @@ pub(super) struct Tree {
     zxid: i64,
     /// The zxid and the time of the last transaction whose time is known.
     dated: (i64, u64),
+    /// The servers whose files were read.
+    pub(super) servers: Vec<Server>,
     /// What is wrong with the source's files.
     pub(super) findings: Vec<(Kind, String)>,
     /// In the order of their paths, so that parents come first.
@@ -76,6 +81,7 @@ impl Tree {
         };
         Last {
             last_zxid: self.zxid,
+            servers: self.servers.clone(),
             last_time_ms: is_exact.then_some(millis),
             text: format!("the source's last zxid is {:#x}, written {when}", self.zxid),
         }

@@ -1,5 +1,10 @@
 //! Finds, opens and decompresses the snapshots and transaction logs of a ZooKeeper.
 
+mod config;
+#[cfg(test)]
+mod server_tests;
+mod servers;
+mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -7,10 +12,13 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use flate2::bufread::MultiGzDecoder;
 use folkmoot_zookeeper::saved::{Error, Incomplete, Replay, Tree};
 
+pub(crate) use self::config::is_config;
+pub(crate) use self::servers::{Ensemble, Server};
 use super::findings::Kind;
 use crate::failure::{Code, Failure};
 
@@ -24,15 +32,20 @@ const SNAPPY_BLOCK_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The first zxid of an ensemble. That of a single server is 1.
 const FIRST_OF_ENSEMBLE: i64 = 0x1_0000_0001;
 const OTHER_SERVER: &str = "use the files of another ZooKeeper server";
-const PASS_LOGS: &str = "pass ZooKeeper's dataLogDir with --data-log-dir";
+const PASS_LOGS: &str =
+    "pass ZooKeeper's dataLogDir with --data-log-dir, or its zoo.cfg with --from-config";
 
 /// What the files tell besides their nodes.
 #[derive(Debug)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// Each text names a file or a directory.
     pub(super) findings: Vec<(Kind, String)>,
     /// The zxid and the time of the last transaction in the logs.
     pub(super) logged: Option<(i64, i64)>,
+    /// Whether ZooKeeper has written to the files while they were read.
+    pub(crate) has_changed: bool,
+    /// The evidence that the last transactions are missing.
+    lost_end: Option<String>,
 }
 
 /// Returns the tree that ZooKeeper serves after a start from these files.
@@ -55,11 +68,12 @@ pub(super) fn read(
     let mut replay = files.begin(&mut progress, &mut warnings)?;
     let replaced = |text: &String| (Kind::ReplacedFile, text.clone());
     let mut findings: Vec<_> = warnings.iter().map(replaced).collect();
-    let mut logs = files.logs_after(replay.applied()).iter().peekable();
+    let (base, mut lost_end) = (replay.applied(), None);
+    let mut logs = files.logs_after(base).iter().peekable();
     while let Some(log) = logs.next() {
         findings.extend(
             files
-                .missing_before(log, &replay)
+                .missing_before(log, base, &replay)
                 .map(|text| (Kind::MissingLogs, text)),
         );
         let read = open(log, &mut progress).and_then(|mut input| replay.log(log.zxid, &mut input));
@@ -76,25 +90,39 @@ pub(super) fn read(
                 Some(next) if next.zxid <= wanted => Kind::ReplacedFile,
                 _ => Kind::CutLog,
             };
+            lost_end = logs.peek().is_none().then(|| text.clone());
             warnings.push(text.clone());
             findings.push((kind, text));
         }
     }
-    let logged = replay.logged();
+    let (logged, latest) = (replay.logged(), replay.latest());
     let tree = replay.finish();
     let tree = tree.map_err(|error| failed(directory, error, &warnings))?;
     let end = logged.map_or(0, |(zxid, _)| zxid);
     let missing = files.missing_changes(directory, end, tree.zxid);
-    findings.extend(missing.map(|text| (Kind::MissingLogs, text)));
-    Ok((tree, Report { findings, logged }))
+    let missing = missing.filter(|_| !files.is_unchanged_export(log_directory, latest));
+    findings.extend(missing.clone().map(|text| (Kind::MissingLogs, text)));
+    let pid = inner(directory).with_file_name("zookeeper_server.pid");
+    if pid.exists() {
+        findings.push((Kind::Running, format!("{} exists", pid.display())));
+    }
+    let report = Report {
+        findings,
+        logged,
+        has_changed: Files::find(directory, log_directory)?.logs != files.logs,
+        lost_end: missing.or(lost_end),
+    };
+    Ok((tree, report))
 }
 
 /// A snapshot or a log.
+#[derive(PartialEq)]
 struct Saved {
     path: PathBuf,
     /// The zxid in the name.
     zxid: i64,
     bytes: u64,
+    modified: Option<SystemTime>,
 }
 
 /// The snapshots and the logs, each with the oldest first.
@@ -119,13 +147,16 @@ impl Files {
                 path: directory.to_owned(),
                 zxid: zxid.unwrap_or(0),
                 bytes: metadata.len(),
+                modified: metadata.modified().ok(),
             }]
         };
         let logs = match log_directory.or(metadata.is_dir().then_some(directory)) {
             Some(directory) => list(directory, "log")?,
             None => Vec::new(),
         };
-        if let Some(directory) = log_directory.filter(|_| logs.is_empty()) {
+        let is_foreign =
+            |directory: &&Path| logs.is_empty() && !inner(directory).ends_with(VERSION);
+        if let Some(directory) = log_directory.filter(is_foreign) {
             let problem =
                 format!("no file log.* is here or in {VERSION}: pass ZooKeeper's dataLogDir");
             return Err(wrong(directory, problem));
@@ -195,12 +226,38 @@ impl Files {
         named.chain([latest]).filter(|zxid| zxid & 0xffff_ffff != 0)
     }
 
-    /// Returns the evidence of a gap before a log. A new leader's first zxid does not show one.
-    fn missing_before(&self, log: &Saved, replay: &Replay) -> Option<String> {
-        let (path, end) = (log.path.display(), replay.applied());
+    /// Returns whether the files are those of `folkmoot export`, and need no log.
+    fn is_unchanged_export(&self, log_directory: Option<&Path>, latest: i64) -> bool {
+        let Some(Saved { path, zxid, .. }) = self.snapshots.first() else {
+            return false;
+        };
+        // At its start, ZooKeeper writes the snapshot again or raises the epoch. From then on, it can
+        // have logs in any directory.
+        let mut header = [0; 16];
+        let is_unused = File::open(path)
+            .and_then(|mut file| file.read_exact(&mut header))
+            .is_ok()
+            && header.ends_with(b"Folkmoot")
+            && self.snapshots.len() == 1
+            && current_epoch(path) == Ok(Some(zxid >> 32));
+        path.with_file_name(format!("exported.{zxid:x}")).exists()
+            && self.changes(latest).all(|change| change < *zxid)
+            && (is_unused || log_directory.is_some())
+    }
+
+    /// Returns the evidence of a gap before a log. A new leader's first zxid does not show one, so the
+    /// earlier logs must reach `base`, the zxid of the snapshot: a log with it can have later ones.
+    fn missing_before(&self, log: &Saved, base: i64, replay: &Replay) -> Option<String> {
+        if log.zxid <= replay.applied().saturating_add(1) {
+            return None;
+        }
+        let (path, end) = (
+            log.path.display(),
+            replay.logged().map_or(0, |(zxid, _)| zxid),
+        );
         let lost = self
             .changes(replay.latest())
-            .find(|zxid| end < *zxid && *zxid < log.zxid)?;
+            .find(|zxid| end < *zxid && (base..log.zxid).contains(zxid))?;
         Some(format!(
             "{path}: the earlier logs lack the transaction {lost:#x}: {OTHER_SERVER}"
         ))
@@ -224,13 +281,36 @@ impl Files {
     }
 }
 
+/// Returns the directory with the files, for a `dataDir`, a `dataLogDir`, or their `version-2`.
+fn inner(directory: &Path) -> PathBuf {
+    let inner = directory.join(VERSION);
+    if inner.exists() {
+        inner
+    } else {
+        directory.to_owned()
+    }
+}
+
+/// Returns the epoch of the last leader that a server has followed. A single server records none.
+fn current_epoch(data: &Path) -> Result<Option<i64>, Failure> {
+    let path = match data.is_dir() {
+        true => inner(data).join("currentEpoch"),
+        false => data.with_file_name("currentEpoch"),
+    };
+    match folkmoot_io::text::read(&path).map(|text| text.trim().parse::<u32>()) {
+        Ok(Ok(epoch)) => Ok(Some(epoch.into())),
+        Ok(Err(_)) => Err(wrong(
+            &path,
+            format!("the file has no number: {OTHER_SERVER}"),
+        )),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Failure::file(&path, &error)),
+    }
+}
+
 /// Returns the files of a kind, the oldest first.
 fn list(directory: &Path, kind: &str) -> Result<Vec<Saved>, Failure> {
-    let inner = directory.join(VERSION);
-    let directory = match inner.try_exists() {
-        Ok(true) => &inner,
-        _ => directory,
-    };
+    let directory = &inner(directory);
     let unreadable = |error| Failure::file(directory, &error);
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).map_err(unreadable)? {
@@ -238,7 +318,12 @@ fn list(directory: &Path, kind: &str) -> Result<Vec<Saved>, Failure> {
         if let Some(zxid) = zxid_in_name(&path, kind) {
             let metadata = fs::metadata(&path).map_err(|error| Failure::file(&path, &error))?;
             let bytes = metadata.len();
-            files.push(Saved { path, zxid, bytes });
+            files.push(Saved {
+                path,
+                zxid,
+                bytes,
+                modified: metadata.modified().ok(),
+            });
         }
     }
     files.sort_by(|one, other| (one.zxid, &one.path).cmp(&(other.zxid, &other.path)));

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-fn fixture(name: &str) -> PathBuf {
+pub(super) fn fixture(name: &str) -> PathBuf {
     let fixtures = "src/commands/node/import/files/fixtures";
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join(fixtures)
@@ -20,7 +20,7 @@ fn served(name: &str) -> String {
     fs::read_to_string(fixture(name).join("served.txt")).unwrap()
 }
 
-fn copy(name: &str, files: &[&str]) -> TempDir {
+pub(super) fn copy(name: &str, files: &[&str]) -> TempDir {
     let (from, to) = (fixture(name).join(VERSION), tempfile::tempdir().unwrap());
     for file in files {
         fs::copy(from.join(file), to.path().join(file)).unwrap();
@@ -28,7 +28,7 @@ fn copy(name: &str, files: &[&str]) -> TempDir {
     to
 }
 
-fn edit(directory: &TempDir, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn edit(directory: &TempDir, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
     let path = directory.path().join(file);
     let mut bytes = fs::read(&path).unwrap();
     change(&mut bytes);
@@ -191,4 +191,64 @@ fn missing_and_damaged_files_are_named() {
             assert_fails(data.path(), file);
         }
     }
+}
+
+#[test]
+fn a_new_leader_does_not_hide_the_logs_around_an_idle_snapshot() {
+    for (logs, is_missing) in [(&[][..], true), (&["log.33"], true), (&["log.69"], false)] {
+        let data = copy("3.9.5", &[logs, &["snapshot.68"]].concat());
+        let at = |name| data.path().join(name);
+        fs::rename(at("snapshot.68"), at("snapshot.91")).unwrap();
+        fs::write(at("log.100000001"), []).unwrap();
+        let said = lines(&read(data.path(), None, &mut |_, _| ()).unwrap().1);
+        assert_eq!(
+            said.contains("lack the transaction 0x91"),
+            is_missing,
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn an_export_needs_logs_only_after_a_start_of_zookeeper() {
+    let (data, logs) = (copy("3.9.5", &["snapshot.68"]), copy("3.9.5", &[]));
+    fs::create_dir(logs.path().join(VERSION)).unwrap();
+    let at = |name| data.path().join(name);
+    fs::rename(at("snapshot.68"), at("snapshot.500000000")).unwrap();
+    fs::write(at("currentEpoch"), "5").unwrap();
+    let is_whole = |logs| listed(data.path(), logs).1.is_empty();
+    assert!(!is_whole(Some(logs.path())), "not an export");
+    fs::write(at("exported.500000000"), []).unwrap();
+    assert!(is_whole(Some(logs.path())) && !is_whole(None));
+    edit(&data, "snapshot.500000000", |bytes| {
+        bytes[8..16].copy_from_slice(b"Folkmoot");
+        let seal = bytes.len() - 13;
+        let add = |(a, b), byte: &u8| {
+            (
+                (a + i64::from(*byte)) % 65521,
+                (b + a + i64::from(*byte)) % 65521,
+            )
+        };
+        let (low, high): (i64, i64) = bytes[..seal].iter().fold((1, 0), add);
+        bytes[seal..seal + 8].copy_from_slice(&((high << 16) | low).to_be_bytes());
+    });
+    assert!(is_whole(None));
+    fs::write(at("currentEpoch"), "6").unwrap();
+    assert!(!is_whole(None));
+    fs::write(at("log.600000001"), []).unwrap();
+    assert!(!listed(data.path(), None).1.contains("lack the transaction"));
+}
+
+#[test]
+fn a_log_that_changes_while_it_is_read_is_noticed() {
+    let data = copy("3.9.5", &["snapshot.68", "log.69"]);
+    assert!(
+        !read(data.path(), None, &mut |_, _| ())
+            .unwrap()
+            .1
+            .has_changed
+    );
+    let log = File::open(data.path().join("log.69")).unwrap();
+    let mut touch = |_, _| log.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    assert!(read(data.path(), None, &mut touch).unwrap().1.has_changed);
 }

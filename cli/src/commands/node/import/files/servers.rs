@@ -1,0 +1,283 @@
+//! Chooses the newest among the files of several servers, as ZooKeeper's election does.
+
+use std::path::{Path, PathBuf};
+
+use folkmoot_core::state::is_within;
+use folkmoot_proto::WallTime;
+use folkmoot_zookeeper::saved::Tree;
+use serde::Serialize;
+
+use super::config::{Config, is_config, resolved};
+use super::{Kind, Report, current_epoch, inner, read, settings, wrong};
+use crate::commands::session::time;
+use crate::failure::{Code, Failure};
+
+/// The files of one server.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Server {
+    directory: String,
+    current_epoch: Option<i64>,
+    /// `None` if the files are damaged.
+    last_zxid: Option<i64>,
+    last_time_ms: Option<i64>,
+    chosen: bool,
+    /// The reason why the server can have had later transactions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+    #[serde(skip)]
+    is_whole: bool,
+}
+
+impl Server {
+    pub(crate) fn line(&self) -> String {
+        let parts = [
+            self.current_epoch.map(|epoch| format!("epoch {epoch}")),
+            self.last_zxid.map(|zxid| format!("last zxid {zxid:#x}")),
+            self.last_time_ms
+                .map(|millis| format!("written at {}", time(WallTime(millis.cast_unsigned())))),
+            (!self.is_whole).then(|| "incomplete".to_owned()),
+            self.chosen.then(|| "chosen as the newest".to_owned()),
+        ];
+        format!(
+            "{}: {}",
+            self.directory,
+            Vec::from_iter(parts.into_iter().flatten()).join(", ")
+        )
+    }
+
+    fn epoch(&self) -> Option<i64> {
+        self.current_epoch
+            .max(self.last_zxid.map(|zxid| zxid >> 32))
+    }
+
+    fn vote(&self) -> Option<(i64, i64, bool)> {
+        let (epoch, zxid) = (self.epoch()?, self.last_zxid?);
+        // All servers of an epoch have the state with which it begins.
+        Some((
+            epoch,
+            if zxid == epoch << 32 { 0 } else { zxid },
+            self.is_whole,
+        ))
+    }
+}
+
+/// The directories of some servers of an ensemble.
+#[derive(Default)]
+pub(crate) struct Ensemble {
+    /// Each `dataDir`, with the directory of its logs if that was stated.
+    directories: Vec<(PathBuf, Option<PathBuf>)>,
+    findings: Vec<(Kind, String)>,
+}
+
+impl Ensemble {
+    /// Takes the values of `--from-snapshot`, `--from-config` and `--data-log-dir`.
+    pub(crate) fn find(
+        data: &[PathBuf],
+        configs: &[PathBuf],
+        logs: &[PathBuf],
+    ) -> Result<Self, Failure> {
+        let (misplaced, data): (Vec<_>, Vec<_>) = data.iter().partition(|path| is_config(path));
+        let configs = configs
+            .iter()
+            .chain(misplaced)
+            .map(|path| Config::read(path));
+        let configs = configs.collect::<Result<Vec<_>, _>>()?;
+        let wanted = if data.is_empty() {
+            configs.len()
+        } else {
+            data.len()
+        };
+        if ![0, wanted].contains(&logs.len()) {
+            return Err(Failure::configuration(
+                "the logs cannot be assigned to the servers: pass one --data-log-dir for each \
+                 server in the same order, with the dataDir if it has no dataLogDir",
+            ));
+        }
+        let (mut ensemble, mut logs) = (Self::default(), logs.iter().cloned());
+        for directory in &data {
+            ensemble.add(directory, logs.next());
+        }
+        for config in &configs {
+            match config.directories()? {
+                Some((directory, own)) => ensemble.add(&directory, logs.next().or(Some(own))),
+                None if data.is_empty() => return Err(config.lacks_files()),
+                None => {
+                    let text = format!(
+                        "{}: its dataDir has no snapshot on this machine",
+                        config.path.display()
+                    );
+                    ensemble.findings.push((Kind::OtherServers, text));
+                }
+            }
+            ensemble
+                .findings
+                .extend(settings::findings(&config.settings()?));
+        }
+        let given = ensemble.directories.len();
+        let listed = configs
+            .iter()
+            .map(|config| (config.voters(), &config.path))
+            .max();
+        if let Some((voters, path)) = listed.filter(|(voters, _)| *voters > given) {
+            let text = format!(
+                "{} lists {voters} servers, but the files of only {given} were read: pass those of \
+                 the last leader or of a majority, because a follower can be behind",
+                path.display()
+            );
+            ensemble.findings.push((Kind::OtherServers, text));
+        }
+        Ok(ensemble)
+    }
+
+    /// Adds a server, unless it was already named.
+    fn add(&mut self, data: &Path, logs: Option<PathBuf>) {
+        let place = resolved(&inner(data));
+        match self
+            .directories
+            .iter_mut()
+            .find(|(known, _)| resolved(&inner(known)) == place)
+        {
+            Some((_, known)) => *known = known.take().or(logs),
+            None => self.directories.push((data.to_owned(), logs)),
+        }
+    }
+
+    /// Returns the newest tree. Only one is in memory at a time, so it can be read twice.
+    pub(crate) fn read(
+        self,
+        progress: &mut dyn FnMut(&Path, u64, u64),
+    ) -> Result<(Tree, Report, Vec<Server>), Failure> {
+        let mut read_one = |(data, logs): &(PathBuf, Option<PathBuf>)| {
+            read(data, logs.as_deref(), &mut |done, all| {
+                progress(data, done, all)
+            })
+        };
+        let (mut servers, mut last, mut has_changed) = (Vec::new(), None, false);
+        for place in &self.directories {
+            drop(last.take());
+            let mut server = Server {
+                directory: place.0.display().to_string(),
+                // Only a choice depends on it.
+                current_epoch: match current_epoch(&place.0) {
+                    Err(_) if self.directories.len() == 1 => None,
+                    epoch => epoch?,
+                },
+                ..Server::default()
+            };
+            let (result, mut history) = (read_one(place), History::default());
+            match &result {
+                Ok((tree, report)) => {
+                    let logged = report.logged.filter(|(zxid, _)| *zxid == tree.zxid);
+                    server.last_zxid = Some(tree.zxid);
+                    server.last_time_ms = logged.map(|(_, millis)| millis);
+                    server.problem.clone_from(&report.lost_end);
+                    server.is_whole = !report.findings.iter().any(|(kind, _)| kind.is_loss());
+                    has_changed |= report.has_changed;
+                    if self.directories.len() > 1 {
+                        history = History::new(tree);
+                    }
+                }
+                Err(failure) if failure.code == Code::Zookeeper => {
+                    server.problem = Some(failure.to_string())
+                }
+                Err(failure) => return Err(failure.clone()),
+            }
+            servers.push((server, history, place));
+            last = Some((place, result));
+        }
+        let Some((newest, history, place)) =
+            servers.iter().max_by_key(|(server, ..)| server.vote())
+        else {
+            return Err(Failure::configuration(
+                "no directory is named: pass ZooKeeper's dataDir",
+            ));
+        };
+        let (mut findings, mut listed) = (self.findings.clone(), Vec::new());
+        for (server, own, other) in &servers {
+            let chosen = other == place;
+            if !chosen {
+                findings.extend(compare((server, own), (newest, history))?);
+            }
+            listed.push(Server {
+                chosen,
+                ..server.clone()
+            });
+        }
+        let kept = last.filter(|(last, _)| last == place);
+        let (tree, mut report) = kept.map_or_else(|| read_one(place), |(_, result)| result)?;
+        report.has_changed |= has_changed || newest.last_zxid != Some(tree.zxid);
+        report.findings.append(&mut findings);
+        Ok((tree, report, listed))
+    }
+}
+
+/// The zxids and times of the writes that the persistent nodes show, in order. ZooKeeper's files have
+/// no id of their ensemble, but its servers agree on these.
+#[derive(Default)]
+struct History(Vec<(i64, i64)>);
+
+impl History {
+    fn new(tree: &Tree) -> Self {
+        let mut writes = Vec::new();
+        for (path, node) in &tree.nodes {
+            if node.czxid != 0 && node.ephemeral_owner == 0 && !is_within(path, "/zookeeper") {
+                writes.extend([(node.czxid, node.ctime), (node.mzxid, node.mtime)]);
+            }
+        }
+        writes.sort_unstable();
+        writes.dedup();
+        Self(writes)
+    }
+
+    fn has(&self, write: &(i64, i64)) -> bool {
+        self.0.binary_search(write).is_ok()
+    }
+
+    /// Returns a zxid that stands for different writes. After an export, several can share one.
+    fn contradiction(&self, other: &Self) -> Option<i64> {
+        let mut transactions = self.0.chunk_by(|one, next| one.0 == next.0);
+        transactions.find_map(|writes| {
+            let zxid = writes.first()?.0;
+            other.0.binary_search_by_key(&zxid, |write| write.0).ok()?;
+            (!writes.iter().any(|write| other.has(write))).then_some(zxid)
+        })
+    }
+}
+
+/// Returns the finding for a server that is not chosen.
+fn compare(
+    (server, own): (&Server, &History),
+    (newest, history): (&Server, &History),
+) -> Result<Option<(Kind, String)>, Failure> {
+    let (name, chosen) = (&server.directory, &newest.directory);
+    if let Some(zxid) = own.contradiction(history) {
+        let problem = format!(
+            "the files are of another ensemble than {chosen}, because the transaction {zxid:#x} \
+             differs: import one ensemble at a time"
+        );
+        return Err(wrong(Path::new(name), problem));
+    }
+    let is_outvoted = server.current_epoch.is_some() && server.epoch() < newest.epoch();
+    Ok(
+        if !own.0.is_empty() && !own.0.iter().any(|write| history.has(write)) {
+            let text =
+                format!("{name} shares no node with {chosen}, and can be of another ensemble");
+            Some((Kind::DoubtfulServer, text))
+        } else if let Some(problem) = &server.problem {
+            let kind = if is_outvoted {
+                Kind::OtherServers
+            } else {
+                Kind::DoubtfulServer
+            };
+            Some((kind, problem.clone()))
+        } else if is_outvoted && server.last_zxid > newest.last_zxid {
+            let text = format!(
+                "{name} has a higher zxid than {chosen}, but an earlier epoch: the next leader has \
+             discarded these transactions"
+            );
+            Some((Kind::OtherServers, text))
+        } else {
+            None
+        },
+    )
+}
