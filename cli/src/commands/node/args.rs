@@ -8,6 +8,7 @@ use folkmoot_io::units::{Unit, parse_duration};
 use folkmoot_proto::limits::TTL_MS_MAX;
 
 use super::import::Import;
+use super::to_snapshot::ToSnapshot;
 use super::watch::Watch;
 use crate::args::duration;
 
@@ -80,15 +81,20 @@ pub(crate) enum Node {
     },
     /// Print the changes of a node until interrupted.
     Watch(Watch),
-    /// Write a node and everything below it as JSON, as of one zxid.
+    /// Write a node and everything below it as JSON or for ZooKeeper, as of one zxid.
     ///
     /// The file has paths, values and times to live. It leaves out ephemeral nodes, the nodes of
     /// mounts, and /folkmoot.
+    ///
+    /// With --to-snapshot, the command writes a data directory from which ZooKeeper starts, with all
+    /// stats and access control lists. This needs the right to read backups.
     Export {
         /// Path of the node.
         path: String,
         /// File to write, which is replaced only by a complete export. [default: stdout]
         file: Option<PathBuf>,
+        #[command(flatten)]
+        options: ToSnapshot,
     },
     /// Create the nodes of an exported file, or copy those of a ZooKeeper.
     ///

@@ -9,6 +9,7 @@ mod input;
 mod load;
 mod progress;
 mod subtree;
+mod to_snapshot;
 mod txn;
 mod watch;
 mod write;
@@ -79,7 +80,14 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
         },
         Node::Stat { path, read } => stat(&reader(session, read), &path, out).await,
         Node::Watch(arguments) => watch::run(session, arguments, out).await,
-        Node::Export { path, file } => export::run(session, &path, file.as_deref(), out).await,
+        Node::Export {
+            path,
+            file,
+            options,
+        } => match &options.to_snapshot {
+            Some(to) => to_snapshot::run(global, session, &path, to, &options, out).await,
+            None => export::run(session, &path, file.as_deref(), out).await,
+        },
         Node::Import(options) => import::run(global, session, &options, out).await,
         Node::Call {
             mount,

@@ -1,6 +1,7 @@
 //! Clients of ZooKeeper, connected to the servers' gateways.
 
 mod bad_input;
+mod export;
 mod failover;
 mod identities;
 mod import;

@@ -55,7 +55,7 @@ impl Kind {
     }
 
     /// Returns whether the import needs `--accept-loss`.
-    pub(super) fn is_loss(self) -> bool {
+    pub(crate) fn is_loss(self) -> bool {
         self <= Self::Memory
     }
 

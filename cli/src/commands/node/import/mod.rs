@@ -6,8 +6,8 @@
 
 mod check;
 mod connection;
-mod files;
-mod findings;
+pub(super) mod files;
+pub(super) mod findings;
 mod live;
 mod scope;
 mod source;

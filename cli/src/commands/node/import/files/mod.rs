@@ -39,9 +39,9 @@ const PASS_LOGS: &str =
 #[derive(Debug)]
 pub(crate) struct Report {
     /// Each text names a file or a directory.
-    pub(super) findings: Vec<(Kind, String)>,
+    pub(crate) findings: Vec<(Kind, String)>,
     /// The zxid and the time of the last transaction in the logs.
-    pub(super) logged: Option<(i64, i64)>,
+    pub(crate) logged: Option<(i64, i64)>,
     /// Whether ZooKeeper has written to the files while they were read.
     pub(crate) has_changed: bool,
     /// The evidence that the last transactions are missing.
@@ -53,7 +53,7 @@ pub(crate) struct Report {
 /// `directory` is ZooKeeper's `dataDir`, its `version-2`, or one snapshot. The logs are in
 /// `log_directory`, or else among the snapshots; one snapshot alone has none. `progress` receives
 /// the bytes that were read, and their total, which changes if a snapshot is damaged.
-pub(super) fn read(
+pub(crate) fn read(
     directory: &Path,
     log_directory: Option<&Path>,
     progress: &mut dyn FnMut(u64, u64),

@@ -1,0 +1,187 @@
+//! `folkmoot export --to-snapshot`: writes a data directory for ZooKeeper.
+//!
+//! The nodes come from a backup in memory. It has all attributes as of one transaction, a follower
+//! serves it, and its right already covers the hashes of passwords.
+
+mod directory;
+mod report;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::Args;
+use folkmoot_client::{Session, WallTime, Zxid};
+use folkmoot_core::state::{State, View as _};
+use folkmoot_zookeeper::saved::export::{Export, ExportError, Finding, Route};
+use serde::Serialize;
+
+use self::report::Report;
+use super::import::files;
+use super::progress::{Progress, noting};
+use super::{no_node, nodes};
+use crate::args::Global;
+use crate::commands::backup;
+use crate::commands::session::time;
+use crate::failure::{Code, Failure};
+use crate::ui::{Output, note};
+
+/// The attempts to read the state. Together they outlast an election.
+const ATTEMPTS_MAX: u32 = 10;
+const RETRY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+#[group(requires = "to_snapshot", conflicts_with = "file")]
+pub(crate) struct ToSnapshot {
+    /// Write a dataDir for ZooKeeper to this new or empty directory. PATH must be within /zk.
+    #[arg(long, value_name = "DIR")]
+    pub(super) to_snapshot: Option<PathBuf>,
+    /// Path of the node in ZooKeeper. [default: PATH without /zk]
+    #[arg(long, value_name = "PATH")]
+    to: Option<String>,
+    /// Take all other nodes and the sessions from the dataDir of a stopped ZooKeeper, which is only read.
+    #[arg(long, value_name = "DIR")]
+    merge: Option<PathBuf>,
+    /// That ZooKeeper's dataLogDir, if it has one.
+    #[arg(long, value_name = "DIR", requires = "merge")]
+    data_log_dir: Option<PathBuf>,
+    /// Replace that ZooKeeper's subtree even if it has newer changes or ephemeral nodes.
+    #[arg(long, requires = "merge")]
+    overwrite: bool,
+    /// Export the rest if ZooKeeper cannot keep some nodes, or if its logs are missing or cut off.
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+#[derive(Serialize)]
+struct Exported<'a> {
+    /// The cluster's last transaction in the export.
+    zxid: Zxid,
+    snapshot_zxid: i64,
+    /// The last transaction in the files of `--merge`.
+    merged_zxid: Option<i64>,
+    path: &'a str,
+    to: &'a str,
+    directory: String,
+    nodes: usize,
+    /// The number of those that were left out.
+    ephemeral_nodes: usize,
+    settings: Vec<Setting>,
+    findings: Report,
+}
+
+#[derive(Serialize)]
+struct Setting {
+    setting: String,
+    reason: &'static str,
+}
+
+pub(super) async fn run(
+    global: &Global,
+    session: &Session,
+    path: &str,
+    directory: &Path,
+    options: &ToSnapshot,
+    out: Output,
+) -> Result<(), Failure> {
+    let route = Route::new(path, options.to.as_deref()).map_err(failure)?;
+    directory::check_empty(directory)?;
+    let merged = || options.merge.iter().chain(&options.data_log_dir);
+    let changed = || merged().map(|path| directory::last_change(path)).max();
+    let (mut findings, mut zookeeper, before) = (Report::default(), None, changed());
+    if let Some(merge) = &options.merge {
+        let mut progress = Progress::new();
+        let mut show = |done: u64, all: u64| {
+            progress.show(|| format!("read {} of {} MiB", done >> 20, all >> 20));
+        };
+        let (tree, report) = files::read(merge, options.data_log_dir.as_deref(), &mut show)?;
+        let when = report
+            .logged
+            .map(|(_, millis)| time(WallTime(millis.cast_unsigned())));
+        let when = when.as_deref().unwrap_or("an unknown time");
+        note(format!(
+            "ZooKeeper's last zxid is {:#x}, written at {when}",
+            tree.zxid
+        ));
+        findings.add_files(report.findings);
+        zookeeper = Some(tree);
+    }
+    let state = noting("reading the cluster", read_state(global, session)).await?;
+    if changed() != before {
+        let text = "ZooKeeper is writing to the files of --merge: stop all its servers first";
+        return Err(Code::Zookeeper.because(text));
+    }
+    let (zxid, merged_zxid) = (state.zxid(), zookeeper.as_ref().map(|tree| tree.zxid));
+    let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    let mut export = Export::new(&state, route, zookeeper, now).map_err(failure)?;
+    drop(state);
+    let ephemeral_nodes = export.findings.get(&Finding::Ephemeral).map_or(0, Vec::len);
+    findings.add_nodes(std::mem::take(&mut export.findings));
+    findings.check(options, out)?;
+    let settings = export.settings().into_iter();
+    let exported = Exported {
+        zxid,
+        snapshot_zxid: export.zxid,
+        merged_zxid,
+        path,
+        to: route.to(),
+        directory: directory.display().to_string(),
+        nodes: export.exported,
+        ephemeral_nodes,
+        settings: settings
+            .map(|it| Setting {
+                setting: it.option,
+                reason: it.reason,
+            })
+            .collect(),
+        findings,
+    };
+    directory::write(directory, export.zxid, &export.encode()).await?;
+    out.print_lines(exported.lines(), &exported)
+}
+
+impl Exported<'_> {
+    fn lines(&self) -> Vec<String> {
+        let Self {
+            zxid,
+            snapshot_zxid,
+            directory,
+            ..
+        } = self;
+        let mut lines = vec![
+            format!("exported {} as of zxid {zxid} to {directory}", nodes(self.nodes)),
+            format!("ZooKeeper continues at zxid {snapshot_zxid:#x}"),
+            "on every ZooKeeper server, move version-2 out of dataDir and dataLogDir, and copy the new one into dataDir".to_owned(),
+        ];
+        let line = |it: &Setting| format!("start ZooKeeper with {} ({})", it.setting, it.reason);
+        lines.extend(self.settings.iter().map(line));
+        lines
+    }
+}
+
+/// Returns a state with every write that was acknowledged before the call.
+async fn read_state(global: &Global, session: &Session) -> Result<State, Failure> {
+    // A backup relies on the status of a leader, which can have been deposed.
+    let (synced, mut attempts) = (session.sync().await?, 1);
+    loop {
+        let failure = match backup::in_memory(global, Path::new("the copy of the state")).await {
+            Ok((_, state)) if state.zxid() >= synced => return Ok(state),
+            Ok(_) => Code::BackupFailed.because("the server lacks the latest writes"),
+            Err(failure) => failure,
+        };
+        if failure.code != Code::BackupFailed || attempts == ATTEMPTS_MAX {
+            return Err(failure);
+        }
+        note(format!("{failure}: reading again"));
+        tokio::time::sleep(RETRY).await;
+        attempts += 1;
+    }
+}
+
+fn failure(error: ExportError) -> Failure {
+    match error {
+        ExportError::NoNode(path) => no_node(&path),
+        ExportError::Owned(_) => Code::Reserved.because(error),
+        ExportError::NoEpoch(_) => Code::Zookeeper.because(error),
+        ExportError::BadSource(_) | ExportError::BadTarget(_) => Failure::configuration(error),
+    }
+}

@@ -1,0 +1,73 @@
+//! `folkmoot export --to-snapshot`, with an import in the place of ZooKeeper.
+
+use folkmoot_e2e::zookeeper::{self as wire, Connection, body, session};
+use serde_json::{Value, json};
+
+use super::start;
+
+#[test]
+fn an_export_keeps_everything_or_reports_it() {
+    let ((cluster, gateways), (other, copies)) = (start(3, ""), start(1, ""));
+    let (mut client, cli) = (session(&gateways[0]), cluster.cli());
+    let null = body()
+        .text("/app/null")
+        .int(-1)
+        .acl("ip", "127.0.0.0/8")
+        .int(0);
+    for (operation, request) in [
+        (wire::CREATE, body().node("/app", 0)),
+        (wire::CREATE, null),
+        (wire::CREATE_CONTAINER, body().node("/app/box", 4)),
+        (wire::CREATE_TTL, body().node("/app/ttl", 5).long(3_600_000)),
+        (wire::CREATE, body().node("/queue", 0)),
+    ] {
+        client.ask(operation, request).unwrap();
+    }
+    let temporary = tempfile::tempdir().unwrap();
+    let [whole, merged, refused] = ["whole", "merged", "refused"]
+        .map(|name| temporary.path().join(name).display().to_string());
+    let report = cli.ask(&["export", "/zk", "--to-snapshot", &whole]);
+    assert_eq!(report["nodes"], 6);
+    assert_eq!(
+        report["settings"][0]["setting"],
+        "-Dzookeeper.extendedTypesEnabled=true"
+    );
+    assert!(report["snapshot_zxid"].as_i64().unwrap() > client.zxid + (1 << 32));
+    cli.run_ok(&["import", "--verify", "--from-snapshot", &whole]);
+
+    client
+        .ask(wire::CREATE, body().node("/queue/n-", 3))
+        .unwrap();
+    cli.run_ok(&["create", "/zk/queue/😀"]);
+    let merge = ["export", "/zk/queue", "--merge", &whole, "--to-snapshot"];
+    let refusal = |more: &[&str]| {
+        let ran = cli.run(&[&merge[..], &[refused.as_str()], more].concat());
+        assert!(
+            ran.code != Some(0) && !temporary.path().join("refused").exists(),
+            "{ran}"
+        );
+        serde_json::from_str::<Value>(ran.stderr.lines().last().unwrap()).unwrap()
+    };
+    assert_eq!(
+        refusal(&[])["findings"][0]["paths"],
+        json!(["/zk/queue/😀"])
+    );
+    assert_eq!(
+        refusal(&["--accept-loss", "--to", "/app"])["error"],
+        "export-conflicts"
+    );
+    cli.run_ok(&[&merge[..], &[merged.as_str(), "--accept-loss"]].concat());
+
+    other.cli().run_ok(&["import", "--from-snapshot", &merged]);
+    let mut copy = session(&copies[0]);
+    for path in ["/app", "/app/null", "/app/box", "/app/ttl"] {
+        let read = |client: &mut Connection| {
+            let value = client.ask(wire::GET_DATA, body().text(path).flag(false));
+            (value.unwrap(), client.ask(wire::GET_ACL, body().text(path)))
+        };
+        assert_eq!(read(&mut copy), read(&mut client), "{path}");
+    }
+    assert!(other.cli().children("/zk/queue").is_empty());
+    let next = copy.ask(wire::CREATE, body().node("/queue/n-", 2));
+    assert_eq!(next, Ok(body().text("/queue/n-0000000002")));
+}
