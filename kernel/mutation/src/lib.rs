@@ -92,6 +92,14 @@ mutations! {
     HandleWithoutGuards = "R13",
     /// An import can give the node of a grant an earlier token.
     ImportBelowMount = "R13",
+    /// An import replaces what clients and other sources have written.
+    ImportIgnoresWriters = "R65",
+    /// The leader lets an import replace a node that has changed since the import's check.
+    ImportTrustsItsCheck = "R65",
+    /// An import gives a node the versions and counters of the source, also lower ones.
+    ImportLowersNumbers = "R65",
+    /// Two imports write to one subtree at the same time.
+    ImportIgnoresRival = "R65",
     /// After an export, ZooKeeper continues below the zxids of the cluster.
     ExportBelowCluster = "R13",
     /// An export replaces newer nodes of ZooKeeper without a report.

@@ -15,6 +15,22 @@ pub const ITEMS_MAX: usize = 1000;
 /// backup skips further ones.
 pub const ZXID_MAX: Zxid = Zxid(1 << 61);
 
+/// The parent of the [`Record`]s. Since feature level 3.
+pub const IMPORTS: &str = "/folkmoot/imports";
+/// The child of a record with its marks: hashes of facts about single nodes, as a JSON array.
+pub const MARKS: &str = "marks";
+/// Marks of a record. They take at most a third of the smallest transaction.
+pub const MARKS_MAX: usize = 16_384;
+/// The number of ZooKeeper's epochs that the cluster skips. Clients that are still connected to
+/// ZooKeeper see its later zxids, and each election begins an epoch, also while it is shut down.
+const EPOCHS_SKIPPED: u64 = 16;
+
+/// Returns the zxid above which the cluster continues after the import of a source at `zxid`.
+#[must_use]
+pub fn floor_above(zxid: Zxid) -> Zxid {
+    Zxid(((zxid.0 >> 32) + EPOCHS_SKIPPED).saturating_mul(1 << 32))
+}
+
 /// The fields of a stat that follow from the past of a node.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
@@ -70,6 +86,20 @@ pub struct CopiedNode {
 }
 
 impl CopiedNode {
+    /// Describes an exact copy of the node.
+    #[must_use]
+    pub fn as_present(&self) -> Present {
+        Present {
+            has_same_value: true,
+            has_same_acl: true,
+            is_ephemeral: false,
+            acl_version: self.acl_version,
+            history: self.history,
+            life: self.life.unwrap_or_default(),
+            next_child: self.next_child.unwrap_or_default(),
+        }
+    }
+
     /// Returns an upper bound of the bytes that the node adds to a transaction: it has up to three
     /// effects, each with the path.
     #[must_use]
@@ -99,6 +129,132 @@ pub struct Present {
     pub history: History,
     pub life: Life,
     pub next_child: u32,
+}
+
+impl Present {
+    #[must_use]
+    pub fn seen(&self) -> Seen {
+        Seen {
+            czxid: self.history.czxid,
+            mzxid: self.history.mzxid,
+            version: self.history.version,
+            acl_version: self.acl_version,
+        }
+    }
+}
+
+/// The numbers of a node, one of which changes with each write to it.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+pub struct Seen {
+    pub czxid: Zxid,
+    pub mzxid: Zxid,
+    pub version: u32,
+    pub acl_version: u32,
+}
+
+/// The imports of one source to one path: the value of a node below [`IMPORTS`], as JSON.
+#[derive(
+    Clone,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct Record {
+    /// The `run` of the first import.
+    pub id: u64,
+    /// The session of the last import.
+    pub run: u64,
+    /// The top of the copy.
+    pub root: String,
+    /// The highest zxid of the source whose import has begun.
+    pub begun: Zxid,
+    /// The highest zxid of the source that was copied completely.
+    pub finished: Zxid,
+    /// The cluster's zxid when the last import began to examine the subtree.
+    pub checked: Zxid,
+}
+
+impl Record {
+    #[must_use]
+    pub fn path(&self) -> String {
+        format!("{IMPORTS}/{}", self.id)
+    }
+
+    /// Returns whether the copy has nodes in common with the subtree at `root`.
+    #[must_use]
+    pub fn overlaps(&self, root: &str) -> bool {
+        let rest = root
+            .strip_prefix(&self.root)
+            .or(self.root.strip_prefix(root));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
+/// A change of one node. Within the copy, it leaves the stat of the parent as it is.
+#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum Step {
+    Create {
+        node: CopiedNode,
+        /// Whether the node was deleted here, and therefore gets the zxid of the transaction.
+        is_revived: bool,
+    },
+    Change {
+        node: CopiedNode,
+        seen: Seen,
+        /// Whether the source has deleted the node and created another one.
+        is_successor: bool,
+    },
+    Delete {
+        path: String,
+        seen: Seen,
+    },
+    /// Sets the life of the node that was created at `ctime`.
+    Limit {
+        path: String,
+        ctime: WallTime,
+        life: Life,
+    },
+}
+
+impl Step {
+    #[must_use]
+    pub fn path(&self) -> &str {
+        match self {
+            Self::Create { node, .. } | Self::Change { node, .. } => &node.path,
+            Self::Delete { path, .. } | Self::Limit { path, .. } => path,
+        }
+    }
+
+    #[must_use]
+    pub fn node(&self) -> Option<&CopiedNode> {
+        match self {
+            Self::Create { node, .. } | Self::Change { node, .. } => Some(node),
+            Self::Delete { .. } | Self::Limit { .. } => None,
+        }
+    }
+}
+
+/// Steps of an import, which succeed together with the update of its record (rule R65).
+///
+/// A node that is not as the import has seen it causes the refusal of an ordinary write. If another
+/// import has written to the subtree since the check, the refusal is `NodeExists` for its record.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+pub struct Apply {
+    /// `None` only checks the feature level and the right to import.
+    pub record: Option<Record>,
+    /// `None` keeps the record's marks.
+    pub marks: Option<Vec<u64>>,
+    pub steps: Vec<Step>,
 }
 
 /// Decodes the items of a call or of its reply.
@@ -141,4 +297,29 @@ crate::compact_struct!(Present {
     history,
     life,
     next_child,
+});
+crate::compact_struct!(Seen {
+    czxid,
+    mzxid,
+    version,
+    acl_version
+});
+crate::compact_struct!(Record {
+    id,
+    run,
+    root,
+    begun,
+    finished,
+    checked
+});
+crate::compact_struct!(Apply {
+    record,
+    marks,
+    steps
+});
+crate::compact_enum!(Step {
+    1 = Create { node, is_revived },
+    2 = Change { node, seen, is_successor },
+    3 = Delete { path, seen },
+    4 = Limit { path, ctime, life },
 });

@@ -353,6 +353,12 @@ impl<V: View> Writer<'_, V> {
             }
             KernelOperation::SkipEvent(SkipEvent { mount, event: _ }) => on(Right::Manage, mount),
             KernelOperation::ImportAdvance(_) => manage(Target::Cluster(ClusterPart::Servers)),
+            KernelOperation::ImportApply(call) => {
+                manage(Target::Cluster(ClusterPart::Servers))?;
+                call.steps
+                    .iter()
+                    .try_for_each(|step| on(Right::Write, step.path()))
+            }
             KernelOperation::ImportCopy(nodes) => nodes
                 .iter()
                 .try_for_each(|node| on(Right::Write, &node.path)),

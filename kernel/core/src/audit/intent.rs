@@ -135,6 +135,7 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         }
         KernelOperation::ImportAdvance(_)
         | KernelOperation::ImportCopy(_)
+        | KernelOperation::ImportApply(_)
         | KernelOperation::ImportRemove(_)
         | KernelOperation::ImportCompare(_) => set(call, "", None),
         KernelOperation::Unknown { .. } | KernelOperation::Malformed { .. } => {

@@ -45,6 +45,7 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
         | Operation::RemoveComponent { .. } => false,
         Operation::Kernel(operation) => match **operation {
             KernelOperation::ImportCopy(_)
+            | KernelOperation::ImportApply(_)
             | KernelOperation::AddPartitions(_)
             | KernelOperation::ConfigureGroup(_) => true,
             KernelOperation::Revoke(_)

@@ -3,15 +3,20 @@
 //! A copy is an ordinary creation or write, so that watches report it under the zxid of its
 //! transaction. Another effect then replaces the stat.
 
-use folkmoot_proto::client::{KernelOperation, Operation, Request};
+mod apply;
+pub(crate) mod ledger;
+pub mod plan;
+
+use folkmoot_proto::client::{KernelOperation, Operation, Request, Stat};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::import::{CopiedNode, Difference, History, Present, ZXID_MAX};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
-use folkmoot_proto::zookeeper::{Attributes, ROOT};
+use folkmoot_proto::zookeeper::{Attributes, GATEWAY_NODES, ROOT};
 use folkmoot_proto::{NodePath, Zxid};
 
+pub(crate) use self::apply::apply;
 use super::TransactionBuilder;
 use super::bounds::Bounds;
 use super::revocations::check_level;
@@ -61,6 +66,7 @@ pub(crate) fn copy_nodes(
     nodes: Vec<CopiedNode>,
 ) -> Result<Outcome, Refusal> {
     begin(draft)?;
+    check_unrecorded(draft.view(), nodes.iter().map(|node| &node.path))?;
     nodes.into_iter().try_for_each(|node| copy(draft, node))?;
     Ok(Outcome::Invoked(Vec::new()))
 }
@@ -70,6 +76,7 @@ pub(crate) fn remove_nodes(
     paths: &[String],
 ) -> Result<Outcome, Refusal> {
     begin(draft)?;
+    check_unrecorded(draft.view(), paths.iter())?;
     paths.iter().try_for_each(|path| remove(draft, path))?;
     Ok(Outcome::Invoked(Vec::new()))
 }
@@ -90,16 +97,51 @@ pub(crate) fn compare(
     Ok(Outcome::Invoked(reply))
 }
 
+/// Keeps the commands of earlier releases, which check nothing, away from recorded copies (rule R65).
+fn check_unrecorded<'a>(
+    view: &impl View,
+    mut paths: impl Iterator<Item = &'a String>,
+) -> Result<(), Refusal> {
+    let roots = Vec::from_iter(apply::records(view).map(|(record, _)| record.root));
+    let recorded = paths.find(|path| roots.iter().any(|root| is_within(path, root)));
+    recorded.map_or(Ok(()), |path| {
+        Err(needs_later_command(tree::parse(path)?.as_str()))
+    })
+}
+
+fn needs_later_command(path: &str) -> Refusal {
+    bad_arguments(format!(
+        "this import could undo changes of {path}: use the program of the servers' release"
+    ))
+}
+
+fn check_node(draft: &TransactionBuilder, node: &CopiedNode) -> Result<(), Refusal> {
+    check_entries(&node.acl)?;
+    // A later node could otherwise get the same token (rule R13).
+    if node.history.last_zxid() >= draft.stamp().zxid {
+        let message = format!("{} has a zxid that the cluster has not reached", node.path);
+        return Err(bad_arguments(message));
+    }
+    Ok(())
+}
+
+/// Returns whether a copy would take back a write of the value or of the access control list.
+fn goes_back(before: &Present, node: &CopiedNode) -> bool {
+    let (old, new) = (before.history, node.history);
+    let is_blank = old.version == 0 && GATEWAY_NODES.contains(&&*node.path);
+    let has_later_list =
+        old.czxid == new.czxid && apply::is_ahead(before.acl_version, node.acl_version);
+    (old.mzxid > new.mzxid && !is_blank) || has_later_list
+}
+
 fn copy(draft: &mut TransactionBuilder, node: CopiedNode) -> Result<(), Refusal> {
     let (path, history) = (&node.path, node.history);
     check_path(draft.view(), path)?;
-    check_entries(&node.acl)?;
-    // A later node could otherwise get the same token (rule R13).
-    if history.last_zxid() >= draft.stamp().zxid {
-        let message = format!("{path} has a zxid that the cluster has not reached");
-        return Err(bad_arguments(message));
-    }
+    check_node(draft, &node)?;
     let before = present(draft.view(), &node);
+    if before.is_some_and(|before| !before.is_ephemeral && goes_back(&before, &node)) {
+        return Err(needs_later_command(path));
+    }
     let is_null = node.data.is_none();
     let data = node.data.unwrap_or_default();
     let of_value = |history: History| (history.czxid, history.mzxid, history.version);
@@ -149,7 +191,6 @@ fn present(view: &impl View, copied: &CopiedNode) -> Option<Present> {
     let none = Attributes::default();
     let attributes = view.attributes(&copied.path).unwrap_or(&none);
     let is_null = attributes.is_null && node.data.is_empty();
-    let children = children_ever(&copied.path, &node.stat);
     Some(Present {
         has_same_value: (!is_null).then_some(node.data) == copied.data.as_deref(),
         has_same_acl: attributes.acl == copied.acl,
@@ -157,8 +198,15 @@ fn present(view: &impl View, copied: &CopiedNode) -> Option<Present> {
         acl_version: attributes.acl_version,
         history: History::from_stat(&node.stat),
         life: attributes.life,
-        next_child: children.wrapping_add(attributes.earlier_children),
+        next_child: next_child(view, &copied.path, &node.stat),
     })
+}
+
+fn next_child(view: &impl View, path: &str, stat: &Stat) -> u32 {
+    let earlier = view
+        .attributes(path)
+        .map_or(0, |node| node.earlier_children);
+    children_ever(path, stat).wrapping_add(earlier)
 }
 
 fn is_same(present: &Present, node: &CopiedNode) -> bool {

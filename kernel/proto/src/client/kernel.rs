@@ -5,7 +5,7 @@ use crate::Zxid;
 use crate::group_call::{
     AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions, RemoveGroup,
 };
-use crate::import::{CopiedNode, ITEMS_MAX};
+use crate::import::{Apply, CopiedNode, ITEMS_MAX};
 use crate::reply::Refusal;
 use crate::session::{Expire, KERNEL, RemoveName, Revoke, SkipEvent};
 
@@ -53,6 +53,8 @@ pub enum KernelOperation {
     CordonMember(CordonMember),
     /// Replies with false if it must be repeated, because not all members fit into a transaction.
     RemoveGroup(RemoveGroup),
+    /// Replaces `ImportCopy` and `ImportRemove`. Since feature level 3.
+    ImportApply(Box<Apply>),
 }
 
 impl KernelOperation {
@@ -65,6 +67,7 @@ impl KernelOperation {
         let items = match self {
             Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => nodes.len(),
             Self::ImportRemove(paths) => paths.len(),
+            Self::ImportApply(call) => call.steps.len(),
             _ => 0,
         };
         match items <= ITEMS_MAX {
@@ -85,6 +88,12 @@ impl KernelOperation {
         const FIELDS: (usize, usize, usize) = (8, 24, 160);
         let (text, entry, node) = FIELDS;
         let call = || self.payload().len();
+        let copied_bytes = |copied: &CopiedNode| {
+            let acl = copied.acl.iter().map(|acl| &acl.identity);
+            let acl = acl.map(|name| entry + name.scheme.len() + name.id.len());
+            let data = copied.data.as_ref().map_or(0, Vec::len);
+            node + copied.path.len() + data + acl.sum::<usize>()
+        };
         let arguments = match self {
             Self::Revoke(_) | Self::Expire(_) | Self::RemoveName(_) => call(),
             Self::ConfigureGroup(_) | Self::ImportAdvance(_) | Self::SkipEvent(_) => call(),
@@ -93,13 +102,14 @@ impl KernelOperation {
             Self::DropPartitions(drop) => call() + text * drop.names.len(),
             Self::ImportRemove(paths) => paths.iter().map(|path| text + path.len()).sum(),
             Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => {
-                let each = nodes.iter().map(|copied| {
-                    let acl = copied.acl.iter().map(|acl| &acl.identity);
-                    let acl = acl.map(|name| entry + name.scheme.len() + name.id.len());
-                    let data = copied.data.as_ref().map_or(0, Vec::len);
-                    node + copied.path.len() + data + acl.sum::<usize>()
-                });
-                each.sum()
+                nodes.iter().map(copied_bytes).sum()
+            }
+            Self::ImportApply(call) => {
+                let steps = call.steps.iter();
+                let steps = steps
+                    .map(|step| 2 * node + step.node().map_or(step.path().len(), copied_bytes));
+                let root = call.record.as_ref().map_or(0, |record| record.root.len());
+                node + root + 10 * call.marks.as_ref().map_or(0, Vec::len) + steps.sum::<usize>()
             }
             Self::SetAccess { json: payload }
             | Self::Unknown { payload, .. }

@@ -89,6 +89,7 @@ impl KernelOperation {
             Self::ImportCopy(_) => "import-copy",
             Self::ImportRemove(_) => "import-remove",
             Self::ImportCompare(_) => "import-compare",
+            Self::ImportApply(_) => "import-apply",
             Self::Unknown { operation, .. } | Self::Malformed { operation, .. } => operation,
         }
     }
@@ -108,6 +109,7 @@ impl KernelOperation {
             Self::ImportAdvance(zxid) => zxid.to_compact(),
             Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => items(nodes),
             Self::ImportRemove(paths) => items(paths),
+            Self::ImportApply(call) => call.to_compact(),
             Self::SetAccess { json: payload }
             | Self::Unknown { payload, .. }
             | Self::Malformed { payload, .. } => payload.clone(),
@@ -140,6 +142,9 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "configure-group" => Decoded::ConfigureGroup(arguments(payload)?),
         "import-advance" => {
             Decoded::ImportAdvance(Compact::from_compact(payload).map_err(bad_arguments)?)
+        }
+        "import-apply" => {
+            Decoded::ImportApply(Compact::from_compact(payload).map_err(bad_arguments)?)
         }
         "import-copy" => Decoded::ImportCopy(decode_items(payload).map_err(bad_arguments)?),
         "import-remove" => Decoded::ImportRemove(decode_items(payload).map_err(bad_arguments)?),

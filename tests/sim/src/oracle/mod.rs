@@ -251,7 +251,7 @@ impl Oracle {
             }
             Effect::SetHistory { path, history } => {
                 let mut node = self.tree.now(path).ok_or("it does not exist")?.clone();
-                if node.owner.is_some() || history.last_zxid() >= place.zxid {
+                if node.owner.is_some() || history.last_zxid() > place.zxid {
                     return Err("it could give a token a second time".to_owned());
                 }
                 (node.czxid, node.mzxid) = (history.czxid, history.mzxid);

@@ -79,6 +79,7 @@ kinds!(KernelKind of KernelOperation {
     RemoveGroup = KernelOperation::RemoveGroup { .. },
     ConfigureGroup = KernelOperation::ConfigureGroup { .. },
     ImportAdvance = KernelOperation::ImportAdvance { .. },
+    ImportApply = KernelOperation::ImportApply { .. },
     ImportCopy = KernelOperation::ImportCopy { .. },
     ImportRemove = KernelOperation::ImportRemove { .. },
     ImportCompare = KernelOperation::ImportCompare { .. },

@@ -124,6 +124,7 @@ fn kernel_operation(
             partitions::remove_group(draft, &call.group)
         }),
         KernelOperation::ImportAdvance(floor) => import::advance(draft, floor),
+        KernelOperation::ImportApply(call) => import::apply(draft, *call),
         KernelOperation::ImportCopy(nodes) => import::copy_nodes(draft, nodes),
         KernelOperation::ImportRemove(paths) => import::remove_nodes(draft, &paths),
         KernelOperation::ImportCompare(nodes) => import::compare(draft, &nodes),

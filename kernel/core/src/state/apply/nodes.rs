@@ -176,7 +176,7 @@ pub(super) fn set_history<S: Store>(
     let Some(node) = store.node(path) else {
         return Err(refused(path, NodeProblem::Missing));
     };
-    if node.is_ephemeral() || history.last_zxid() >= stamp.zxid {
+    if node.is_ephemeral() || history.last_zxid() > stamp.zxid {
         return Err(refused(path, NodeProblem::BadHistory));
     }
     store.set_history(path, history);

@@ -2,7 +2,7 @@
 //! use the same few paths.
 
 use folkmoot_proto::client::{NodeKind, Operation, TreeOperation, WriteMode};
-use folkmoot_proto::import::{CopiedNode, History};
+use folkmoot_proto::import::{Apply, CopiedNode, History, Record, Seen, Step};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::zookeeper::{
     AclEntry, Identities, Identity, Life, NewNode, Write, WriteOperation, permission,
@@ -210,5 +210,40 @@ pub(super) fn copied(dice: &mut Dice, oracle: &Oracle) -> CopiedNode {
         },
         life: dice.chance(700).then(|| life(dice)),
         next_child: dice.chance(500).then(|| counter(dice)),
+    }
+}
+
+/// Returns a call of an import. Its record covers no node, so that `import-copy` stays possible.
+pub(super) fn import_step(dice: &mut Dice, oracle: &Oracle) -> Apply {
+    let node = copied(dice, oracle);
+    let seen = oracle.tree.now(&node.path).map(|here| Seen {
+        czxid: here.czxid,
+        mzxid: here.mzxid,
+        version: here.version as u32,
+        acl_version: 0,
+    });
+    let step = match seen {
+        None => Step::Create {
+            node,
+            is_revived: dice.chance(300),
+        },
+        Some(seen) if dice.chance(300) => Step::Delete {
+            path: node.path,
+            seen,
+        },
+        Some(seen) => Step::Change {
+            node,
+            seen,
+            is_successor: dice.chance(300),
+        },
+    };
+    let record = Record {
+        root: format!("{YARD}/imported"),
+        ..Record::default()
+    };
+    Apply {
+        record: Some(record),
+        marks: dice.chance(500).then(|| vec![dice.below(9)]),
+        steps: vec![step],
     }
 }

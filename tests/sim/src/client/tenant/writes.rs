@@ -305,6 +305,10 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             ("import-advance", Zxid(floor).to_compact())
         }
         KernelKind::ImportCopy => ("import-copy", nodes::copied(dice, oracle).to_compact()),
+        KernelKind::ImportApply => (
+            "import-apply",
+            nodes::import_step(dice, oracle).to_compact(),
+        ),
         KernelKind::ImportRemove => ("import-remove", nodes::path(dice).to_compact()),
         KernelKind::ImportCompare => ("import-compare", nodes::copied(dice, oracle).to_compact()),
         KernelKind::Unknown => ("evict", b"{}".to_vec()),

@@ -232,6 +232,10 @@ fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Op
             KernelOperation::RemoveName(one) => has(Right::Manage, &format!("plugin:{}", one.name)),
             KernelOperation::SkipEvent(skip) => has(Right::Manage, &skip.mount),
             KernelOperation::ImportAdvance(_) => has(Right::Manage, "cluster:servers"),
+            KernelOperation::ImportApply(call) => {
+                has(Right::Manage, "cluster:servers")
+                    && call.steps.iter().all(|step| has(Right::Write, step.path()))
+            }
             KernelOperation::ImportCopy(nodes) => {
                 nodes.iter().all(|node| has(Right::Write, &node.path))
             }
