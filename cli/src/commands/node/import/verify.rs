@@ -198,7 +198,17 @@ fn describe(
     removed: Option<Removed>,
 ) -> Vec<Difference> {
     let (mut there, here) = (node.history, present.history);
-    let next_child = node.next_child.unwrap_or(present.next_child);
+    // A root that the gateway has created counts `/zookeeper` in its `cversion`. An export keeps that
+    // number, and thus skips one sequence number.
+    let is_skipped = |next: u32| {
+        node.path == folkmoot_proto::zookeeper::ROOT
+            && there == here
+            && next == present.next_child.wrapping_add(1)
+    };
+    let next_child = node
+        .next_child
+        .filter(|next| !is_skipped(*next))
+        .unwrap_or(present.next_child);
     // Both sides have created the same children. Each gives a removal a zxid of its own, and the
     // import chooses one by ZooKeeper's epoch for the children that it leaves out.
     if let Some(removed) = removed
