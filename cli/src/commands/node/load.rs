@@ -41,15 +41,16 @@ pub(crate) struct Load {
     /// Import at this path instead of the original one. For ZooKeeper's nodes, it is within /zk.
     #[arg(long, value_name = "PATH", value_parser = super::args::top)]
     pub(super) to: Option<NodePath>,
-    /// Replace the values and times to live of existing nodes that differ from FILE.
-    #[arg(long, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
-    overwrite: bool,
+    /// Replace existing nodes that differ from FILE. From ZooKeeper, also undo what clients or other
+    /// sources have written.
+    #[arg(long)]
+    pub(super) overwrite: bool,
     /// Keep existing nodes that differ from FILE.
     #[arg(long, conflicts_with = "overwrite", conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
     keep_existing: bool,
-    /// Check FILE and count the changes, but write nothing.
-    #[arg(long, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
-    dry_run: bool,
+    /// Check the source and report the changes, but write nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
     /// Fail unless the node at PATH has the czxid TOKEN, a fencing token. Can be repeated.
     #[arg(long = "guard", value_name = "PATH=TOKEN", value_parser = super::args::guard, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
     guards: Vec<folkmoot_client::Guard>,

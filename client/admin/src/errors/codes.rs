@@ -164,6 +164,7 @@ codes! {
         ImportLoses "import-loses" [REFUSED] "The import cannot keep everything: see the list."
         ExportLoses "export-loses" [REFUSED] "The export cannot keep everything: see the list."
         ExportConflicts "export-conflicts" [REFUSED] "The export would undo changes in ZooKeeper: see the list."
+        ImportConflicts "import-conflicts" [REFUSED] "The import would undo changes in the cluster: see the list."
         TreesDiffer "trees-differ" [DIFFERENT] "The copy differs from ZooKeeper: import again."
         NoWayBack "no-way-back" [REFUSED] "The mount's upgrade cannot be undone: add `--no-way-back`."
         NoPlan "no-plan" [REFUSED] "The policy produced no plan: see the message."

@@ -103,8 +103,23 @@ fn clients_see_no_difference_and_verify_finds_each_one() {
         "/app/many/n-0000001100 node",
     ];
     assert_eq!(found, expected);
-    cli.run_ok(&[&import[..], &["--delete"]].concat());
+    let with = |options: &[&str]| cli.run(&[&import[..], &["--delete"], options].concat());
+    let before = observe(&mut copy, "/app");
+    for option in ["--accept-loss", "--dry-run"] {
+        let refused = with(&[option]);
+        refused.failed(1, "import-conflicts", "their import\n  /app\n");
+        refused.failed(1, "import-conflicts", "\n  /app/many/n-0000001100");
+    }
+    let preview = with(&["--overwrite", "--dry-run"]).succeeded().json();
+    assert_eq!(
+        preview["paths"]["deleted"],
+        json!(["/app/many/n-0000001100"])
+    );
+    assert_eq!(with(&["--overwrite"]).succeeded().json()["deleted"], 1);
+    assert!(observe(&mut copy, "/app") == before);
     cli.run_ok(&verify);
+    let next = copy.ask(wire::CREATE, body().node("/app/many/n-", 2));
+    assert_eq!(next, Ok(body().text("/app/many/n-0000001101")));
 }
 
 #[test]
@@ -214,10 +229,13 @@ fn an_import_copies_nodes_and_follows_changes() {
         let (cluster, copies) = start(1, "");
         cluster.cli().run_ok(&["create", "/zk"]);
         cluster.cli().run_ok(&["create", "/zk/surplus"]);
-        let mut import =
-            cluster
-                .cli()
-                .start(&["import", "--delete", "--from-zookeeper", &gateways[0]]);
+        let mut import = cluster.cli().start(&[
+            "import",
+            "--delete",
+            "--overwrite",
+            "--from-zookeeper",
+            &gateways[0],
+        ]);
         import.note("the copy", |line| line.contains("following changes"));
         let copy = connect(&copies[0]).await;
         let (item, _) = copy.get_data("/app/queue/n-0000000001").await.unwrap();

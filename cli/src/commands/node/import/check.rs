@@ -38,6 +38,8 @@ pub(super) struct Checked {
     pub(super) ancestors: Vec<CopiedNode>,
     /// The zxid above which the cluster continues.
     pub(super) floor: Zxid,
+    /// The last zxid of the source.
+    pub(super) zxid: Zxid,
     pub(super) findings: Findings,
 }
 
@@ -160,6 +162,7 @@ pub(super) fn check(
         }
     }
     Ok(Checked {
+        zxid: Zxid(tree.zxid.cast_unsigned()),
         ancestors,
         nodes,
         floor,
@@ -291,6 +294,8 @@ mod tests {
             limits: Limits::default(),
             mounts: Vec::new(),
             nodes: BTreeMap::new(),
+            filled: Vec::new(),
+            zxid: Zxid::ZERO,
         };
         let checked = check(tree.sorted(), &target, &mut LeftOut::default()).unwrap();
         let list = checked.findings.list();

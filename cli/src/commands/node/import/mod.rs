@@ -1,9 +1,10 @@
 //! `folkmoot import`: copies the nodes of a ZooKeeper with their stats, or compares them.
 //!
 //! Each pass reads the whole source into a [`Tree`], from a running ZooKeeper ([`live`]) or from its
-//! [`files`]. It then [`check`]s all nodes, and only then writes to the [`target`]. The cluster changes
-//! only what differs, so a pass can be repeated at any time.
+//! [`files`]. It then [`check`]s all nodes, and only then writes to the [`target`]. The [`writer`] changes
+//! only what differs, and nothing that others have written, so a pass can be repeated at any time.
 
+mod changes;
 mod check;
 mod connection;
 pub(super) mod files;
@@ -14,14 +15,17 @@ mod source;
 mod target;
 mod tree;
 mod verify;
+mod writer;
 
 use std::collections::BTreeSet;
 use std::pin::{Pin, pin};
 
 use folkmoot_client::{ClientConfig, Session};
+use folkmoot_core::import_plan::{Fate, Plan};
 use folkmoot_proto::split_last;
 use serde::Serialize;
 
+use self::changes::Changes;
 use self::check::{Checked, LeftOut, OWN, QUOTA, add_own_node, check, is_reserved};
 pub(super) use self::files::is_config;
 use self::findings::{Finding, Findings, Kind};
@@ -31,10 +35,14 @@ use self::source::RETRY;
 use self::target::Target;
 use self::tree::{Last, Tree};
 use self::verify::Difference;
+use self::writer::{Writer, is_race};
 use crate::args::Global;
 use crate::connect::{self, interrupt};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
+
+/// The number of times that a pass is planned and written, while others change its nodes.
+const ROUNDS_MAX: u32 = 5;
 
 #[derive(Serialize)]
 struct Copied<'a> {
@@ -42,6 +50,8 @@ struct Copied<'a> {
     last: Last,
     nodes: usize,
     ephemeral_nodes: usize,
+    #[serde(flatten)]
+    changes: Changes,
     findings: Vec<Finding<'a>>,
 }
 
@@ -69,6 +79,7 @@ pub(crate) async fn run(
         out,
         config: connect::config(global)?,
         copied: BTreeSet::new(),
+        writer: Writer::new(session, options.root()),
         earlier: Tree::default(),
     };
     if options.follows() {
@@ -77,7 +88,7 @@ pub(crate) async fn run(
     }
     let mut live = None;
     let last_pass = async {
-        target::check_level(session).await?;
+        target::check_level(session, options.verify).await?;
         let mut tree = options
             .read(&mut live, std::mem::take(&mut copier.earlier))
             .await?;
@@ -90,7 +101,7 @@ pub(crate) async fn run(
             let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
             tree.findings.push((Kind::StillRunning, count));
         }
-        let mut checked = copier.copy_all(tree, true).await?.checked;
+        let (Pass { mut checked, .. }, changes) = copier.copy_all(tree, true).await?;
         if let Some(marks) = marks {
             let changed = async |live: &mut Live| live.changed(&marks).await;
             let mut late = Findings::default();
@@ -104,14 +115,25 @@ pub(crate) async fn run(
             late.warn();
         }
         let document = Copied {
+            changes,
             last,
             nodes: checked.count(),
             ephemeral_nodes: checked.findings.count(Kind::Ephemeral),
             findings: checked.findings.list(),
         };
-        let text = format!("copied {} nodes from {}", document.nodes, options.source());
-        let text = format!("{text}\n{}", document.last.text);
-        out.print(&text, &document)
+        let verb = if options.load.dry_run {
+            "would copy"
+        } else {
+            "copied"
+        };
+        let mut lines = document.changes.preview();
+        lines.push(format!(
+            "{verb} {} nodes from {}",
+            document.nodes,
+            options.source()
+        ));
+        lines.extend(document.last.text.lines().map(str::to_owned));
+        out.print_lines(lines, &document)
     };
     let result = tokio::select! {
         biased;
@@ -130,6 +152,7 @@ struct Copier<'a> {
     options: &'a Import,
     out: Output,
     config: ClientConfig,
+    writer: Writer<'a>,
     /// The nodes that were copied while following. They are deleted with their originals.
     copied: BTreeSet<String>,
     /// The source at the beginning of following, so that later passes read only its changes.
@@ -141,8 +164,22 @@ struct Pass {
     checked: Checked,
     left_out: LeftOut,
     target: Target,
-    /// The nodes that only the cluster has, in the order of their paths.
-    surplus: Vec<String>,
+}
+
+impl Pass {
+    /// Returns the nodes that only the cluster has, in the order of their paths.
+    fn surplus(&self) -> Vec<String> {
+        let is_surplus = |path: &&String| {
+            let is_own = [OWN, QUOTA].contains(&path.as_str()) || is_reserved(path);
+            !self.checked.has(path) && !is_own && !self.left_out.covers(path)
+        };
+        self.target
+            .nodes
+            .keys()
+            .filter(is_surplus)
+            .cloned()
+            .collect()
+    }
 }
 
 impl Copier<'_> {
@@ -154,26 +191,23 @@ impl Copier<'_> {
         if self.options.from_zookeeper.is_some() {
             checked.findings.add_for_all(Kind::HiddenLife);
         }
-        let is_surplus = |path: &&String| {
-            let is_own = [OWN, QUOTA].contains(&path.as_str()) || is_reserved(path);
-            !checked.has(path) && !is_own && !left_out.covers(path)
-        };
-        let surplus = target.nodes.keys().filter(is_surplus).cloned().collect();
         Ok(Pass {
             checked,
             left_out,
             target,
-            surplus,
         })
     }
 
     async fn verify(&self, tree: Tree, last: Last, out: Output) -> Result<(), Failure> {
         let mut pass = self.examine(tree).await?;
+        let here = self.writer.discounted(&pass.checked, &pass.target).await?;
+        let surplus = pass.surplus();
         let mut differences = verify::compare(
             self.session,
             &mut pass.checked,
+            here,
             &pass.left_out,
-            &pass.surplus,
+            &surplus,
         )
         .await?;
         let findings = pass.checked.findings.list();
@@ -215,18 +249,20 @@ impl Copier<'_> {
     }
 
     /// Copies the whole source. Only the last pass deletes nodes that were never copied.
-    async fn copy_all(&mut self, mut tree: Tree, is_last: bool) -> Result<Pass, Failure> {
+    async fn copy_all(
+        &mut self,
+        mut tree: Tree,
+        is_last: bool,
+    ) -> Result<(Pass, Changes), Failure> {
         tree.has_changed &= is_last;
         let last = tree.last();
         let mut pass = self.examine(tree).await?;
+        let surplus = pass.surplus();
         let (checked, target) = (&mut pass.checked, &pass.target);
         add_own_node(checked, target);
-        let mut removed = Vec::new();
-        for path in pass.surplus.iter().filter(|path| !target.is_needed(path)) {
-            match (self.options.delete && is_last) || self.copied.contains(path) {
-                true => removed.push(path.clone()),
-                false if self.options.delete => {}
-                false => checked.findings.add(Kind::OnlyHere, path),
+        for path in surplus.iter().filter(|path| !target.is_needed(path)) {
+            if self.fate(path, is_last) == Fate::Kept {
+                checked.findings.add(Kind::OnlyHere, path);
             }
         }
         if target.lacks_room(self.config.clone(), &checked.nodes).await {
@@ -235,13 +271,73 @@ impl Copier<'_> {
         if !self.options.accept_loss {
             checked.findings.refuse_loss(&last, self.out)?;
         }
-        checked.findings.warn();
+        let changes = self.write_all(&mut pass, &last, is_last).await?;
+        pass.checked.findings.warn();
+        changes.warn();
         if !is_last {
-            let paths = checked.nodes.iter().map(|node| node.path.clone());
-            self.copied.append(&mut paths.collect());
+            let copied = pass.checked.nodes.iter().map(|node| node.path.clone());
+            let mut removed = std::mem::replace(&mut self.copied, copied.collect());
+            removed.retain(|path| !self.copied.contains(path));
+            self.writer.confirm(&pass.checked, &removed);
         }
-        self.write(checked, &removed).await?;
-        Ok(pass)
+        Ok((pass, changes))
+    }
+
+    fn fate(&self, surplus: &str, is_last: bool) -> Fate {
+        match (self.options.delete && is_last) || self.copied.contains(surplus) {
+            true => Fate::Deleted,
+            false if self.options.delete => Fate::DeletedLater,
+            false => Fate::Kept,
+        }
+    }
+
+    /// Returns the changes of a plan, unless it has conflicts that the options do not accept.
+    fn accept(&self, plan: &Plan, checked: &Checked, last: &Last) -> Result<Changes, Failure> {
+        let changes = Changes::new(plan, checked, self.options.load.dry_run);
+        if !self.options.load.overwrite {
+            changes.refuse(checked, last, self.out)?;
+        }
+        Ok(changes)
+    }
+
+    async fn write_all(
+        &mut self,
+        pass: &mut Pass,
+        last: &Last,
+        is_last: bool,
+    ) -> Result<Changes, Failure> {
+        for _ in 0..ROUNDS_MAX {
+            let (checked, target, surplus) = (&pass.checked, &pass.target, pass.surplus());
+            let extra = target.nodes.keys().filter(|path| {
+                !checked.has(path) && !is_reserved(path) && ![OWN, QUOTA].contains(&path.as_str())
+            });
+            let extra = extra.map(|path| {
+                match surplus.binary_search(path).is_ok() && !target.is_needed(path) {
+                    true => (path.clone(), self.fate(path, is_last)),
+                    false => (path.clone(), Fate::Kept),
+                }
+            });
+            let extra = extra.collect();
+            let plan = self.writer.plan(checked, target, extra, true).await?;
+            let changes = self.accept(&plan, checked, last)?;
+            if self.options.load.dry_run || checked.nodes.is_empty() {
+                return Ok(changes);
+            }
+            if target.zxid <= checked.floor {
+                // A client's write before the jump would look imported, so another check follows it.
+                self.writer.advance(checked.floor).await?;
+            } else {
+                match self.writer.write(checked, &plan).await {
+                    Err(failure) if is_race(&failure) => note(format!("{failure}: checking again")),
+                    written => return written.map(|()| changes),
+                }
+            }
+            pass.target = Target::read(self.session, &self.options.root()).await?;
+            let ancestors = std::mem::take(&mut pass.checked.ancestors);
+            pass.checked.ancestors = scope::missing_ancestors(self.session, ancestors).await?;
+        }
+        let text = "clients keep changing the nodes of the copy: stop them, and repeat the command";
+        Err(Code::ImportConflicts.because(text))
     }
 
     /// Copies all nodes, and then each change, until an interrupt.
@@ -251,12 +347,12 @@ impl Copier<'_> {
     ) -> Result<(), Failure> {
         let mut has_copied = false;
         let following = async {
-            target::check_level(self.session).await?;
+            target::check_level(self.session, false).await?;
             let mut live = self.options.connect().await?;
             loop {
                 let Err(failure) = self.follow_connection(&mut live, &mut has_copied).await;
-                // The cluster deletes an empty container whose original has ephemeral children.
-                if ![Code::ZookeeperDisconnected, Code::NoParent].contains(&failure.code) {
+                // After a race, the next pass shows whether it is a conflict.
+                if failure.code != Code::ZookeeperDisconnected && !is_race(&failure) {
                     return Err::<(), _>(failure);
                 }
                 note(format!("{failure}: connecting again"));
@@ -288,8 +384,7 @@ impl Copier<'_> {
             checked,
             mut left_out,
             target,
-            ..
-        } = self.copy_all(self.earlier.clone(), false).await?;
+        } = self.copy_all(self.earlier.clone(), false).await?.0;
         let nodes = checked.count();
         drop(checked);
         *has_copied = true;
@@ -318,6 +413,7 @@ impl Copier<'_> {
         for node in &tree.nodes {
             left_out.remove(&node.path);
         }
+        let last = tree.last();
         let mut checked = check(tree, target, left_out)?;
         // The last pass fails if the cause still exists then.
         checked.findings.warn_of_loss();
@@ -331,13 +427,18 @@ impl Copier<'_> {
             }
             is_kept
         });
-        self.write(&checked, &Vec::from_iter(removed)).await
-    }
-
-    async fn write(&mut self, checked: &Checked, removed: &[String]) -> Result<(), Failure> {
-        scope::create_ancestors(self.session, &checked.ancestors).await?;
-        target::write(self.session, checked, removed).await?;
-        for path in removed {
+        let extra = removed.iter().map(|path| (path.clone(), Fate::Deleted));
+        let plan = self
+            .writer
+            .plan(&checked, target, extra.collect(), false)
+            .await?;
+        self.accept(&plan, &checked, &last)?.warn();
+        if target.zxid <= checked.floor {
+            self.writer.advance(checked.floor).await?;
+        }
+        self.writer.write(&checked, &plan).await?;
+        self.writer.confirm(&checked, &removed);
+        for path in &removed {
             self.copied.remove(path);
         }
         Ok(())

@@ -4,14 +4,12 @@ use std::iter::successors;
 
 use folkmoot_client::Session;
 use folkmoot_core::state::is_within;
-use folkmoot_proto::client::KernelOperation::ImportCopy;
 use folkmoot_proto::import::CopiedNode;
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, ROOT};
 use folkmoot_zookeeper::kernel_path;
 
 use super::check::OWN;
-use super::target::Calls;
 use super::tree::shown;
 use crate::failure::{Code, Failure};
 
@@ -112,17 +110,6 @@ pub(super) async fn missing_ancestors(
         missing.insert(0, nearest);
     }
     Ok(missing)
-}
-
-pub(super) async fn create_ancestors(
-    session: &Session,
-    missing: &[CopiedNode],
-) -> Result<(), Failure> {
-    let mut calls = Calls::new(session, ImportCopy);
-    for node in missing {
-        calls.add(node, node.transaction_bytes()).await?;
-    }
-    calls.finish().await.map(drop)
 }
 
 fn parent(path: &str) -> Option<&str> {

@@ -67,14 +67,14 @@ pub(crate) struct Import {
     #[arg(long)]
     pub(super) accept_loss: bool,
     /// Change nothing, and list the differences between both trees.
-    #[arg(long, conflicts_with = "delete")]
+    #[arg(long, conflicts_with_all = ["delete", "overwrite", "dry_run"])]
     pub(super) verify: bool,
 }
 
 impl Import {
     /// Returns whether the command runs until an interrupt, and then copies the last changes.
     pub(crate) fn follows(&self) -> bool {
-        self.from_zookeeper.is_some() && !self.once && !self.verify
+        self.from_zookeeper.is_some() && !self.once && !self.verify && !self.load.dry_run
     }
 
     /// Returns the cluster's path of the copy's top.

@@ -1,18 +1,17 @@
 //! The cluster's side of an import: its present nodes, and the calls that change them.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use folkmoot_client::{Call, ClientConfig, Session, WatchError, WatchOptions};
+use folkmoot_admin::inspect::sessions::upgrade_needed;
+use folkmoot_client::{Call, CallError, ClientConfig, Refusal, Session, WatchError, WatchOptions};
 use folkmoot_core::state::{copied_bytes, is_within};
-use folkmoot_proto::client::KernelOperation::{
-    self, ImportAdvance, ImportCompare, ImportCopy, ImportRemove,
-};
-use folkmoot_proto::import::{CopiedNode, ITEMS_MAX};
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::KernelOperation::{self, ImportApply, ImportCompare};
+use folkmoot_proto::import::{CopiedNode, Difference, IMPORTS, ITEMS_MAX, Present, decode_items};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
-use folkmoot_proto::split_last;
+use folkmoot_proto::zookeeper::GATEWAY_NODES;
 
-use super::check::Checked;
 use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure, kernel_call_failure};
 
@@ -32,17 +31,42 @@ pub(super) struct Target {
     pub(super) mounts: Vec<String>,
     /// The nodes at and below the copy's top, and whether each is ephemeral.
     pub(super) nodes: BTreeMap<String, bool>,
+    /// Those of the gateway's nodes that have a value.
+    pub(super) filled: Vec<String>,
+    /// A zxid from before the nodes were listed.
+    pub(super) zxid: Zxid,
 }
 
-/// Checks that all servers support imports.
-pub(super) async fn check_level(session: &Session) -> Result<(), Failure> {
-    let nothing = session.kernel_operation(ImportCompare(Vec::new())).await;
-    nothing.map(drop).map_err(kernel_call_failure)
+/// Checks that all servers support imports, or at least comparisons.
+pub(super) async fn check_level(session: &Session, only_compares: bool) -> Result<(), Failure> {
+    let nothing = match only_compares {
+        true => ImportCompare(Vec::new()),
+        false => ImportApply(Box::default()),
+    };
+    match session
+        .kernel_operation(nothing)
+        .await
+        .map_err(kernel_call_failure)
+    {
+        Err(failure) if failure.code == Code::UnknownOperation => Err(upgrade_needed()),
+        checked => checked.map(drop),
+    }
+}
+
+pub(super) fn call_failure(error: CallError) -> Failure {
+    match error {
+        CallError::Refused(Refusal::NodeExists { path }) if is_within(&path, IMPORTS) => {
+            Code::ImportConflicts.because(
+                "another import is writing to these nodes: repeat the command after its end",
+            )
+        }
+        error => error.into(),
+    }
 }
 
 impl Target {
     pub(super) async fn read(session: &Session, top: &str) -> Result<Self, Failure> {
-        session.sync().await?;
+        let zxid = session.sync().await?;
         let limits = session.get("/folkmoot/limits").await?.data;
         let limits = serde_json::from_slice(&limits).map_err(|error| {
             Code::BadReply.because(format!("cannot read the cluster's limits: {error}"))
@@ -55,12 +79,22 @@ impl Target {
             }
             read => read?,
         };
+        let own = snapshot
+            .nodes
+            .iter()
+            .filter(|node| GATEWAY_NODES.contains(&&*node.path));
+        let filled = own
+            .filter(|node| node.stat.data_length > 0)
+            .map(|node| node.path.clone())
+            .collect();
         let nodes = snapshot.nodes.into_iter();
         let nodes = nodes.map(|node| (node.path, node.stat.ephemeral_owner.is_some()));
         Ok(Self {
             limits,
             mounts: mounts.map(|mount| mount.path).collect(),
             nodes: nodes.collect(),
+            filled,
+            zxid,
         })
     }
 
@@ -92,56 +126,49 @@ impl Target {
     }
 }
 
-/// Copies the nodes, and deletes those at `removed`, which are in the order of their paths.
-pub(super) async fn write(
+/// Returns the cluster's node at the path of each of these.
+pub(super) async fn compare(
     session: &Session,
-    checked: &Checked,
-    removed: &[String],
-) -> Result<(), Failure> {
-    let advanced = session.kernel_operation(ImportAdvance(checked.floor));
-    advanced.await.map_err(kernel_call_failure)?;
-    let paths = checked.nodes.iter().map(|node| &node.path).chain(removed);
-    let parents: HashSet<_> = paths.filter_map(|path| Some(split_last(path)?.0)).collect();
-    let is_parent = |node: &&CopiedNode| parents.contains(node.path.as_str());
-
-    let (mut calls, mut progress) = (Calls::new(session, ImportCopy), Progress::new());
-    for (done, node) in checked.nodes.iter().enumerate() {
-        let bytes = node.transaction_bytes();
-        if is_parent(&node) {
-            // An empty container could be deleted before its children arrive.
-            let unfinished = CopiedNode {
-                life: None,
-                next_child: None,
-                ..node.clone()
-            };
-            calls.add(&unfinished, bytes).await?;
-        } else {
-            calls.add(node, bytes).await?;
+    nodes: &[CopiedNode],
+    may_exist: impl Fn(&str) -> bool,
+) -> Result<Vec<Option<Present>>, Failure> {
+    let (mut calls, mut progress) = (Calls::new(session, ImportCompare), Progress::new());
+    let (mut found, mut asked) = (vec![None; nodes.len()], Vec::new());
+    for (done, node) in nodes
+        .iter()
+        .enumerate()
+        .filter(|(_, node)| may_exist(&node.path))
+    {
+        // The reply omits equal nodes. An unknown life must not hide that of the cluster's node.
+        let life = Some(node.life.unwrap_or_default());
+        found[done] = Some(node.as_present());
+        asked.push(done);
+        calls
+            .add(
+                CopiedNode {
+                    life,
+                    ..node.clone()
+                },
+                node.transaction_bytes(),
+            )
+            .await?;
+        progress.show(|| format!("compared {done} of {} nodes", nodes.len()));
+    }
+    let bad_reply = || Code::BadReply.because("the cluster's comparison is unreadable");
+    let mut first = 0;
+    for (items, reply) in calls.finish().await? {
+        for Difference { index, present } in decode_items(&reply).map_err(|_| bad_reply())? {
+            found[*asked.get(first + index as usize).ok_or_else(bad_reply)?] = present;
         }
-        progress.show(|| format!("copied {done} of {} nodes", checked.nodes.len()));
+        first += items;
     }
-    calls.finish().await?;
-
-    let mut calls = Calls::new(session, ImportRemove);
-    for (done, path) in removed.iter().rev().enumerate() {
-        calls.add(path, 64 + path.len()).await?;
-        progress.show(|| format!("deleted {done} of {} nodes", removed.len()));
-    }
-    calls.finish().await?;
-
-    // Creations and deletions have changed the stats of the parents.
-    let mut calls = Calls::new(session, ImportCopy);
-    for (done, node) in checked.nodes.iter().rev().filter(is_parent).enumerate() {
-        calls.add(node, node.transaction_bytes()).await?;
-        progress.show(|| format!("completed {done} of {} parents", parents.len()));
-    }
-    calls.finish().await.map(drop)
+    Ok(found)
 }
 
 /// Calls of one operation, each with many items. The cluster executes them in order.
-pub(super) struct Calls<'a, T> {
+pub(super) struct Calls<'a, T, F> {
     session: &'a Session,
-    operation: fn(Vec<T>) -> KernelOperation,
+    operation: F,
     items: Vec<T>,
     /// The size of the transaction of `items`.
     bytes: usize,
@@ -149,8 +176,8 @@ pub(super) struct Calls<'a, T> {
     replies: Vec<(usize, Vec<u8>)>,
 }
 
-impl<'a, T: Clone> Calls<'a, T> {
-    pub(super) fn new(session: &'a Session, operation: fn(Vec<T>) -> KernelOperation) -> Self {
+impl<'a, T, F: FnMut(Vec<T>) -> KernelOperation> Calls<'a, T, F> {
+    pub(super) fn new(session: &'a Session, operation: F) -> Self {
         Self {
             session,
             operation,
@@ -162,11 +189,17 @@ impl<'a, T: Clone> Calls<'a, T> {
     }
 
     /// Adds an item that takes `bytes` in the transaction.
-    pub(super) async fn add(&mut self, item: &T, bytes: usize) -> Result<(), Failure> {
+    pub(super) async fn add(&mut self, item: T, bytes: usize) -> Result<(), Failure> {
         if self.items.len() == ITEMS_MAX || self.bytes + bytes > CALL_BYTES_MAX {
-            self.send(PENDING_MAX).await?;
+            // The first call can carry what the others rely on.
+            let pending_max = if self.replies.is_empty() {
+                0
+            } else {
+                PENDING_MAX
+            };
+            self.send(pending_max).await?;
         }
-        self.items.push(item.clone());
+        self.items.push(item);
         self.bytes += bytes;
         Ok(())
     }
@@ -188,7 +221,8 @@ impl<'a, T: Clone> Calls<'a, T> {
         while self.pending.len() > pending_max
             && let Some((items, mut call)) = self.pending.pop_front()
         {
-            self.replies.push((items, call.reply().await?));
+            self.replies
+                .push((items, call.reply().await.map_err(call_failure)?));
         }
         Ok(())
     }

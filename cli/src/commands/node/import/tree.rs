@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use folkmoot_proto::import::{CopiedNode, History, ZXID_MAX};
+use folkmoot_proto::import::{CopiedNode, History, ZXID_MAX, floor_above};
 use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{WallTime, Zxid, split_last};
 use folkmoot_zookeeper::saved;
@@ -13,10 +13,6 @@ use super::findings::Kind;
 use super::scope::{Scope, placeholder};
 use crate::commands::session::time;
 use crate::failure::{Code, Failure};
-
-/// The number of ZooKeeper's epochs that the cluster skips. Clients that are still connected to
-/// ZooKeeper see its later zxids, and each election begins an epoch, also while it is shut down.
-const EPOCHS_SKIPPED: u64 = 16;
 
 /// The end of the source's history, by which an operator recognizes stale files.
 #[derive(Serialize)]
@@ -34,7 +30,7 @@ pub(super) struct Last {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tree {
     /// The last transaction of the source.
-    zxid: i64,
+    pub(super) zxid: i64,
     /// The zxid and the time of the last transaction whose time is known.
     dated: (i64, u64),
     /// The servers whose files were read.
@@ -102,7 +98,7 @@ impl Tree {
     /// that a repeated import skips no further zxids.
     pub(super) fn floor(&self) -> Result<Zxid, Failure> {
         let zxid = self.zxid.cast_unsigned();
-        let floor = Zxid(((zxid >> 32) + EPOCHS_SKIPPED) << 32);
+        let floor = floor_above(Zxid(zxid));
         if floor > ZXID_MAX {
             let text = format!("ZooKeeper's zxid {zxid:#x} leaves too few for the cluster");
             return Err(Code::Zookeeper.because(text));

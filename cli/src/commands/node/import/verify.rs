@@ -4,18 +4,17 @@ use std::collections::{HashMap, HashSet};
 use std::time::UNIX_EPOCH;
 
 use folkmoot_client::Session;
-use folkmoot_proto::client::KernelOperation::ImportCompare;
-use folkmoot_proto::import::{self, CopiedNode, History, Present, decode_items};
+use folkmoot_proto::import::{CopiedNode, Present};
 use folkmoot_proto::zookeeper::Life;
-use folkmoot_proto::{WallTime, Zxid, split_last};
+use folkmoot_proto::{WallTime, split_last};
 use serde::Serialize;
 
 use super::check::{Checked, LeftOut, OWN};
 use super::findings::Kind;
-use super::target::Calls;
+use super::target;
 use super::tree::shown;
-use crate::commands::node::progress::Progress;
-use crate::failure::{Code, Failure};
+use super::writer::probe;
+use crate::failure::Failure;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Difference {
@@ -40,30 +39,23 @@ impl Difference {
 pub(super) async fn compare(
     session: &Session,
     checked: &mut Checked,
+    here: Vec<Option<Present>>,
     left_out: &LeftOut,
     surplus: &[String],
 ) -> Result<Vec<Difference>, Failure> {
     let mut unequal = Vec::new();
-    for (node, present) in ask(session, &checked.nodes).await? {
-        unequal.push(present.map_or(Unequal::There(node), |here| Unequal::Both(node, here)));
-    }
-    // No node has this zxid, so the cluster describes each one, and shows whether it has a value.
-    let probe = |path: &String, data| CopiedNode {
-        path: path.clone(),
-        data,
-        history: History {
-            czxid: Zxid(u64::MAX),
-            ..History::default()
-        },
-        ..CopiedNode::default()
-    };
-    let both = |path| [probe(path, None), probe(path, Some(Vec::new()))];
-    let probes: Vec<_> = surplus.iter().flat_map(both).collect();
-    for pair in ask(session, &probes).await?.chunks(2) {
-        if let [(node, null), (_, empty)] = *pair {
-            let here = null.filter(|null| null.has_same_value).or(empty);
-            unequal.push(Unequal::Here(&node.path, here));
+    for (node, here) in checked.nodes.iter().zip(here) {
+        if node.path != OWN && here != Some(node.as_present()) {
+            unequal.push(here.map_or(Unequal::There(node), |here| Unequal::Both(node, here)));
         }
+    }
+    // Two probes show whether a node has a value.
+    let both = |path: &String| [probe(path, None), probe(path, Some(Vec::new()))];
+    let probes: Vec<_> = surplus.iter().flat_map(both).collect();
+    let found = target::compare(session, &probes, |_| true).await?;
+    for (path, pair) in surplus.iter().zip(found.chunks(2)) {
+        let here = pair[0].filter(|null| null.has_same_value).or(pair[1]);
+        unequal.push(Unequal::Here(path, here));
     }
     let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
     let (differences, assumed) = explain(&checked.nodes, unequal, left_out, now);
@@ -71,32 +63,6 @@ pub(super) async fn compare(
         checked.findings.add(Kind::AssumedContainer, path);
     }
     Ok(differences)
-}
-
-/// Returns the nodes that differ, each with the cluster's node at its path.
-async fn ask<'a>(
-    session: &Session,
-    nodes: &'a [CopiedNode],
-) -> Result<Vec<(&'a CopiedNode, Option<Present>)>, Failure> {
-    let (mut calls, mut progress) = (Calls::new(session, ImportCompare), Progress::new());
-    for (done, node) in nodes.iter().enumerate() {
-        calls.add(node, node.transaction_bytes()).await?;
-        progress.show(|| format!("compared {done} of {} nodes", nodes.len()));
-    }
-    let bad_reply = || Code::BadReply.because("the cluster's comparison is unreadable");
-    let (mut first, mut unequal) = (0, Vec::new());
-    for (items, reply) in calls.finish().await? {
-        for import::Difference { index, present } in
-            decode_items(&reply).map_err(|_| bad_reply())?
-        {
-            let node = nodes.get(first + index as usize).ok_or_else(bad_reply)?;
-            if node.path != OWN {
-                unequal.push((node, present));
-            }
-        }
-        first += items;
-    }
-    Ok(unequal)
 }
 
 /// The sides that have a node which differs.
@@ -268,6 +234,9 @@ fn life_text(life: Life) -> String {
 
 #[cfg(test)]
 mod tests {
+    use folkmoot_proto::Zxid;
+    use folkmoot_proto::import::History;
+
     use super::*;
 
     fn node(path: &str, life: Option<Life>, cversion: u32) -> CopiedNode {
