@@ -15,6 +15,7 @@ mod exports;
 mod followers;
 mod gateway;
 mod identities;
+mod import_conflicts;
 mod imports;
 mod joins;
 mod leader;
@@ -77,6 +78,12 @@ pub const ALL: &[Scenario] = scenarios! {
     "R3" => imports::the_zxid_jumps_between_two_batches,
     "R13" => exports::an_export_repeats_no_token,
     "R13" => imports::an_import_revives_no_grant,
+    "R65" => import_conflicts::an_import_notices_each_write_of_a_client,
+    "R65" => import_conflicts::an_import_notices_other_and_older_sources,
+    "R65" => import_conflicts::a_killed_import_finishes_and_adopts_no_earlier_node,
+    "R65" => import_conflicts::the_leader_refuses_an_import_whose_check_is_stale,
+    "R65" => import_conflicts::imports_with_and_without_records_undo_nothing,
+    "R65" => import_conflicts::an_import_leaves_an_expired_node_deleted,
     "R3" => execution::a_refused_batch_discards_the_overlay,
     "R6" => execution::a_deletion_shows_in_the_parent,
     "R3" => execution::an_applied_transaction_leaves_the_overlay,
