@@ -54,7 +54,7 @@ fn an_export_keeps_everything_or_reports_it() {
     );
     assert_eq!(
         refusal(&["--accept-loss", "--to", "/app"])["error"],
-        "export-conflicts"
+        "node-exists"
     );
     cli.run_ok(&[&merge[..], &[merged.as_str(), "--accept-loss"]].concat());
 

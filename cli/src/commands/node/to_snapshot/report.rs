@@ -78,12 +78,12 @@ impl Report {
     pub(super) fn check(&self, options: &ToSnapshot, out: Output) -> Result<(), Failure> {
         let has = |weight| self.0.iter().any(|entry| entry.weight == weight);
         let failure = if has(Weight::Conflict) && !options.overwrite {
-            Code::ExportConflicts.because(
+            Code::NodeExists.because(
                 "the export would undo changes in ZooKeeper, and has written nothing: choose another \
                  path with --to, or pass --overwrite",
             )
         } else if has(Weight::Loss) && !options.accept_loss {
-            Code::ExportLoses.because(
+            Code::ImportLoses.because(
                 "the export cannot keep everything, and has written nothing: remove the causes, or \
                  pass --accept-loss to export the rest",
             )
