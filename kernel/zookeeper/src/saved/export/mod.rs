@@ -12,6 +12,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::iter::successors;
+use std::ops::Range;
 
 use folkmoot_core::children_ever;
 use folkmoot_core::state::{View, is_within};
@@ -155,7 +156,8 @@ impl Export {
             .extract_if(.., |path, _| is_within(path, route.to));
         let replaced: Stored = replaced.collect();
         if is_merge {
-            export.supersede(&replaced, &mut subtree, route.to);
+            let after_import = newer::after_import(cluster, route.from);
+            export.supersede(&replaced, &mut subtree, route.to, &after_import);
         }
         if replaced.is_empty() {
             // The list of a parent decides who can delete the subtree.
@@ -243,8 +245,14 @@ impl Export {
     }
 
     /// Reports what `subtree` undoes in `replaced`, and raises its counters so that none goes back.
-    fn supersede(&mut self, replaced: &Stored, subtree: &mut Stored, top: &str) {
-        let newer = newer::find(replaced, subtree, top);
+    fn supersede(
+        &mut self,
+        replaced: &Stored,
+        subtree: &mut Stored,
+        top: &str,
+        after_import: &Range<i64>,
+    ) {
+        let newer = newer::find(replaced, subtree, top, after_import);
         for (path, old) in replaced {
             let is_newer = newer.contains(path.as_str());
             if old.ephemeral_owner != 0 {

@@ -4,14 +4,34 @@
 //! So the test is whether writes to the cluster can have turned ZooKeeper's node into the cluster's.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
+use folkmoot_core::state::{View, is_within};
 use folkmoot_mutation::{self as mutation, Mutation};
+use folkmoot_proto::import::{IMPORTS, Record, floor_above};
 use folkmoot_proto::zookeeper::Life;
 
 use super::{Node, OWN_NODES, Stored, parent};
 
-/// Returns the paths in `zookeeper` with such changes. Both arguments are the subtrees at `top`.
-pub(super) fn find<'a>(zookeeper: &'a Stored, cluster: &Stored, top: &str) -> BTreeSet<&'a str> {
+/// Returns the zxids that the last import at `path` has left to ZooKeeper, if it has a record.
+pub(super) fn after_import(cluster: &impl View, path: &str) -> Range<i64> {
+    let names = cluster.children(IMPORTS, None, usize::MAX).into_iter();
+    let nodes = names.filter_map(|name| cluster.node(&format!("{IMPORTS}/{name}")));
+    let records = nodes.filter_map(|node| serde_json::from_slice::<Record>(node.data).ok());
+    let records = records.filter(|it| is_within(path, &it.root) || is_within(&it.root, path));
+    let last = records.map(|record| record.begun).max();
+    last.map_or(0..0, |last| {
+        last.next().0.cast_signed()..floor_above(last).0.cast_signed()
+    })
+}
+
+/// Returns the paths in `zookeeper` with such changes. Both trees are the subtrees at `top`.
+pub(super) fn find<'a>(
+    zookeeper: &'a Stored,
+    cluster: &Stored,
+    top: &str,
+    after_import: &Range<i64>,
+) -> BTreeSet<&'a str> {
     // The children that only the cluster has, by their parents, and the time of its earliest change.
     let (mut added, mut used_since) = (BTreeMap::<_, i32>::new(), i64::MAX);
     for (path, new) in cluster.iter().filter(|(path, _)| !is_own(path)) {
@@ -31,6 +51,11 @@ pub(super) fn find<'a>(zookeeper: &'a Stored, cluster: &Stored, top: &str) -> BT
     // The roots of all ZooKeepers look the same.
     let is_copy = top != "/" && both(top).is_some_and(|(old, new)| is_same_node(old, new));
     let is_newer = |path: &str, old: &Node| match cluster.get(path) {
+        new if after_import.contains(&old.mzxid)
+            && new.is_none_or(|new| new.mzxid != old.mzxid) =>
+        {
+            true
+        }
         Some(new) if is_same_node(old, new) => {
             // This also shows a deletion in ZooKeeper, because the cluster has not created that child.
             let added = added.get(&Some(path)).copied().unwrap_or(0);

@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use fastrand::Rng;
 use folkmoot_proto::zookeeper::Identity;
 
@@ -115,7 +117,7 @@ fn changes_in_zookeeper_show_although_their_zxids_are_lower() {
         let old = after(&imported, in_zookeeper, 100, time);
         let mut new = after(&imported, in_cluster, 1000, 20);
         let mut export = export(Stored::new());
-        export.supersede(&old, &mut new, "/app");
+        export.supersede(&old, &mut new, "/app", &(0..0));
         let found = export.findings.remove(&Finding::Newer).unwrap_or_default();
         assert_eq!(found.join(" "), expected, "{in_zookeeper} and {in_cluster}");
         for (old, new) in old
@@ -126,6 +128,19 @@ fn changes_in_zookeeper_show_although_their_zxids_are_lower() {
             assert!(new.mzxid >= old.mzxid && new.pzxid >= old.pzxid);
         }
     }
+}
+
+#[test]
+fn the_record_of_an_import_shows_a_change_that_the_cluster_has_covered() {
+    let imported = after(&Stored::new(), "+a +b", 1, 1);
+    let (old, new) = (
+        after(&imported, "=a", 3, 10),
+        after(&imported, "=a =a =b", 1000, 20),
+    );
+    assert_eq!(
+        newer::find(&old, &new, "/app", &(3..1000)),
+        BTreeSet::from(["/app/a"])
+    );
 }
 
 #[test]
