@@ -15,6 +15,7 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::GROUPS;
+use folkmoot_proto::import::IMPORTS;
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
 use folkmoot_proto::session::{REVOCATIONS, Revocations, SessionQuery};
 use folkmoot_proto::zookeeper::{self, ReadKind};
@@ -95,6 +96,9 @@ impl<'a, V: View> Reader<'a, V> {
                     mount.is_some_and(|mount| has(&mount.path))
                 }
                 Some((REVOCATIONS, _)) => path == Revocations::path(self.session),
+                _ if is_within(path, IMPORTS) => self
+                    .rights
+                    .has(Right::Manage, Target::Cluster(ClusterPart::Servers)),
                 _ => false,
             }
     }

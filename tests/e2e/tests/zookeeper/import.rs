@@ -274,3 +274,23 @@ fn an_import_copies_nodes_and_follows_changes() {
         assert_eq!(next.1.to_string(), "0000000002");
     });
 }
+
+#[test]
+fn following_ends_at_a_node_that_a_client_has_changed() {
+    let ((_source, sources), (cluster, _)) = (start(1, ""), start(1, ""));
+    let (mut source, cli) = (session(&sources[0]), cluster.cli());
+    source.ask(wire::CREATE, body().node("/app", 0)).unwrap();
+    let import = ["import", "--from-zookeeper", &sources[0]];
+    let preview = cli.ask(&[&import[..], &["--dry-run"]].concat());
+    assert_eq!(preview["paths"]["created"], json!(["/", "/app"]));
+    assert_eq!(cli.children("/"), ["folkmoot"]);
+
+    let mut import = cli.start(&import);
+    import.note("the copy", |line| line.contains("following changes"));
+    cli.run_ok(&["set", "/zk/app", "here"]);
+    source
+        .ask(wire::SET_DATA, body().text("/app").text("there").int(0))
+        .unwrap();
+    import.end().failed(1, "import-conflicts", "\n  /app");
+    assert_eq!(cli.ask(&["get", "/zk/app"])["data"], "here");
+}

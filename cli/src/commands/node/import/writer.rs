@@ -72,7 +72,7 @@ impl<'a> Writer<'a> {
     ) -> Result<Vec<Option<Present>>, Failure> {
         let mut ledger = match self.read_ledger().await {
             // A comparison needs only the right to read the copy.
-            Err(failure) if failure.code == Code::Denied => ImportLedger::default(),
+            Err(failure) if failure.code == Code::AccessDenied => ImportLedger::default(),
             ledger => ledger?,
         };
         let survey = survey(self.session, &self.root, checked, target, true).await?;

@@ -143,9 +143,9 @@ impl Ledger {
                 continue;
             };
             self.is_related = true;
-            if let Some(index) = self.writer(&node.path, here.history) {
+            let writer = self.writer(&node.path, here.history);
+            if let Some(entry) = writer.and_then(|index| self.entries.get_mut(index)) {
                 // An overwritten node can keep the creation that another source gave it.
-                let entry = &mut self.entries[index];
                 entry.is_same_source |= here.history.mzxid <= entry.record.begun
                     && !entry.has_raised(&node.path, here.history)
                     && !entry.has(Mark::Crowded, "");
@@ -226,7 +226,9 @@ impl Ledger {
         let old = here.history;
         let same =
             node.filter(|node| (node.history.czxid, node.history.ctime) == (old.czxid, old.ctime));
-        let writer = self.writer(path, old).map(|index| &self.entries[index]);
+        let writer = self
+            .writer(path, old)
+            .and_then(|index| self.entries.get(index));
         let is_own = |entry: &&Entry| {
             entry.is_same_source && (same.is_some() || !entry.has(Mark::Crowded, ""))
         };

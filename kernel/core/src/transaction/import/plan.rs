@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::import::{CopiedNode, History, MARKS_MAX, Present, Record, Step};
+use folkmoot_proto::import::{CopiedNode, History, MARKS_MAX, Present, Record, Step, floor_above};
 use folkmoot_proto::zookeeper::{GATEWAY_NODES, Life};
 use folkmoot_proto::{WallTime, Zxid, split_last};
 
@@ -94,8 +94,10 @@ impl Plan {
     /// Returns the complete steps for the nodes of the survey.
     pub fn steps(&self, nodes: &[CopiedNode]) -> impl Iterator<Item = Step> {
         self.steps.iter().cloned().map(|(mut step, index)| {
-            if let Step::Create { node, .. } | Step::Change { node, .. } = &mut step {
-                (node.data, node.acl) = (nodes[index].data.clone(), nodes[index].acl.clone());
+            if let Step::Create { node, .. } | Step::Change { node, .. } = &mut step
+                && let Some(whole) = nodes.get(index)
+            {
+                (node.data, node.acl) = (whole.data.clone(), whole.acl.clone());
             }
             step
         })
@@ -112,7 +114,7 @@ impl Survey<'_> {
             .nodes
             .binary_search_by(|node| (*node.path).cmp(path))
             .ok()?;
-        Some((&self.nodes[index], self.here[index]))
+        Some((self.nodes.get(index)?, *self.here.get(index)?))
     }
 
     /// Returns the plan. The ledger must have recognised the source.
@@ -129,10 +131,10 @@ impl Survey<'_> {
         };
         let deletions = planner.extra_nodes();
         // Children come first, because they decide about their parents.
-        for (index, here) in self.here.iter().enumerate().rev() {
+        for (index, (node, here)) in self.nodes.iter().zip(&self.here).enumerate().rev() {
             match here {
-                Some(here) => planner.existing(index, here),
-                None => planner.missing(index),
+                Some(here) => planner.existing(index, node, here),
+                None => planner.missing(index, node),
             }
         }
         planner.plan.steps.reverse();
@@ -173,7 +175,7 @@ struct Planner<'a> {
     foreign: BTreeSet<&'a str>,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
     fn refuse(&mut self, path: &str, conflict: Option<Conflict>) {
         if let Some(conflict) = conflict
             && !mutation::is_on(Mutation::ImportIgnoresWriters)
@@ -182,14 +184,16 @@ impl Planner<'_> {
         }
     }
 
-    /// Records a node as the import's own, before (0) or after (1) the steps.
-    fn mark(&mut self, when: usize, path: &str, node: &Present, is_raised: bool) {
+    /// Records a node as the import's own, from the first step on, or only after the last one.
+    fn mark(&mut self, is_late: bool, path: &str, node: &Present, is_raised: bool) {
         let marks = [
             (node.acl_version != 0).then_some(Mark::List(node.acl_version)),
             is_raised.then_some(Mark::Raised(node.history.version)),
             (node.life != Life::Unlimited).then_some(Mark::Mortal),
         ];
-        self.plan.marks[when].extend(marks.iter().flatten().map(|mark| mark.at(path)));
+        let [early, late] = &mut self.plan.marks;
+        let list = if is_late { late } else { early };
+        list.extend(marks.iter().flatten().map(|mark| mark.at(path)));
     }
 
     fn keep_marks(&mut self, path: &str, here: &Present) {
@@ -197,7 +201,7 @@ impl Planner<'_> {
             .ledger
             .own(path)
             .any(|entry| entry.has_raised(path, here.history));
-        self.mark(0, path, here, is_raised);
+        self.mark(false, path, here, is_raised);
     }
 
     /// Returns the deletions.
@@ -227,9 +231,8 @@ impl Planner<'_> {
         steps
     }
 
-    fn existing(&mut self, index: usize, here: &Present) {
+    fn existing(&mut self, index: usize, node: &'a CopiedNode, here: &Present) {
         let survey = self.survey;
-        let node = &survey.nodes[index];
         let (path, old) = (node.path.as_str(), here.history);
         // The gateway, or the import of a subtree below it, has made this node as a mere parent.
         let is_blank = (old.czxid == Zxid::ZERO || GATEWAY_NODES.contains(&path))
@@ -268,7 +271,12 @@ impl Planner<'_> {
             wanted.next_child = wanted.next_child.map(|next| later(next, here.next_child));
         }
         let merged = merge(here, &wanted, is_successor, (Zxid(u64::MAX), survey.now));
-        self.mark(1, path, &merged, merged.seen() != node.as_present().seen());
+        self.mark(
+            true,
+            path,
+            &merged,
+            merged.seen() != node.as_present().seen(),
+        );
         if merged != *here {
             if has_changes {
                 self.limit_later(&mut wanted, merged.history);
@@ -291,9 +299,8 @@ impl Planner<'_> {
         }
     }
 
-    fn missing(&mut self, index: usize) {
+    fn missing(&mut self, index: usize, node: &'a CopiedNode) {
         let survey = self.survey;
-        let node = &survey.nodes[index];
         let (path, history) = (node.path.as_str(), node.history);
         let has_children = self.changed_parents.contains(path);
         let mut conflict = self.removal(node);
@@ -325,12 +332,7 @@ impl Planner<'_> {
         self.refuse(path, conflict);
         self.changed_parents.insert(parent(path));
         let is_revived = conflict.is_some();
-        self.mark(
-            usize::from(is_revived),
-            path,
-            &node.as_present(),
-            is_revived,
-        );
+        self.mark(is_revived, path, &node.as_present(), is_revived);
         let mut node = outline(node);
         if has_children {
             self.limit_later(&mut node, history);
@@ -351,27 +353,24 @@ impl Planner<'_> {
         if let Some(copied) = survey.copied {
             return copied.contains(&node.path).then_some(Conflict::Deleted);
         }
-        let records = self.ledger.own(&node.path).map(|entry| &entry.record);
-        records
-            .filter(|record| czxid <= record.begun)
-            .find_map(|record| {
-                let is_finished = czxid <= record.finished;
-                // The steps of an import do not show in the parent, and those of a client do.
-                let since = if is_finished {
-                    record.begun
-                } else {
-                    record.checked
-                };
-                let above = upwards(&node.path).find_map(|path| survey.pair(path)?.1);
-                let is_deleted = match above {
-                    Some(above) => has_children_after(above.history, since),
-                    None => is_finished || record.root == survey.root,
-                };
-                let is_newer = survey.zxid < record.begun;
-                is_deleted
-                    .then_some(Conflict::Deleted)
-                    .or(is_newer.then_some(Conflict::Newer))
-            })
+        let mut records = self.ledger.own(&node.path).map(|entry| &entry.record);
+        records.find_map(|record| {
+            let above = upwards(&node.path).find_map(|path| survey.pair(path)?.1);
+            // The steps of an import do not show in the parent, and those of a client do.
+            let is_used = |since| above.map(|above| has_children_after(above.history, since));
+            let is_deleted = if czxid <= record.finished {
+                is_used(record.begun).unwrap_or(true)
+            } else if czxid <= record.begun {
+                is_used(record.checked).unwrap_or(record.root == survey.root)
+            } else {
+                // A client can have created the node here, before an export.
+                czxid > floor_above(record.begun) && is_used(czxid) == Some(true)
+            };
+            let is_newer = survey.zxid < record.begun;
+            is_deleted
+                .then_some(Conflict::Deleted)
+                .or(is_newer.then_some(Conflict::Newer))
+        })
     }
 
     /// Returns the marks of the topmost foreign nodes.

@@ -255,6 +255,8 @@ impl Reader<'_> {
         let group = member_of_live_path(path).map(|(group, _)| format!("group:{group}"));
         let mut targets = [Some(path), group.as_deref()].into_iter().flatten();
         targets.any(|target| self.has(rules, Right::Read, target))
+            || (path.starts_with("/folkmoot/imports")
+                && self.has(rules, Right::Manage, "cluster:servers"))
     }
 
     /// A holder follows its own node and its revocations without the right to read.
