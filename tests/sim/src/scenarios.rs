@@ -84,6 +84,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R65" => import_conflicts::the_leader_refuses_an_import_whose_check_is_stale,
     "R65" => import_conflicts::imports_with_and_without_records_undo_nothing,
     "R65" => import_conflicts::an_import_leaves_an_expired_node_deleted,
+    "R65" => import_conflicts::an_import_remembers_the_lives_that_its_source_hides,
     "R3" => execution::a_refused_batch_discards_the_overlay,
     "R6" => execution::a_deletion_shows_in_the_parent,
     "R3" => execution::an_applied_transaction_leaves_the_overlay,

@@ -406,3 +406,24 @@ pub(super) fn an_import_leaves_an_expired_node_deleted() -> Result<(), String> {
         false => Err("the container is back".to_owned()),
     }
 }
+
+pub(super) fn an_import_remembers_the_lives_that_its_source_hides() -> Result<(), String> {
+    let (mut cluster, mut source) = (Cluster::new()?, Source::new(100, 1));
+    source.node("/zk/a/x").life = Some(Life::Container);
+    source.node("/zk/b/y").life = Some(Life::TimeToLive { millis: 1 << 39 });
+    cluster.import(&source, ROOT, &[])?;
+    source.nodes.values_mut().for_each(|node| node.life = None);
+    cluster.import(&source, ROOT, &[])?;
+    cluster.call(delete("/zk/a/x"))?;
+    cluster.call(delete("/zk/b/y"))?;
+    source.create("/zk/a/x/child");
+    let lost = cluster.plan(&source, ROOT, Fate::Kept)?.lost_lives;
+    cluster.import(&source, ROOT, &[])?;
+    let life = cluster.describe(ROOT)?.get("/zk/a/x").map(|node| node.life);
+    match lost == ["/zk/b/y"] && life == Some(Life::Container) {
+        true => Ok(()),
+        false => Err(format!(
+            "the container is {life:?}, and the losses are {lost:?}"
+        )),
+    }
+}

@@ -32,6 +32,7 @@ pub(crate) enum Kind {
     CutLog,
     Changed,
     StillRunning,
+    LostLife,
     Memory,
     Ephemeral,
     ReplacedFile,
@@ -118,6 +119,10 @@ impl Kind {
                 "nodes have changed in ZooKeeper while the command ran: stop their clients, and \
                  repeat the command"
             }
+            Self::LostLife => {
+                "the node has expired here, and a running ZooKeeper does not show its time to live, \
+                 so that it would become permanent: use --from-snapshot"
+            }
             Self::StillRunning => {
                 "the subtree has ephemeral nodes, so its application can still write to ZooKeeper: \
                  stop it, and wait until its sessions have ended"
@@ -127,7 +132,7 @@ impl Kind {
                  control list is hidden or unusable: set its list as the superuser if they need it"
             }
             Self::AssumedContainer => {
-                "only one side has these empty nodes, which are taken for removed containers: \
+                "only the cluster has these empty nodes, which are taken for removed containers: \
                  --from-snapshot shows whether they are"
             }
             Self::OnlyHere => "nodes exist only here: pass --delete to delete them",

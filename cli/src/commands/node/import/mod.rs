@@ -200,7 +200,10 @@ impl Copier<'_> {
 
     async fn verify(&self, tree: Tree, last: Last, out: Output) -> Result<(), Failure> {
         let mut pass = self.examine(tree).await?;
-        let here = self.writer.discounted(&pass.checked, &pass.target).await?;
+        let here = self
+            .writer
+            .discounted(&mut pass.checked, &pass.target)
+            .await?;
         let surplus = pass.surplus();
         let mut differences = verify::compare(
             self.session,
@@ -291,8 +294,16 @@ impl Copier<'_> {
         }
     }
 
-    /// Returns the changes of a plan, unless it has conflicts that the options do not accept.
-    fn accept(&self, plan: &Plan, checked: &Checked, last: &Last) -> Result<Changes, Failure> {
+    /// Returns the changes of a plan, unless it has losses or conflicts that the options do not accept.
+    fn accept(&self, plan: &Plan, checked: &mut Checked, last: &Last) -> Result<Changes, Failure> {
+        if !plan.lost_lives.is_empty() && checked.findings.count(Kind::LostLife) == 0 {
+            for path in &plan.lost_lives {
+                checked.findings.add(Kind::LostLife, path);
+            }
+            if !self.options.accept_loss {
+                checked.findings.refuse_loss(last, self.out)?;
+            }
+        }
         let changes = Changes::new(plan, checked, self.options.load.dry_run);
         if !self.options.load.overwrite {
             changes.refuse(checked, last, self.out)?;
@@ -307,7 +318,7 @@ impl Copier<'_> {
         is_last: bool,
     ) -> Result<Changes, Failure> {
         for _ in 0..ROUNDS_MAX {
-            let (checked, target, surplus) = (&pass.checked, &pass.target, pass.surplus());
+            let (surplus, checked, target) = (pass.surplus(), &mut pass.checked, &pass.target);
             let extra = target.nodes.keys().filter(|path| {
                 !checked.has(path) && !is_reserved(path) && ![OWN, QUOTA].contains(&path.as_str())
             });
@@ -432,7 +443,7 @@ impl Copier<'_> {
             .writer
             .plan(&checked, target, extra.collect(), false)
             .await?;
-        self.accept(&plan, &checked, &last)?.warn();
+        self.accept(&plan, &mut checked, &last)?.warn();
         if target.zxid <= checked.floor {
             self.writer.advance(checked.floor).await?;
         }

@@ -107,7 +107,8 @@ fn explain<'a>(
         let parent = split_last(path).map_or("/", |(parent, _)| parent);
         let children =
             (!unexplained.contains(path)).then(|| removed.remove(path).unwrap_or_default());
-        let (life, history, is_empty, message) = match one {
+        // A spare node has no value, and only the cluster has it.
+        let (life, history, is_spare, message) = match one {
             Unequal::Both(node, present) => {
                 differences.extend(describe(node, present, left_out, children));
                 continue;
@@ -116,27 +117,24 @@ fn explain<'a>(
                 removed.entry(parent).or_default().there += 1;
                 continue;
             }
-            Unequal::There(node) => {
-                let is_empty = node.data.as_ref().is_none_or(Vec::is_empty);
-                (
-                    node.life.unwrap_or_default(),
-                    node.history,
-                    is_empty,
-                    "is missing here",
-                )
-            }
+            Unequal::There(node) => (
+                node.life.unwrap_or_default(),
+                node.history,
+                false,
+                "is missing here",
+            ),
             Unequal::Here(_, Some(here)) => {
                 (here.life, here.history, here.has_same_value, "is only here")
             }
         };
-        let is_hidden = |top: &CopiedNode| top.life.is_none() && top.path != path;
+        let is_hidden = |top: &CopiedNode| top.life.is_none();
         let is_due = match life {
             Life::Container => history.cversion > 0,
             Life::TimeToLive { millis } => history.mtime.0.saturating_add(millis) < now.0,
             // A running ZooKeeper does not show its containers. Those of recipes never have a value.
             Life::Unlimited => {
                 nodes.first().is_some_and(is_hidden)
-                    && is_empty
+                    && is_spare
                     && history.version == 0
                     && history.cversion > 0
             }

@@ -64,10 +64,10 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the cluster's node for each node of the source, without the higher numbers that its
-    /// import has had to keep.
+    /// import has had to keep. A missing node gets the life of its former copy, if the source hides it.
     pub(super) async fn discounted(
         &self,
-        checked: &Checked,
+        checked: &mut Checked,
         target: &Target,
     ) -> Result<Vec<Option<Present>>, Failure> {
         let mut ledger = match self.read_ledger().await {
@@ -77,7 +77,13 @@ impl<'a> Writer<'a> {
         };
         let survey = survey(self.session, &self.root, checked, target, true).await?;
         ledger.recognise(&survey);
-        let pairs = checked.nodes.iter().zip(survey.here);
+        let here = survey.here;
+        for (node, here) in checked.nodes.iter_mut().zip(&here) {
+            if here.is_none() {
+                node.life = node.life.or(ledger.former_life(node));
+            }
+        }
+        let pairs = checked.nodes.iter().zip(here);
         Ok(pairs
             .map(|(node, here)| Some(ledger.discount(node, here?, checked.zxid)))
             .collect())

@@ -8,7 +8,7 @@ use std::iter::successors;
 
 use folkmoot_proto::client::SnapshotNode;
 use folkmoot_proto::import::{CopiedNode, History, MARKS, Present, Record, floor_above};
-use folkmoot_proto::zookeeper::ROOT;
+use folkmoot_proto::zookeeper::{Life, ROOT};
 use folkmoot_proto::{Zxid, split_last};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -31,6 +31,10 @@ pub(super) enum Mark {
     Raised(u32),
     /// The cluster can delete the node by itself.
     Mortal,
+    /// The node with this `czxid` is a container, which a running ZooKeeper does not show.
+    Container(Zxid),
+    /// The node with this `czxid` has a time to live.
+    Timed(Zxid),
 }
 
 impl Mark {
@@ -42,6 +46,8 @@ impl Mark {
             Self::List(version) => [4, version.into(), 0],
             Self::Raised(version) => [5, version.into(), 0],
             Self::Mortal => [6, 0, 0],
+            Self::Container(czxid) => [16, czxid.0, 0],
+            Self::Timed(czxid) => [17, czxid.0, 0],
         };
         let seed = xxh3_64_with_seed(numbers.map(u64::to_le_bytes).as_flattened(), 0);
         xxh3_64_with_seed(path.as_bytes(), seed)
@@ -204,6 +210,16 @@ impl Ledger {
     pub(super) fn own(&self, path: &str) -> impl Iterator<Item = &Entry> {
         let entries = self.entries.iter();
         entries.filter(move |entry| entry.is_same_source && is_within(path, &entry.record.root))
+    }
+
+    /// Returns the limited life that an earlier copy of a node had. The length of a time to live is
+    /// not recorded, and returned as 0.
+    #[must_use]
+    pub fn former_life(&self, node: &CopiedNode) -> Option<Life> {
+        let (path, czxid) = (&node.path, node.history.czxid);
+        let has = |mark| self.own(path).any(|entry| entry.has(mark, path));
+        let timed = has(Mark::Timed(czxid)).then_some(Life::TimeToLive { millis: 0 });
+        timed.or(has(Mark::Container(czxid)).then_some(Life::Container))
     }
 
     /// Returns the position of the last import that has copied a node.

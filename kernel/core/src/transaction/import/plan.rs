@@ -73,6 +73,8 @@ pub enum Conflict {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub conflicts: BTreeMap<String, Conflict>,
+    /// The nodes that have expired in the cluster, and return without their time to live.
+    pub lost_lives: Vec<String>,
     /// The record during the steps.
     pub record: Record,
     /// The marks to store with the first steps, and after all steps have succeeded.
@@ -304,6 +306,15 @@ impl<'a> Planner<'a> {
         let (path, history) = (node.path.as_str(), node.history);
         let has_children = self.changed_parents.contains(path);
         let mut conflict = self.removal(node);
+        let mut node = outline(node);
+        match self
+            .ledger
+            .former_life(&node)
+            .filter(|_| node.life.is_none())
+        {
+            Some(Life::TimeToLive { .. }) => self.plan.lost_lives.push(path.to_owned()),
+            former => node.life = node.life.or(former),
+        }
         if conflict.is_some() {
             let is_due = match node.life {
                 Some(Life::Container) => {
@@ -333,7 +344,6 @@ impl<'a> Planner<'a> {
         self.changed_parents.insert(parent(path));
         let is_revived = conflict.is_some();
         self.mark(is_revived, path, &node.as_present(), is_revived);
-        let mut node = outline(node);
         if has_children {
             self.limit_later(&mut node, history);
         }
@@ -386,6 +396,21 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Returns the marks for [`Ledger::former_life`].
+    fn life_marks(&self) -> Vec<u64> {
+        let marks = self.survey.pairs().filter_map(|(node, here)| {
+            let czxid = node.history.czxid;
+            let same = here.filter(|here| here.history.czxid == czxid);
+            let life = node.life.or(same.map(|here| here.life));
+            match life.or_else(|| self.ledger.former_life(node))? {
+                Life::Unlimited => None,
+                Life::Container => Some(Mark::Container(czxid).at(&node.path)),
+                Life::TimeToLive { .. } => Some(Mark::Timed(czxid).at(&node.path)),
+            }
+        });
+        marks.collect()
+    }
+
     fn finish(mut self) -> Plan {
         let (survey, ledger) = (self.survey, self.ledger);
         let former = ledger
@@ -416,9 +441,10 @@ impl<'a> Planner<'a> {
                 .iter()
                 .map(|node| Mark::Witness(node.history).at(&node.path)),
         );
+        let lives = self.life_marks();
         let join = |parts: [&[u64]; 4]| {
             let mut marks = kept.cloned().unwrap_or_default();
-            for mark in parts.into_iter().flatten() {
+            for mark in parts.into_iter().flatten().chain(&lives) {
                 if marks.len() < MARKS_MAX {
                     marks.insert(*mark);
                 }
