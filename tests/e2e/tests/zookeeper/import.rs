@@ -285,7 +285,7 @@ fn following_ends_at_a_node_that_a_client_has_changed() {
     assert_eq!(preview["paths"]["created"], json!(["/", "/app"]));
     assert_eq!(cli.children("/"), ["folkmoot"]);
 
-    let mut import = cli.start(&import);
+    let import = cli.start(&import);
     import.note("the copy", |line| line.contains("following changes"));
     cli.run_ok(&["set", "/zk/app", "here"]);
     source

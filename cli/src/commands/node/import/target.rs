@@ -134,15 +134,14 @@ pub(super) async fn compare(
 ) -> Result<Vec<Option<Present>>, Failure> {
     let (mut calls, mut progress) = (Calls::new(session, ImportCompare), Progress::new());
     let (mut found, mut asked) = (vec![None; nodes.len()], Vec::new());
-    for (done, node) in nodes
-        .iter()
-        .enumerate()
-        .filter(|(_, node)| may_exist(&node.path))
-    {
+    for (done, (node, here)) in nodes.iter().zip(&mut found).enumerate() {
+        if !may_exist(&node.path) {
+            continue;
+        }
         // The reply omits equal nodes. An unknown life must not hide that of the cluster's node.
         let life = Some(node.life.unwrap_or_default());
-        found[done] = Some(node.as_present());
-        asked.push(done);
+        *here = Some(node.as_present());
+        asked.push(here);
         calls
             .add(
                 CopiedNode {
@@ -158,7 +157,9 @@ pub(super) async fn compare(
     let mut first = 0;
     for (items, reply) in calls.finish().await? {
         for Difference { index, present } in decode_items(&reply).map_err(|_| bad_reply())? {
-            found[*asked.get(first + index as usize).ok_or_else(bad_reply)?] = present;
+            **asked
+                .get_mut(first + index as usize)
+                .ok_or_else(bad_reply)? = present;
         }
         first += items;
     }

@@ -53,8 +53,8 @@ pub(super) async fn compare(
     let both = |path: &String| [probe(path, None), probe(path, Some(Vec::new()))];
     let probes: Vec<_> = surplus.iter().flat_map(both).collect();
     let found = target::compare(session, &probes, |_| true).await?;
-    for (path, pair) in surplus.iter().zip(found.chunks(2)) {
-        let here = pair[0].filter(|null| null.has_same_value).or(pair[1]);
+    for (path, &[null, empty]) in surplus.iter().zip(found.as_chunks::<2>().0) {
+        let here = null.filter(|null| null.has_same_value).or(empty);
         unequal.push(Unequal::Here(path, here));
     }
     let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);

@@ -217,12 +217,9 @@ fn transaction_bytes(step: &Step, checked: &Checked) -> usize {
         let found = checked
             .nodes
             .binary_search_by(|node| (*node.path).cmp(path));
-        found.map_or(0, |index| {
-            checked.nodes[index]
-                .acl
-                .iter()
-                .map(|entry| entry.bytes())
-                .sum::<usize>()
+        let node = found.ok().and_then(|index| checked.nodes.get(index));
+        node.map_or(0, |node| {
+            node.acl.iter().map(|entry| entry.bytes()).sum::<usize>()
         })
     };
     let path = step.path();
