@@ -46,9 +46,9 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         ZOOKEEPER,
     ),
     (
-        "docs/start/coming-from-zookeeper.md",
-        "folkmoot import",
-        ZOOKEEPER,
+        "docs/start/moving-from-zookeeper.md",
+        "folkmoot ",
+        "it needs a ZooKeeper, which `cargo xtask compat` starts",
     ),
     (
         "docs/operate/backups.md",
