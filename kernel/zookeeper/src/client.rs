@@ -86,8 +86,9 @@ pub(crate) struct Client {
     /// The results of calls that are being written to nodes, by the request that writes them.
     results: BTreeMap<RequestId, CallResult>,
     /// Those that cannot be written yet: the client is not served, or there was no room. The latter
-    /// are written after the client's next write.
+    /// are written after the client's next write, or at `keep_again`.
     postponed: Vec<CallResult>,
+    keep_again: Option<Tick>,
     /// The size of the requests without a reply.
     outstanding_bytes: usize,
     /// The size in the last [`Action::Keeps`].
@@ -202,6 +203,7 @@ impl Client {
             waits_read: None,
             results: BTreeMap::new(),
             postponed: Vec::new(),
+            keep_again: None,
             outstanding_bytes: 0,
             reported_bytes: 0,
             reading: Reading::default(),
@@ -284,7 +286,13 @@ impl Client {
             Phase::Open => self.lease.timeout(),
         };
         let again = self.writes.again.map(|(at, _)| at);
-        let times = [phase, again, self.read_again, self.reading.timeout()];
+        let times = [
+            phase,
+            again,
+            self.keep_again,
+            self.read_again,
+            self.reading.timeout(),
+        ];
         times.into_iter().flatten().min()
     }
 
@@ -314,6 +322,10 @@ impl Client {
             && at <= now
         {
             self.repeat_writes(from, cx);
+        }
+        if self.keep_again.take_if(|at| *at <= now).is_some() && !self.postponed.is_empty() {
+            let result = self.postponed.remove(0);
+            self.keep(result, cx);
         }
         if self.read_again.take_if(|at| *at <= now).is_some() {
             if self.root_read.is_some() {

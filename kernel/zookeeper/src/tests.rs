@@ -159,6 +159,26 @@ fn serving() -> Gateway {
 }
 
 #[test]
+fn a_grant_without_room_is_written_later_although_its_client_only_waits() {
+    let mut gateway = serving();
+    let grant = ServerFrame::Completion {
+        ticket: Ticket(15),
+        id: RequestId(4),
+        zxid: Zxid(22),
+        reply: Ok(Outcome::Invoked(br#"{"guard":"holders/a"}"#.to_vec())),
+    };
+    from_kernel(&mut gateway, NOW, grant);
+    let creation = sent(&mut gateway).0.remove(0);
+    let (id, zxid, reply) = (creation.id, Zxid(23), Err(Refusal::DiskFull));
+    from_kernel(&mut gateway, NOW, ServerFrame::Reply { id, zxid, reply });
+    for (millis, expected) in [(1999, None), (2000, Some(creation.operation))] {
+        gateway.handle_timeout(NOW.plus_millis(millis));
+        let request = sent(&mut gateway).0.pop();
+        assert_eq!(request.map(|request| request.operation), expected);
+    }
+}
+
+#[test]
 fn a_sync_shares_only_a_barrier_that_is_requested_after_its_arrival() {
     let mut gateway = serving();
     let sync = [0, 0, 0, 1, 0, 0, 0, 9, 0, 0, 0, 1, b'/'];

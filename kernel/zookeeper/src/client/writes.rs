@@ -7,9 +7,12 @@ use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::zookeeper::WriteOperation;
 use folkmoot_proto::{RequestId, Tick, Zxid, zookeeper};
 
-use super::{Answer, Client, Kind, UnderWay};
+use super::{Answer, Client, Kind, RETRY_MS, UnderWay};
 use crate::records::{self, Change};
 use crate::{Shared, errors};
+
+/// The pause after a result has found no room, in milliseconds. Each attempt is an entry of the log.
+const NO_ROOM_MS: u64 = 2000;
 
 impl Client {
     pub(super) fn begin_change(&mut self, mut change: Change, cx: &mut Shared) -> Kind {
@@ -71,11 +74,15 @@ impl Client {
                 return self.close(cx);
             }
             let error = reply.map_or_else(|refusal| errors::write_error(&refusal).0, |_| 0);
-            if error != 0 && error != errors::NODE_EXISTS {
+            let is_refused = error != 0 && error != errors::NODE_EXISTS;
+            if is_refused {
                 self.postponed.push(result);
             } else if !result.is_grant() {
                 self.acknowledge(vec![result.ticket], cx);
             }
+            // A client that only waits makes no write, and would never learn that it holds a lock.
+            let pause = if is_refused { NO_ROOM_MS } else { RETRY_MS };
+            self.keep_again = (!self.postponed.is_empty()).then(|| now.plus_millis(pause));
             return;
         }
         let is_write = |sent: &UnderWay| {
