@@ -393,6 +393,36 @@ pub(super) fn imports_with_and_without_records_undo_nothing() -> Result<(), Stri
     }
 }
 
+/// The source creates a parent again, whose copy keeps a child, or has had a client's.
+pub(super) fn an_import_repeats_no_sequence_number_in_use() -> Result<(), String> {
+    for fate in [Fate::Kept, Fate::Deleted] {
+        let (mut cluster, mut source) = Cluster::with_copy()?;
+        if fate == Fate::Deleted {
+            cluster.call(create("/zk/a/z", false))?;
+            cluster.call(delete("/zk/a/z"))?;
+        }
+        source.delete("/zk/a/x");
+        source.delete("/zk/a");
+        source.create("/zk/a");
+        let plan = cluster.plan(&source, ROOT, fate)?;
+        cluster.write(&source, &plan, usize::MAX)?;
+    }
+    Ok(())
+}
+
+pub(super) fn the_import_of_an_export_notices_a_deletion() -> Result<(), String> {
+    let (mut cluster, mut source) = (Cluster::new()?, Source::new(64 << 32, 1));
+    for path in [ROOT, "/zk/own", "/zk/own/job"] {
+        cluster.call(create(path, false))?;
+    }
+    for SnapshotNode { path, data, stat } in cluster.list("/zk/own") {
+        let node = source.node(&path);
+        (node.data, node.history) = (Some(data), History::from_stat(&stat));
+    }
+    cluster.call(delete("/zk/own/job"))?;
+    cluster.import(&source, "/zk/own", &[("/zk/own/job", Deleted)])
+}
+
 pub(super) fn an_import_leaves_an_expired_node_deleted() -> Result<(), String> {
     let (mut cluster, mut source) = Cluster::with_copy()?;
     // The record cannot tell this deletion from the cluster's own.

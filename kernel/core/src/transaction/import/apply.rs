@@ -11,6 +11,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::zookeeper::GATEWAY_NODES;
 use folkmoot_proto::{WallTime, Zxid, split_last};
 
+use super::ledger::has_children_after;
 use super::{bad_arguments, begin, check_node, check_path, next_child, present};
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_IMPORT_RECORDS, View, is_within};
@@ -47,7 +48,16 @@ pub(super) fn merge(
     };
     let history = &mut merged.history;
     history.pzxid = new.pzxid.max(old.pzxid);
-    if (is_successor && new.czxid > old.mzxid) || mutation::is_on(Mutation::ImportLowersNumbers) {
+    if mutation::is_on(Mutation::ImportLowersNumbers) {
+        return merged;
+    }
+    let is_successor = is_successor && new.czxid > old.mzxid;
+    // Clients that have used the children here rely on their counters, even those of a successor.
+    if !is_successor || has_children_after(old, new.czxid) {
+        history.cversion = later(new.cversion, old.cversion);
+        merged.next_child = later(merged.next_child, here.next_child);
+    }
+    if is_successor {
         return merged;
     }
     if new.czxid < old.czxid {
@@ -63,8 +73,6 @@ pub(super) fn merge(
             (old.mzxid, old.mtime)
         };
     }
-    history.cversion = later(new.cversion, old.cversion);
-    merged.next_child = later(merged.next_child, here.next_child);
     merged.acl_version = raised(node.acl_version, here.acl_version, here.has_same_acl);
     if node.life.is_none() && new.ctime == old.ctime {
         merged.life = here.life;

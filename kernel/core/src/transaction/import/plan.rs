@@ -8,7 +8,7 @@ use folkmoot_proto::zookeeper::{GATEWAY_NODES, Life};
 use folkmoot_proto::{WallTime, Zxid, split_last};
 
 use super::apply::{is_ahead, later, merge};
-use super::ledger::{Ledger, Mark, has_children_after, upwards};
+use super::ledger::{Ledger, Mark, has_children_after, is_same_node, upwards};
 use crate::mutation::{self, Mutation};
 
 /// The number of nodes, from the top down, by which a source is recognised after their deletion.
@@ -129,6 +129,7 @@ impl Survey<'_> {
             last_steps: Vec::new(),
             changed_parents: BTreeSet::new(),
             emptied_parents: BTreeSet::new(),
+            kept_parents: BTreeSet::new(),
             foreign: BTreeSet::new(),
         };
         let deletions = planner.extra_nodes();
@@ -173,6 +174,8 @@ struct Planner<'a> {
     changed_parents: BTreeSet<&'a str>,
     /// The nodes that have lost a child at the end of its life.
     emptied_parents: BTreeSet<&'a str>,
+    /// The nodes that keep a child which the source lacks. Its sequence number must not return.
+    kept_parents: BTreeSet<&'a str>,
     /// The nodes of others that remain.
     foreign: BTreeSet<&'a str>,
 }
@@ -216,6 +219,9 @@ impl<'a> Planner<'a> {
                 self.keep_marks(path, here);
             } else {
                 self.foreign.insert(path);
+            }
+            if *fate == Fate::Kept {
+                self.kept_parents.insert(parent(path));
             }
             let is_needed = needed.contains(path.as_str());
             if *fate != Fate::Kept || is_newer {
@@ -268,7 +274,7 @@ impl<'a> Planner<'a> {
         }
         // A placeholder has no value that a client could have read, so it takes the source's version.
         let is_successor = is_successor || (is_blank && node.history.czxid > old.mzxid);
-        if is_blank {
+        if is_blank || self.kept_parents.contains(path) {
             wanted.history.cversion = later(wanted.history.cversion, old.cversion);
             wanted.next_child = wanted.next_child.map(|next| later(next, here.next_child));
         }
@@ -354,7 +360,7 @@ impl<'a> Planner<'a> {
         steps.push((Step::Create { node, is_revived }, index));
     }
 
-    /// Returns why a missing node is gone, if an import has copied it before.
+    /// Returns why a missing node is gone, if the cluster has had it before.
     fn removal(&self, node: &CopiedNode) -> Option<Conflict> {
         let (survey, czxid) = (self.survey, node.history.czxid);
         if czxid == Zxid::ZERO {
@@ -362,6 +368,18 @@ impl<'a> Planner<'a> {
         }
         if let Some(copied) = survey.copied {
             return copied.contains(&node.path).then_some(Conflict::Deleted);
+        }
+        // The export of nodes that clients have created here is a source without a record.
+        if self
+            .ledger
+            .own(&node.path)
+            .all(|entry| entry.written == Zxid::ZERO)
+            && let Some((above, Some(here))) = upwards(&node.path)
+                .find_map(|path| survey.pair(path).filter(|(_, here)| here.is_some()))
+            && is_same_node(above.history, here.history)
+            && has_children_after(here.history, czxid)
+        {
+            return Some(Conflict::Deleted);
         }
         let mut records = self.ledger.own(&node.path).map(|entry| &entry.record);
         records.find_map(|record| {
