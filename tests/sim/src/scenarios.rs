@@ -85,6 +85,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R65" => import_conflicts::imports_with_and_without_records_undo_nothing,
     "R65" => import_conflicts::an_import_repeats_no_sequence_number_in_use,
     "R65" => import_conflicts::the_import_of_an_export_notices_a_deletion,
+    "R65" => import_conflicts::only_a_clients_child_is_a_conflict_for_its_parent,
     "R65" => import_conflicts::an_import_leaves_an_expired_node_deleted,
     "R65" => import_conflicts::an_import_remembers_the_lives_that_its_source_hides,
     "R3" => execution::a_refused_batch_discards_the_overlay,

@@ -156,6 +156,15 @@ impl Cluster {
     }
 
     fn plan(&mut self, source: &Source, root: &str, fate: Fate) -> Result<Plan, String> {
+        self.plan_with(source, root, |_| fate)
+    }
+
+    fn plan_with(
+        &mut self,
+        source: &Source,
+        root: &str,
+        fate: impl Fn(&str) -> Fate,
+    ) -> Result<Plan, String> {
         self.call(ImportAdvance(floor_above(Zxid(source.zxid))))?;
         let (checked, nodes) = (self.leader.state().zxid(), source.below(root));
         let extra = self.describe(root)?.into_iter();
@@ -172,7 +181,11 @@ impl Cluster {
                 .map(|node| self.compare(node))
                 .collect::<Result<_, _>>()?,
             extra: extra
-                .map(|(path, here)| Extra { path, here, fate })
+                .map(|(path, here)| Extra {
+                    fate: fate(&path),
+                    path,
+                    here,
+                })
                 .collect(),
             filled: &[],
             copied: None,
@@ -421,6 +434,23 @@ pub(super) fn the_import_of_an_export_notices_a_deletion() -> Result<(), String>
     }
     cluster.call(delete("/zk/own/job"))?;
     cluster.import(&source, "/zk/own", &[("/zk/own/job", Deleted)])
+}
+
+/// While it follows changes, the command deletes only the nodes that it has copied itself.
+pub(super) fn only_a_clients_child_is_a_conflict_for_its_parent() -> Result<(), String> {
+    let (mut cluster, mut source) = Cluster::with_copy()?;
+    cluster.call(create("/zk/b/y/z", false))?;
+    for path in ["/zk/a/x", "/zk/a", "/zk/b/y", "/zk/b"] {
+        source.delete(path);
+    }
+    let plan = cluster.plan_with(&source, ROOT, |path| match path {
+        "/zk/a" | "/zk/b" => Fate::Deleted,
+        _ => Fate::Kept,
+    })?;
+    if plan.conflicts != BTreeMap::from([("/zk/b".to_owned(), Changed)]) {
+        return Err(format!("the conflicts are {:?}", plan.conflicts));
+    }
+    cluster.write(&source, &plan, usize::MAX)
 }
 
 pub(super) fn an_import_leaves_an_expired_node_deleted() -> Result<(), String> {

@@ -212,6 +212,8 @@ impl<'a> Planner<'a> {
     /// Returns the deletions.
     fn extra_nodes(&mut self) -> Vec<(Step, usize)> {
         let (survey, mut needed, mut steps) = (self.survey, BTreeSet::new(), Vec::new());
+        // The nodes above those of others. The remains of an earlier import are no conflict.
+        let mut used = BTreeSet::new();
         for Extra { path, here, fate } in survey.extra.iter().rev() {
             let conflict = self.ledger.conflict(path, here, None, survey.zxid);
             let is_newer = conflict == Some(Conflict::Newer);
@@ -225,7 +227,7 @@ impl<'a> Planner<'a> {
             }
             let is_needed = needed.contains(path.as_str());
             if *fate != Fate::Kept || is_newer {
-                let has_children = is_needed && *fate == Fate::Deleted;
+                let has_children = used.contains(path.as_str()) && *fate == Fate::Deleted;
                 self.refuse(path, conflict.or(has_children.then_some(Conflict::Changed)));
             }
             if *fate == Fate::Deleted && !is_needed {
@@ -234,6 +236,9 @@ impl<'a> Planner<'a> {
                 steps.push((Step::Delete { path, seen }, 0));
             } else {
                 needed.insert(parent(path));
+                if conflict.is_some() || used.contains(path.as_str()) {
+                    used.insert(parent(path));
+                }
             }
         }
         steps
