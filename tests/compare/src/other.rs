@@ -18,6 +18,10 @@ use crate::zookeeper::tls;
 /// measurement.
 const HEAP: &str = "1g";
 
+/// The time between two searches for empty containers, which outlasts every run. The two systems
+/// would otherwise remove a container at different steps of `--answers`. No measurement has any.
+pub(crate) const CONTAINER_CHECK_MS: i32 = i32::MAX;
+
 /// The jars of Debian's ZooKeeper that a server needs.
 const DEBIAN_JARS: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-log4j12.jar:\
                            /usr/share/java/log4j-1.2.jar:/usr/share/java/netty-codec.jar:\
@@ -133,6 +137,9 @@ impl Program {
                 std::fs::write(home.join("logback.xml"), logback)?;
                 let mut java = Command::new("java");
                 java.arg(format!("-Xms{HEAP}")).arg(format!("-Xmx{HEAP}"));
+                java.arg(format!(
+                    "-Dznode.container.checkIntervalMs={CONTAINER_CHECK_MS}"
+                ));
                 java.arg("-cp")
                     .arg(format!("{}:{classpath}", home.display()));
                 java.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");

@@ -22,7 +22,7 @@ use bytes::{Buf as _, Bytes};
 use folkmoot_e2e::Cluster;
 use folkmoot_e2e::zookeeper::*;
 
-use crate::other::{Other, Program};
+use crate::other::{CONTAINER_CHECK_MS, Other, Program};
 use crate::servers::{Servers as _, directory};
 use crate::zookeeper::take_text;
 use requests::{Choices, Request};
@@ -340,6 +340,10 @@ pub(crate) fn compare(program: Program, disk: &Path, requests: usize, seed: u64)
     let zookeeper = Other::start_all(program, (disk, crate::zones::Layout::Loopback))?;
     let mut cluster = Cluster::init_in(directory(disk)?, 1, &[]);
     let gateways = cluster.serve_zookeeper();
+    cluster.configure(1, |config| {
+        let gateway = config["zookeeper"].as_table_mut().expect("a table");
+        gateway.insert("container_check_ms".into(), CONTAINER_CHECK_MS.into());
+    });
     let _cluster = cluster.start_all();
     let (theirs, ours) = (zookeeper.endpoints().remove(0), gateways[0].clone());
     let mut comparison = Comparison {
