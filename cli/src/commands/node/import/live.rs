@@ -76,6 +76,26 @@ impl From<&Tree> for Marks {
     }
 }
 
+impl Marks {
+    /// Returns the nodes that differ in a later tree.
+    pub(super) fn changed_in(&self, later: &Tree) -> Vec<String> {
+        let has_changed = |mark: &&Mark| {
+            let found = later
+                .nodes
+                .binary_search_by(|node| node.path.cmp(&mark.path));
+            let found = found.ok().and_then(|index| later.nodes.get(index));
+            found.is_none_or(|node| {
+                (node.history, node.acl_version) != (mark.history, mark.acl_version)
+            })
+        };
+        self.nodes
+            .iter()
+            .filter(has_changed)
+            .map(|mark| mark.path.clone())
+            .collect()
+    }
+}
+
 impl Live {
     /// Connects to one of the servers in `HOST:PORT,HOST:PORT`.
     pub(super) async fn connect(
@@ -413,4 +433,22 @@ fn failed(what: &str, error: Error) -> Failure {
         Error::Malformed => "the reply is malformed".to_owned(),
     };
     Code::Zookeeper.because(format!("{what}: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_tree_shows_each_kind_of_change() {
+        let mut tree = Tree::at(1);
+        for path in ["/zk", "/zk/a", "/zk/b", "/zk/c"] {
+            tree.push(placeholder(path, Vec::new()));
+        }
+        let marks = Marks::from(&tree);
+        tree.nodes[1].history.version += 1;
+        tree.nodes[2].acl_version += 1;
+        tree.nodes.pop();
+        assert_eq!(marks.changed_in(&tree), ["/zk/a", "/zk/b", "/zk/c"]);
+    }
 }

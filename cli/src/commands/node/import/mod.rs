@@ -96,16 +96,16 @@ pub(crate) async fn run(
         if options.verify {
             return copier.verify(tree, last, out).await;
         }
-        let marks = live.is_some().then(|| Marks::from(&tree));
+        let is_running = tree.findings.iter().any(|(kind, _)| *kind == Kind::Running);
+        let marks = (live.is_some() || is_running).then(|| Marks::from(&tree));
         if live.is_some() && options.subtree.is_some() && !tree.ephemeral.is_empty() {
             let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
             tree.findings.push((Kind::StillRunning, count));
         }
         let (Pass { mut checked, .. }, changes) = copier.copy_all(tree, true).await?;
         if let Some(marks) = marks {
-            let changed = async |live: &mut Live| live.changed(&marks).await;
             let mut late = Findings::default();
-            for path in options.ask(&mut live, changed).await? {
+            for path in options.changed(&mut live, &marks).await? {
                 late.add(Kind::Changed, &path);
                 checked.findings.add(Kind::Changed, &path);
             }

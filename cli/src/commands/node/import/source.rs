@@ -8,7 +8,7 @@ use folkmoot_proto::NodePath;
 
 use super::files::Ensemble;
 use super::findings::Kind;
-use super::live::Live;
+use super::live::{Live, Marks};
 use super::scope::Scope;
 use super::tree::Tree;
 use crate::commands::node::args::top;
@@ -124,6 +124,19 @@ impl Import {
         self.ask(live, read).await
     }
 
+    /// Returns the nodes that have changed in the source since they were read.
+    pub(super) async fn changed(
+        &self,
+        live: &mut Option<Live>,
+        marks: &Marks,
+    ) -> Result<Vec<String>, Failure> {
+        if self.from_zookeeper.is_none() {
+            return Ok(marks.changed_in(&self.read_files()?));
+        }
+        self.ask(live, async |live: &mut Live| live.changed(marks).await)
+            .await
+    }
+
     fn read_files(&self) -> Result<Tree, Failure> {
         let ensemble = Ensemble::find(&self.from_snapshot, &self.from_config, &self.data_log_dir)?;
         let mut progress = Progress::new();
@@ -159,7 +172,7 @@ impl Import {
     }
 
     /// Sends requests to the running source, and repeats them if the connection is lost.
-    pub(super) async fn ask<T>(
+    async fn ask<T>(
         &self,
         kept: &mut Option<Live>,
         mut requests: impl AsyncFnMut(&mut Live) -> Result<T, Failure>,
