@@ -104,7 +104,10 @@ fn rescue(config: &ConfigFile, file: &Path) -> Result<Summary, Failure> {
 async fn create(global: &Global, file: &Path) -> Result<State, Failure> {
     let Some(path) = Store::local_path(file) else {
         let store = Store::containing(file).map_err(failed)?;
-        let (bytes, state) = in_memory(global, file).await?;
+        let mut bytes = Vec::new();
+        copy(global, file, &mut bytes).await?;
+        yield_processor();
+        let state = load_backup_from(&*bytes, file, &progress("verified")).map_err(failed)?;
         let written = store.write(name(file), &bytes, &progress("uploaded")).await;
         written.map_err(failed)?;
         return Ok(state);
@@ -117,13 +120,11 @@ async fn create(global: &Global, file: &Path) -> Result<State, Failure> {
     Ok(state)
 }
 
-/// Returns a verified backup of the cluster, and its state. `file` is for errors.
-pub(crate) async fn in_memory(global: &Global, file: &Path) -> Result<(Vec<u8>, State), Failure> {
+/// Returns the verified state of the cluster, at the usual priority. `file` is for errors.
+pub(crate) async fn in_memory(global: &Global, file: &Path) -> Result<State, Failure> {
     let mut bytes = Vec::new();
     copy(global, file, &mut bytes).await?;
-    yield_processor();
-    let state = load_backup_from(&*bytes, file, &progress("verified")).map_err(failed)?;
-    Ok((bytes, state))
+    load_backup_from(&*bytes, file, &progress("verified")).map_err(failed)
 }
 
 /// Lowers the priority of this thread. Verifying a backup takes seconds of a processor, and a server

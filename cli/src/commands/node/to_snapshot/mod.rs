@@ -164,7 +164,7 @@ async fn read_state(global: &Global, session: &Session) -> Result<State, Failure
     let (synced, mut attempts) = (session.sync().await?, 1);
     loop {
         let failure = match backup::in_memory(global, Path::new("the copy of the state")).await {
-            Ok((_, state)) if state.zxid() >= synced => return Ok(state),
+            Ok(state) if state.zxid() >= synced => return Ok(state),
             Ok(_) => Code::BackupFailed.because("the server lacks the latest writes"),
             Err(failure) => failure,
         };
