@@ -96,8 +96,7 @@ pub(crate) async fn run(
         if options.verify {
             return copier.verify(tree, last, out).await;
         }
-        let is_running = tree.findings.iter().any(|(kind, _)| *kind == Kind::Running);
-        let marks = (live.is_some() || is_running).then(|| Marks::from(&tree));
+        let marks = options.checks_again(&tree).then(|| Marks::from(&tree));
         if live.is_some() && options.subtree.is_some() && !tree.ephemeral.is_empty() {
             let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
             tree.findings.push((Kind::StillRunning, count));

@@ -124,6 +124,14 @@ impl Import {
         self.ask(live, read).await
     }
 
+    /// Returns whether the source is checked for changes after the copy of `tree`.
+    pub(super) fn checks_again(&self, tree: &Tree) -> bool {
+        // A subtree usually comes from a running ZooKeeper, whose files need not show that.
+        let can_run =
+            self.subtree.is_some() || tree.findings.iter().any(|(kind, _)| *kind == Kind::Running);
+        self.from_zookeeper.is_some() || (can_run && !self.load.dry_run)
+    }
+
     /// Returns the nodes that have changed in the source since they were read.
     pub(super) async fn changed(
         &self,
@@ -156,12 +164,12 @@ impl Import {
         let mut tree = Tree::cut(tree, &self.scope())?;
         (tree.findings, tree.servers) = (report.findings, servers);
         if report.has_changed {
-            // Other applications keep writing while a subtree moves.
-            let is_elsewhere = self.scope().from != "/" && tree.ephemeral.is_empty();
-            let kind = if is_elsewhere {
-                Kind::Running
-            } else {
-                Kind::Changed
+            // Other applications keep writing while a subtree moves, and all do during a dry run.
+            let kind = match (self.scope().from == "/", tree.ephemeral.is_empty()) {
+                _ if self.load.dry_run => Kind::Running,
+                (true, _) => Kind::Changed,
+                (false, true) => Kind::Running,
+                (false, false) => Kind::StillRunning,
             };
             tree.findings.push((kind, "a log has changed".to_owned()));
         }
@@ -200,5 +208,26 @@ impl Import {
             tokio::time::sleep(RETRY).await;
             (live, attempts) = (self.connect().await, attempts + 1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, FromArgMatches as _};
+
+    use super::*;
+
+    #[test]
+    fn a_subtree_of_quiet_files_is_checked_after_the_copy() {
+        let checks_again = |flags: &str| {
+            let line = format!("import --from-snapshot data {flags}");
+            let command = Import::augment_args(Command::new("import"));
+            let matches = command.try_get_matches_from(line.split_whitespace());
+            let options = Import::from_arg_matches(&matches.unwrap()).unwrap();
+            options.checks_again(&Tree::default())
+        };
+        assert!(checks_again("--subtree /app"));
+        assert!(!checks_again("--subtree /app --dry-run"));
+        assert!(!checks_again(""));
     }
 }

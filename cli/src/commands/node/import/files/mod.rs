@@ -12,7 +12,8 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::thread;
+use std::time::{Duration, SystemTime};
 
 use flate2::bufread::MultiGzDecoder;
 use folkmoot_zookeeper::saved::{Error, Incomplete, Replay, Tree};
@@ -31,6 +32,10 @@ const SNAPPY: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_BLOCK_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The first zxid of an ensemble. That of a single server is 1.
 const FIRST_OF_ENSEMBLE: i64 = 0x1_0000_0001;
+/// The reads of files that are incomplete while ZooKeeper changes them.
+const READS_MAX: u32 = 4;
+/// The time in which a running ZooKeeper usually finishes a write.
+const WRITE_TIME: Duration = Duration::from_millis(100);
 const OTHER_SERVER: &str = "use the files of another ZooKeeper server";
 const PASS_LOGS: &str =
     "pass ZooKeeper's dataLogDir with --data-log-dir, or its zoo.cfg with --from-config";
@@ -48,6 +53,12 @@ pub(crate) struct Report {
     lost_end: Option<String>,
 }
 
+impl Report {
+    fn is_whole(&self) -> bool {
+        !self.findings.iter().any(|(kind, _)| kind.is_loss())
+    }
+}
+
 /// Returns the tree that ZooKeeper serves after a start from these files.
 ///
 /// `directory` is ZooKeeper's `dataDir`, its `version-2`, or one snapshot. The logs are in
@@ -58,7 +69,31 @@ pub(crate) fn read(
     log_directory: Option<&Path>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(Tree, Report), Failure> {
-    let files = Files::find(directory, log_directory)?;
+    let (mut files, mut reads) = (Files::find(directory, log_directory)?, 1);
+    loop {
+        let mut result = read_listed(&files, directory, log_directory, progress);
+        let is_whole = result.as_ref().is_ok_and(|(_, report)| report.is_whole());
+        if !is_whole {
+            thread::sleep(WRITE_TIME);
+        }
+        // A running ZooKeeper can have purged a listed file, or begun a log that its snapshot needs.
+        let later = Files::find(directory, log_directory)?;
+        if is_whole || later == files || reads == READS_MAX {
+            if let Ok((_, report)) = &mut result {
+                report.has_changed = reads > 1 || later.logs != files.logs;
+            }
+            return result;
+        }
+        (files, reads) = (later, reads + 1);
+    }
+}
+
+fn read_listed(
+    files: &Files,
+    directory: &Path,
+    log_directory: Option<&Path>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<(Tree, Report), Failure> {
     let mut progress = Progress {
         done: 0,
         total: 0,
@@ -76,7 +111,10 @@ pub(crate) fn read(
                 .missing_before(log, base, &replay)
                 .map(|text| (Kind::MissingLogs, text)),
         );
-        let read = open(log, &mut progress).and_then(|mut input| replay.log(log.zxid, &mut input));
+        let read = match logs.peek() {
+            Some(_) => log.apply(&mut replay, &mut progress),
+            None => log.apply_last(&mut replay, &mut progress),
+        };
         let end = read.map_err(|error| failed(&log.path, error, &warnings))?;
         if let Some(Incomplete { offset, bytes }) = end {
             let text = format!(
@@ -109,7 +147,7 @@ pub(crate) fn read(
     let report = Report {
         findings,
         logged,
-        has_changed: Files::find(directory, log_directory)?.logs != files.logs,
+        has_changed: false,
         lost_end: missing.or(lost_end),
     };
     Ok((tree, report))
@@ -125,7 +163,41 @@ struct Saved {
     modified: Option<SystemTime>,
 }
 
+impl Saved {
+    fn apply(
+        &self,
+        replay: &mut Replay,
+        progress: &mut Progress<'_>,
+    ) -> Result<Option<Incomplete>, Error> {
+        replay.log(self.zxid, &mut open(self, progress)?)
+    }
+
+    /// Applies the log to which ZooKeeper can be writing. If a bad record is whole in a second read,
+    /// all bytes after it are later than the first read, and need not be whole.
+    fn apply_last(
+        &self,
+        replay: &mut Replay,
+        progress: &mut Progress<'_>,
+    ) -> Result<Option<Incomplete>, Error> {
+        let bad_offset = |end: &Result<Option<Incomplete>, Error>| match end {
+            Ok(Some(Incomplete { offset, .. })) | Err(Error::Damaged { offset }) => Some(*offset),
+            _ => None,
+        };
+        let first = self.apply(replay, progress);
+        if bad_offset(&first).is_none() {
+            return first;
+        }
+        thread::sleep(WRITE_TIME);
+        let second = self.apply(replay, progress);
+        match bad_offset(&second) > bad_offset(&first) {
+            true => Ok(None),
+            false => second,
+        }
+    }
+}
+
 /// The snapshots and the logs, each with the oldest first.
+#[derive(PartialEq)]
 struct Files {
     snapshots: Vec<Saved>,
     logs: Vec<Saved>,
@@ -316,7 +388,13 @@ fn list(directory: &Path, kind: &str) -> Result<Vec<Saved>, Failure> {
     for entry in fs::read_dir(directory).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
         if let Some(zxid) = zxid_in_name(&path, kind) {
-            let metadata = fs::metadata(&path).map_err(|error| Failure::file(&path, &error))?;
+            let metadata = match fs::metadata(&path) {
+                // ZooKeeper has just purged the file.
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
+                    continue;
+                }
+                found => found.map_err(|error| Failure::file(&path, &error))?,
+            };
             let bytes = metadata.len();
             files.push(Saved {
                 path,

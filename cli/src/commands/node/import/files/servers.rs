@@ -171,7 +171,7 @@ impl Ensemble {
                     server.last_zxid = Some(tree.zxid);
                     server.last_time_ms = logged.map(|(_, millis)| millis);
                     server.problem.clone_from(&report.lost_end);
-                    server.is_whole = !report.findings.iter().any(|(kind, _)| kind.is_loss());
+                    server.is_whole = report.is_whole();
                     has_changed |= report.has_changed;
                     if self.directories.len() > 1 {
                         history = History::new(tree);

@@ -252,3 +252,36 @@ fn a_log_that_changes_while_it_is_read_is_noticed() {
     let mut touch = |_, _| log.set_modified(SystemTime::UNIX_EPOCH).unwrap();
     assert!(read(data.path(), None, &mut touch).unwrap().1.has_changed);
 }
+
+#[test]
+fn a_tail_that_zookeeper_is_writing_is_no_loss() {
+    let data = copy("3.9.5", &["log.1"]);
+    let whole = fs::read(data.path().join("log.1")).unwrap();
+    let mut written = 0;
+    let mut write = |_, _| {
+        written = (written + 199).min(whole.len() - 40);
+        edit(&data, "log.1", |bytes| {
+            bytes.clone_from(&whole);
+            bytes[written..].fill(0);
+        });
+    };
+    write(0, 0);
+    let (tree, report) = read(data.path(), None, &mut write).unwrap();
+    assert!(report.is_whole() && report.has_changed, "{report:?}");
+    assert!(tree.zxid > 0);
+}
+
+#[test]
+fn files_that_zookeeper_replaces_during_the_read_are_listed_again() {
+    let data = copy("3.9.5", &["snapshot.32", "log.33"]);
+    let mut later = Some(copy("3.9.5", &["snapshot.68", "log.69"]));
+    let mut purge = |_, _| {
+        if let Some(later) = later.take() {
+            fs::remove_dir_all(data.path()).unwrap();
+            fs::rename(later.path(), data.path()).unwrap();
+        }
+    };
+    let (tree, report) = read(data.path(), None, &mut purge).unwrap();
+    assert!(report.is_whole() && report.has_changed, "{report:?}");
+    assert_eq!(tree.zxid, 0x91);
+}
