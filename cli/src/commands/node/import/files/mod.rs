@@ -183,13 +183,15 @@ impl Saved {
             Ok(Some(Incomplete { offset, .. })) | Err(Error::Damaged { offset }) => Some(*offset),
             _ => None,
         };
-        let first = self.apply(replay, progress);
+        let size = || fs::metadata(&self.path).map(|file| file.len());
+        let (reserved, first) = (size()?, self.apply(replay, progress));
         if bad_offset(&first).is_none() {
             return first;
         }
         thread::sleep(WRITE_TIME);
         let second = self.apply(replay, progress);
-        match bad_offset(&second) > bad_offset(&first) {
+        // ZooKeeper writes into reserved space. A file that grows can be an unfinished copy.
+        match bad_offset(&second) > bad_offset(&first) && size()? == reserved {
             true => Ok(None),
             false => second,
         }

@@ -259,7 +259,7 @@ fn a_tail_that_zookeeper_is_writing_is_no_loss() {
     let whole = fs::read(data.path().join("log.1")).unwrap();
     let mut written = 0;
     let mut write = |_, _| {
-        written = (written + 199).min(whole.len() - 40);
+        written = (written + 220).min(whole.len() - 40);
         edit(&data, "log.1", |bytes| {
             bytes.clone_from(&whole);
             bytes[written..].fill(0);
@@ -284,4 +284,22 @@ fn files_that_zookeeper_replaces_during_the_read_are_listed_again() {
     let (tree, report) = read(data.path(), None, &mut purge).unwrap();
     assert!(report.is_whole() && report.has_changed, "{report:?}");
     assert_eq!(tree.zxid, 0x91);
+}
+
+#[test]
+fn a_log_that_is_still_being_copied_is_a_loss() {
+    let data = copy("3.9.5", &["log.1"]);
+    let (log, next) = (data.path().join("log.1"), data.path().join("next"));
+    let (whole, mut copied) = (fs::read(&log).unwrap(), 0);
+    let mut grow = |_, _| {
+        copied += 60;
+        // Each copy ends within a record, before its last byte.
+        let rest = whole[copied..]
+            .windows(5)
+            .position(|end| end == b"B\0\0\0\0");
+        fs::write(&next, &whole[..copied + rest.unwrap()]).unwrap();
+        fs::rename(&next, &log).unwrap();
+    };
+    grow(0, 0);
+    assert!(!read(data.path(), None, &mut grow).unwrap().1.is_whole());
 }
