@@ -12,7 +12,6 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::iter::successors;
-use std::ops::Range;
 
 use folkmoot_core::children_ever;
 use folkmoot_core::state::{View, is_within};
@@ -105,6 +104,7 @@ impl<'a> Route<'a> {
         self.to
     }
 
+    /// Returns ZooKeeper's path. Nodes above the subtree get that of its top.
     fn target(&self, path: &str) -> String {
         match path.strip_prefix(self.from).unwrap_or_default() {
             "" => self.to.to_owned(),
@@ -156,8 +156,8 @@ impl Export {
             .extract_if(.., |path, _| is_within(path, route.to));
         let replaced: Stored = replaced.collect();
         if is_merge {
-            let after_import = newer::after_import(cluster, route.from);
-            export.supersede(&replaced, &mut subtree, route.to, &after_import);
+            let imports = newer::imports(cluster, route);
+            export.supersede(&replaced, &mut subtree, route.to, &imports);
         }
         if replaced.is_empty() {
             // The list of a parent decides who can delete the subtree.
@@ -250,9 +250,9 @@ impl Export {
         replaced: &Stored,
         subtree: &mut Stored,
         top: &str,
-        after_import: &Range<i64>,
+        imports: &[newer::Import],
     ) {
-        let newer = newer::find(replaced, subtree, top, after_import);
+        let newer = newer::find(replaced, subtree, top, imports);
         for (path, old) in replaced {
             let is_newer = newer.contains(path.as_str());
             if old.ephemeral_owner != 0 {

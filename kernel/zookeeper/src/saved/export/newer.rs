@@ -11,18 +11,23 @@ use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::import::{IMPORTS, Record, floor_above};
 use folkmoot_proto::zookeeper::Life;
 
-use super::{Node, OWN_NODES, Stored, parent};
+use super::{Node, OWN_NODES, Route, Stored, parent};
 
-/// Returns the zxids that the last import at `path` has left to ZooKeeper, if it has a record.
-pub(super) fn after_import(cluster: &impl View, path: &str) -> Range<i64> {
+/// The top of an import by ZooKeeper's path, and the zxids that it has left to ZooKeeper.
+pub(super) type Import = (String, Range<i64>);
+
+/// Returns the recorded imports that overlap the subtree.
+pub(super) fn imports(cluster: &impl View, route: Route<'_>) -> Vec<Import> {
     let names = cluster.children(IMPORTS, None, usize::MAX).into_iter();
     let nodes = names.filter_map(|name| cluster.node(&format!("{IMPORTS}/{name}")));
     let records = nodes.filter_map(|node| serde_json::from_slice::<Record>(node.data).ok());
-    let records = records.filter(|it| is_within(path, &it.root) || is_within(&it.root, path));
-    let last = records.map(|record| record.begun).max();
-    last.map_or(0..0, |last| {
-        last.next().0.cast_signed()..floor_above(last).0.cast_signed()
-    })
+    let records =
+        records.filter(|it| is_within(route.from, &it.root) || is_within(&it.root, route.from));
+    let import = |Record { root, begun, .. }: Record| {
+        let left = begun.next().0.cast_signed()..floor_above(begun).0.cast_signed();
+        (route.target(&root), left)
+    };
+    records.map(import).collect()
 }
 
 /// Returns the paths in `zookeeper` with such changes. Both trees are the subtrees at `top`.
@@ -30,7 +35,7 @@ pub(super) fn find<'a>(
     zookeeper: &'a Stored,
     cluster: &Stored,
     top: &str,
-    after_import: &Range<i64>,
+    imports: &[Import],
 ) -> BTreeSet<&'a str> {
     // The children that only the cluster has, by their parents, and the time of its earliest change.
     let (mut added, mut used_since) = (BTreeMap::<_, i32>::new(), i64::MAX);
@@ -50,8 +55,16 @@ pub(super) fn find<'a>(
     let both = |path: &str| zookeeper.get(path).zip(cluster.get(path));
     // The roots of all ZooKeepers look the same.
     let is_copy = top != "/" && both(top).is_some_and(|(old, new)| is_same_node(old, new));
+    let after_import = |path: &str| {
+        let covering = imports.iter().filter(|(top, _)| is_within(path, top));
+        let last = covering.max_by_key(|(_, left)| left.start);
+        last.map_or(0..0, |(_, left)| left.clone())
+    };
+    // One application can have used the cluster before another one was imported.
+    let is_late =
+        |path: &str, old: &Node| old.mtime > used_since && old.mzxid >= after_import(path).start;
     let is_newer = |path: &str, old: &Node| match cluster.get(path) {
-        new if after_import.contains(&old.mzxid)
+        new if after_import(path).contains(&old.mzxid)
             && new.is_none_or(|new| new.mzxid != old.mzxid) =>
         {
             true
@@ -61,7 +74,7 @@ pub(super) fn find<'a>(
             let added = added.get(&Some(path)).copied().unwrap_or(0);
             old.cversion.saturating_add(added) > new.cversion
                 || !can_become(old, new)
-                || (old.mzxid != new.mzxid && old.mtime > used_since)
+                || (old.mzxid != new.mzxid && is_late(path, old))
         }
         Some(new) if path == top => {
             (!value(old).is_empty() && value(old) != value(new))
@@ -72,7 +85,7 @@ pub(super) fn find<'a>(
         _ if parent(path) == Some(top) && !is_copy => true,
         _ => {
             let new_parent = parent(path).and_then(|path| cluster.get(path));
-            old.mtime > used_since || new_parent.is_some_and(|new| old.mzxid > new.pzxid)
+            is_late(path, old) || new_parent.is_some_and(|new| old.mzxid > new.pzxid)
         }
     };
     let is_checked = |path: &str| !is_own(path) && !mutation::is_on(Mutation::ExportOverNewer);

@@ -117,7 +117,7 @@ fn changes_in_zookeeper_show_although_their_zxids_are_lower() {
         let old = after(&imported, in_zookeeper, 100, time);
         let mut new = after(&imported, in_cluster, 1000, 20);
         let mut export = export(Stored::new());
-        export.supersede(&old, &mut new, "/app", &(0..0));
+        export.supersede(&old, &mut new, "/app", &[]);
         let found = export.findings.remove(&Finding::Newer).unwrap_or_default();
         assert_eq!(found.join(" "), expected, "{in_zookeeper} and {in_cluster}");
         for (old, new) in old
@@ -138,7 +138,24 @@ fn the_record_of_an_import_shows_a_change_that_the_cluster_has_covered() {
         after(&imported, "=a =a =b", 1000, 20),
     );
     assert_eq!(
-        newer::find(&old, &new, "/app", &(3..1000)),
+        newer::find(&old, &new, "/app", &[("/app".to_owned(), 3..1000)]),
+        BTreeSet::from(["/app/a"])
+    );
+}
+
+#[test]
+fn each_node_is_judged_by_its_own_import() {
+    let first = after(&Stored::new(), "+a +b", 1, 1);
+    let second = after(&first, "=b", 4, 30);
+    let new = after(&after(&second, "=a =a", 1000, 20), "=b", 1002, 40);
+    let imports = [
+        ("/app/a".to_owned(), 3..1000),
+        ("/app/b".to_owned(), 5..1000),
+    ];
+    assert!(newer::find(&second, &new, "/app", &imports).is_empty());
+    let between = after(&second, "=a", 3, 10);
+    assert_eq!(
+        newer::find(&between, &new, "/app", &imports),
         BTreeSet::from(["/app/a"])
     );
 }
