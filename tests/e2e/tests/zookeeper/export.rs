@@ -58,6 +58,21 @@ fn an_export_keeps_everything_or_reports_it() {
     );
     cli.run_ok(&[&merge[..], &[merged.as_str(), "--accept-loss"]].concat());
 
+    for (name, one, two) in [("first", &merged, &whole), ("last", &whole, &merged)] {
+        let to = temporary.path().join(name).display().to_string();
+        let newest = cli.ask(&[
+            "export",
+            "/zk/app",
+            "--to-snapshot",
+            &to,
+            "--merge",
+            one,
+            "--merge",
+            two,
+        ]);
+        assert!(newest["merged_zxid"].as_i64() > report["snapshot_zxid"].as_i64());
+    }
+
     other.cli().run_ok(&["import", "--from-snapshot", &merged]);
     let mut copy = session(&copies[0]);
     for path in ["/app", "/app/null", "/app/box", "/app/ttl"] {

@@ -16,7 +16,7 @@ use folkmoot_zookeeper::saved::export::{Export, ExportError, Finding, Route};
 use serde::Serialize;
 
 use self::report::Report;
-use super::import::files;
+use super::import::files::Ensemble;
 use super::progress::{Progress, noting};
 use super::{no_node, nodes};
 use crate::args::Global;
@@ -38,12 +38,14 @@ pub(crate) struct ToSnapshot {
     /// Path of the node in ZooKeeper. [default: PATH without /zk]
     #[arg(long, value_name = "PATH")]
     to: Option<String>,
-    /// Take all other nodes and the sessions from the dataDir of a stopped ZooKeeper, which is only read.
-    #[arg(long, value_name = "DIR")]
-    merge: Option<PathBuf>,
-    /// That ZooKeeper's dataLogDir, if it has one.
+    /// Take all other nodes and the sessions from the dataDir or zoo.cfg of a stopped ZooKeeper, which
+    /// is only read. Repeat it for each server, and the newest is taken.
+    // The reader's errors name the option of `import`.
+    #[arg(long, value_name = "DIR", alias = "from-config")]
+    merge: Vec<PathBuf>,
+    /// That ZooKeeper's dataLogDir, if it has one. Repeat it in the order of --merge.
     #[arg(long, value_name = "DIR", requires = "merge")]
-    data_log_dir: Option<PathBuf>,
+    data_log_dir: Vec<PathBuf>,
     /// Replace that ZooKeeper's subtree even if it has newer changes or ephemeral nodes.
     #[arg(long, requires = "merge")]
     overwrite: bool,
@@ -85,15 +87,19 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let route = Route::new(path, options.to.as_deref()).map_err(failure)?;
     directory::check_empty(directory)?;
-    let merged = || options.merge.iter().chain(&options.data_log_dir);
-    let changed = || merged().map(|path| directory::last_change(path)).max();
+    let ensemble = Ensemble::find(&options.merge, &[], &options.data_log_dir)?;
+    let merged = ensemble.paths();
+    let changed = || Vec::from_iter(merged.iter().map(|path| directory::last_change(path)));
     let (mut findings, mut zookeeper, before) = (Report::default(), None, changed());
-    if let Some(merge) = &options.merge {
+    if !options.merge.is_empty() {
         let mut progress = Progress::new();
-        let mut show = |done: u64, all: u64| {
+        let mut show = |_: &Path, done: u64, all: u64| {
             progress.show(|| format!("read {} of {} MiB", done >> 20, all >> 20));
         };
-        let (tree, report) = files::read(merge, options.data_log_dir.as_deref(), &mut show)?;
+        let (tree, report, servers) = ensemble.read(&mut show)?;
+        if servers.len() > 1 {
+            servers.iter().for_each(|server| note(server.line()));
+        }
         let when = report
             .logged
             .map(|(_, millis)| time(WallTime(millis.cast_unsigned())));
@@ -151,6 +157,7 @@ impl Exported<'_> {
             format!("exported {} as of zxid {zxid} to {directory}", nodes(self.nodes)),
             format!("ZooKeeper continues at zxid {snapshot_zxid:#x}"),
             "on every ZooKeeper server, move version-2 out of dataDir and dataLogDir, and copy the new one into dataDir".to_owned(),
+            "give all servers this same export: ZooKeeper does not notice if two exports differ".to_owned(),
         ];
         let line = |it: &Setting| format!("start ZooKeeper with {} ({})", it.setting, it.reason);
         lines.extend(self.settings.iter().map(line));

@@ -48,7 +48,9 @@ struct Refused<'a> {
 }
 
 impl Report {
-    pub(super) fn add_files(&mut self, findings: Vec<(Kind, String)>) {
+    pub(super) fn add_files(&mut self, mut findings: Vec<(Kind, String)>) {
+        // ZooKeeper keeps its settings.
+        findings.retain(|(kind, _)| !matches!(kind, Kind::Setting | Kind::LostSetting));
         self.0
             .extend(findings.into_iter().map(|(kind, message)| Entry {
                 kind: Name::Files(kind),

@@ -129,6 +129,14 @@ impl Ensemble {
         Ok(ensemble)
     }
 
+    /// Returns the directories with the snapshots and the logs.
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        let pairs = self.directories.iter().cloned();
+        pairs
+            .flat_map(|(data, logs)| logs.into_iter().chain([data]))
+            .collect()
+    }
+
     /// Adds a server, unless it was already named.
     fn add(&mut self, data: &Path, logs: Option<PathBuf>) {
         let place = resolved(&inner(data));
