@@ -341,8 +341,9 @@ pub(crate) fn compare(program: Program, disk: &Path, requests: usize, seed: u64)
     let mut cluster = Cluster::init_in(directory(disk)?, 1, &[]);
     let gateways = cluster.serve_zookeeper();
     cluster.configure(1, |config| {
-        let gateway = config["zookeeper"].as_table_mut().expect("a table");
-        gateway.insert("container_check_ms".into(), CONTAINER_CHECK_MS.into());
+        if let Some(gateway) = config["zookeeper"].as_table_mut() {
+            gateway.insert("container_check_ms".into(), CONTAINER_CHECK_MS.into());
+        }
     });
     let _cluster = cluster.start_all();
     let (theirs, ours) = (zookeeper.endpoints().remove(0), gateways[0].clone());
