@@ -17,7 +17,7 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::group::member_of_live_path;
 use folkmoot_proto::session::Revocations;
-use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found, ReadKind};
+use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found, ReadKind, WAITING_REQUESTS};
 use folkmoot_proto::{ReadId, RequestId, SecretHash, ServerId, SessionId, Zxid};
 
 use crate::invariants::Requests;
@@ -124,7 +124,10 @@ impl Streams {
                 let paths = reads
                     .reads
                     .iter()
-                    .map(|read| Asked::Node(read.path.clone()));
+                    .map(|read| match (read.kind, read.path.as_str()) {
+                        (ReadKind::Ephemerals, WAITING_REQUESTS) => Asked::Own,
+                        _ => Asked::Node(read.path.clone()),
+                    });
                 stream
                     .reads
                     .extend((reads.first.0..).map(ReadId).zip(paths));
