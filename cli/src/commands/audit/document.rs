@@ -49,7 +49,7 @@ pub(super) async fn run(
         UnknownDocument::Flawed { .. } | UnknownDocument::Differing { .. } => {
             Code::AuditFlawed.because(error)
         }
-        _ => Code::NotAudited.because(error),
+        _ => Code::from("not-audited").because(error),
     })?;
     for flaw in &found.flaws {
         note(format!("warning: {}", flaw.message));
@@ -57,7 +57,7 @@ pub(super) async fn run(
     let access = found
         .document
         .decode()
-        .map_err(|error| Code::NotAudited.because(error))?;
+        .map_err(|error| Code::from("not-audited").because(error))?;
     let had = match &access {
         Some(access) => format!("version {} of the access document", access.version()),
         None => "no access document: this one permits the same".to_owned(),

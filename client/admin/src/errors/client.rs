@@ -166,13 +166,21 @@ impl From<InstallError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::errors::codes::SECTIONS;
     use crate::errors::exit::UNKNOWN;
+    use crate::errors::generated::codes;
+
+    #[test]
+    fn a_released_match_covers_all_variants_of_code() {
+        let variants: usize = SECTIONS.iter().map(|(_, rows)| rows.len()).sum();
+        assert_eq!(variants, 133, "add new codes to FURTHER_SECTIONS");
+    }
 
     #[test]
     fn each_kind_has_a_row_in_the_table_of_codes() {
         for kind in ErrorKind::ALL {
             let code = Code::from(*kind);
-            assert!(!matches!(code, Code::Plugin(_)), "{kind:?}");
+            assert!(codes().any(|(name, _)| name == code.name()), "{kind:?}");
             assert_eq!(code.name(), kind.code());
         }
     }

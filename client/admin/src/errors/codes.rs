@@ -21,7 +21,7 @@ macro_rules! codes {
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Code {
             $($(#[doc = $meaning] #[serde(rename = $name)] $code,)*)*
-            /// The code with which a plugin has rejected a call.
+            /// The code with which a plugin has rejected a call, or a further code of the manual.
             #[serde(untagged)]
             Plugin(String),
         }
@@ -100,7 +100,6 @@ codes! {
     "Other refusals, reads and watches" {
         MemoryFull "memory-full" [REFUSED] "The state has no room: delete nodes, or add memory."
         QuotaExceeded "quota-exceeded" [REFUSED] "A quota is used up: delete something, or raise it."
-        InternalError "internal-error" [REFUSED] "A server met a bug, and the request had no effect: report it."
         TooManyViews "too-many-views" [REFUSED] "Too many listings and snapshots are open, in total or for the team: try later."
         TooManyReads "too-many-reads" [REFUSED] "Too many reads are waiting, in total or for the team: try later."
         Compacted "compacted" [REFUSED] "The events are no longer available: watch from the current state."
@@ -141,9 +140,6 @@ codes! {
         Pending "pending" [NO_LOCK] "The revocation has not ended yet: wait."
         NotHeld "not-held" [REFUSED] "Nobody holds the grant: see `mount show`."
         NotAGrant "not-a-grant" [REFUSED] "The node has no session: delete it instead."
-        UnknownName "unknown-name" [REFUSED] "The component does not have this name: see `folkmoot plugin list`."
-        FormerLeases "former-leases" [REFUSED] "The cluster has just replaced another one, whose leases can still run: try again after the time in the message."
-        UnknownEvent "unknown-event" [REFUSED] "The event was delivered or skipped meanwhile: see `folkmoot cluster status`."
         UnknownSession "unknown-session" [REFUSED] "The session is not open: see `session list`."
         SessionNeeded "session-needed" [REFUSED] "Grants and ephemeral nodes need a session: open one for the HTTP request."
         OwnSession "own-session" [REFUSED] "A session cannot expire itself: close it."
@@ -162,7 +158,6 @@ codes! {
         Zookeeper "zookeeper" [REFUSED] "The import's source failed: see the message."
         ZookeeperDisconnected "zookeeper-disconnected" [REFUSED] "The connection to ZooKeeper was lost: import again."
         ImportLoses "import-loses" [REFUSED] "The import or export cannot keep everything: see the list."
-        ImportConflicts "import-conflicts" [REFUSED] "The import would undo changes in the cluster: see the list."
         TreesDiffer "trees-differ" [DIFFERENT] "The copy differs from ZooKeeper: import again."
         NoWayBack "no-way-back" [REFUSED] "The mount's upgrade cannot be undone: add `--no-way-back`."
         NoPlan "no-plan" [REFUSED] "The policy produced no plan: see the message."
@@ -191,7 +186,6 @@ codes! {
         CertificatesNotRenewed "certificates-not-renewed" [REFUSED] "Some servers keep their certificates: try again."
         BackupFailed "backup-failed" [REFUSED] "A backup cannot be made, verified or restored: see the message."
         AuditFlawed "audit-flawed" [REFUSED] "Lines or files of the audit log are missing or changed: read the report."
-        NotAudited "not-audited" [REFUSED] "The audit log does not show the document at that point: see the message."
     }
     "Running a server" {
         PortTaken "port-taken" [REFUSED] "Another process uses the port: stop it."
@@ -212,11 +206,19 @@ codes! {
     }
 }
 
-/// The sections of codes that have no variant, with the name and meaning of each. Only the HTTP API,
-/// a recipe or the Go client creates them, so Rust programs see them as [`Code::Plugin`] or never.
+/// The sections of codes that have no variant, with the name and meaning of each. Rust programs see them as
+/// [`Code::Plugin`] or never. New codes belong here, because released programs can match all variants.
 #[cfg(test)]
 #[rustfmt::skip]
 pub(super) const FURTHER_SECTIONS: &[(&str, &[(&str, &str)])] = &[
+    ("Further refusals, with exit code 1", &[
+        ("internal-error", "A server met a bug, and the request had no effect: report it."),
+        ("unknown-name", "The component does not have this name: see `folkmoot plugin list`."),
+        ("former-leases", "The cluster has just replaced another one, whose leases can still run: try again after the time in the message."),
+        ("unknown-event", "The event was delivered or skipped meanwhile: see `folkmoot cluster status`."),
+        ("import-conflicts", "The import would undo changes in the cluster: see the list."),
+        ("not-audited", "The audit log does not show the document at that point: see the message."),
+    ]),
     ("Requests over HTTP", &[
         ("bad-request", "The request is malformed: correct it."),
         ("unauthenticated", "The credential is missing, invalid or revoked: send a valid one."),

@@ -24,7 +24,7 @@ and `folkmoot.codes.NO_NODE`.
 const ORIGIN: &str = "Code generated from client/admin/src/errors/codes.rs. DO NOT EDIT.";
 
 /// Returns the name and meaning of each code.
-fn codes() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(super) fn codes() -> impl Iterator<Item = (&'static str, &'static str)> {
     let rows = SECTIONS.iter().flat_map(|(_, rows)| *rows);
     let further = FURTHER_SECTIONS.iter().flat_map(|(_, rows)| *rows);
     rows.map(|(name, _, meaning)| (*name, *meaning))

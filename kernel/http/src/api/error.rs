@@ -101,7 +101,7 @@ fn status_of(code: &Code) -> StatusCode {
         MountThrottled | TooManyViews | TooManyReads => StatusCode::TOO_MANY_REQUESTS,
         NoLeader | NoAnswer | NoServerReachable | SessionRefused | PluginLoading
         | UpgradeNeeded | OldRelease => StatusCode::SERVICE_UNAVAILABLE,
-        InternalError => StatusCode::INTERNAL_SERVER_ERROR,
+        _ if code.name() == "internal-error" => StatusCode::INTERNAL_SERVER_ERROR,
         OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
         DiskFull | MemoryFull => StatusCode::INSUFFICIENT_STORAGE,
         _ => StatusCode::CONFLICT,

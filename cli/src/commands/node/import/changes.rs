@@ -138,7 +138,7 @@ impl Changes {
         }
         let text = "the import would undo changes in the cluster: choose other nodes with --subtree or \
                     --to, or pass --overwrite to replace them";
-        let failure = Code::ImportConflicts.because(text).and(&last.text);
+        let failure = Code::from("import-conflicts").because(text).and(&last.text);
         let mut failure = failure.and_all(self.conflict_lines("conflict"));
         if self.dry_run {
             failure = failure

@@ -347,7 +347,7 @@ impl Copier<'_> {
             pass.checked.ancestors = scope::missing_ancestors(self.session, ancestors).await?;
         }
         let text = "clients keep changing the nodes of the copy: stop them, and repeat the command";
-        Err(Code::ImportConflicts.because(text))
+        Err(Code::from("import-conflicts").because(text))
     }
 
     /// Copies all nodes, and then each change, until an interrupt.

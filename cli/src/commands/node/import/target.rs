@@ -56,7 +56,7 @@ pub(super) async fn check_level(session: &Session, only_compares: bool) -> Resul
 pub(super) fn call_failure(error: CallError) -> Failure {
     match error {
         CallError::Refused(Refusal::NodeExists { path }) if is_within(&path, IMPORTS) => {
-            Code::ImportConflicts.because(
+            Code::from("import-conflicts").because(
                 "another import is writing to these nodes: repeat the command after its end",
             )
         }
