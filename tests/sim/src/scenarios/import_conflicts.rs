@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use folkmoot_core::ImportLedger;
+use folkmoot_core::execution::testbed::START;
 use folkmoot_core::import_plan::Conflict::{self, Changed, Deleted, Foreign, Newer};
 use folkmoot_core::import_plan::{Extra, Fate, Plan, Survey};
 use folkmoot_core::state::{View as _, is_within};
@@ -133,7 +134,13 @@ impl Cluster {
     }
 
     fn compare(&mut self, node: &CopiedNode) -> Result<Option<Present>, String> {
-        let call = ImportCompare(vec![node.clone()]).into();
+        // As in the command, an unknown life must not hide that of the cluster's node.
+        let life = Some(node.life.unwrap_or_default());
+        let call = ImportCompare(vec![CopiedNode {
+            life,
+            ..node.clone()
+        }])
+        .into();
         let Ok(Outcome::Invoked(reply)) = self.leader.call(&mut self.client, call)? else {
             return Err(format!("cannot compare {}", node.path));
         };
@@ -439,6 +446,9 @@ pub(super) fn the_import_of_an_export_notices_a_deletion() -> Result<(), String>
 /// While it follows changes, the command deletes only the nodes that it has copied itself.
 pub(super) fn only_a_clients_child_is_a_conflict_for_its_parent() -> Result<(), String> {
     let (mut cluster, mut source) = Cluster::with_copy()?;
+    // Each plan here is another run, which recognises its source by a remaining node.
+    source.create("/zk/c");
+    cluster.import(&source, ROOT, &[])?;
     cluster.call(create("/zk/b/y/z", false))?;
     for path in ["/zk/a/x", "/zk/a", "/zk/b/y", "/zk/b"] {
         source.delete(path);
@@ -471,6 +481,7 @@ pub(super) fn an_import_remembers_the_lives_that_its_source_hides() -> Result<()
     let (mut cluster, mut source) = (Cluster::new()?, Source::new(100, 1));
     source.node("/zk/a/x").life = Some(Life::Container);
     source.node("/zk/b/y").life = Some(Life::TimeToLive { millis: 1 << 39 });
+    source.node("/zk/b/y").history.mtime = START.wall;
     cluster.import(&source, ROOT, &[])?;
     source.nodes.values_mut().for_each(|node| node.life = None);
     cluster.import(&source, ROOT, &[])?;
