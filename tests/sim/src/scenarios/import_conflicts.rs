@@ -17,6 +17,8 @@ use folkmoot_proto::import::{
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::zookeeper::{Life, ROOT, Write, WriteOperation};
 use folkmoot_proto::{WallTime, Zxid, split_last};
+use folkmoot_zookeeper::saved::export::{Export, Finding, Route};
+use folkmoot_zookeeper::saved::{Node, Tree};
 
 use super::leader::{Client, Leader, create};
 
@@ -232,6 +234,26 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Checks the paths of one finding in the export of `top`.
+    fn export(
+        &self,
+        top: &str,
+        merged: Option<Tree>,
+        finding: Finding,
+        paths: &str,
+    ) -> Result<(), String> {
+        let mut export = Route::new(top, None)
+            .and_then(|route| Export::new(self.leader.state(), route, merged, WallTime(0)))
+            .map_err(|error| error.to_string())?;
+        let found = export.findings.remove(&finding).unwrap_or_default();
+        match found.join(" ") == paths {
+            true => Ok(()),
+            false => Err(format!(
+                "{finding:?} in {top} has {found:?}, and not {paths:?}"
+            )),
+        }
     }
 
     /// Imports with `--delete --overwrite`, and expects these conflicts. A repetition has nothing to do.
@@ -497,4 +519,46 @@ pub(super) fn an_import_remembers_the_lives_that_its_source_hides() -> Result<()
             "the container is {life:?}, and the losses are {lost:?}"
         )),
     }
+}
+
+pub(super) fn an_export_notices_an_unfinished_import() -> Result<(), String> {
+    let (mut cluster, source) = (Cluster::new()?, Source::new(100, 1));
+    let plan = cluster.plan(&source, ROOT, Fate::Kept)?;
+    cluster.write(&source, &plan, 2)?;
+    cluster.export("/zk/a", None, Finding::Unfinished, "/zk/a")?;
+    cluster.import(&source, "/zk/a", &[])?;
+    cluster.export("/zk/a", None, Finding::Unfinished, "")?;
+    cluster.export(ROOT, None, Finding::Unfinished, ROOT)?;
+
+    // The source of this repetition has the zxid of a finished import.
+    let (mut cluster, source) = Cluster::with_copy()?;
+    cluster.call(delete("/zk/a/x"))?;
+    cluster.export(ROOT, None, Finding::Unfinished, "")?;
+    let plan = cluster.plan(&source, ROOT, Fate::Kept)?;
+    cluster.write(&source, &plan, 1)?;
+    cluster.export(ROOT, None, Finding::Unfinished, ROOT)
+}
+
+pub(super) fn an_export_notices_old_files_and_an_original_elsewhere() -> Result<(), String> {
+    let (cluster, _) = Cluster::with_copy()?;
+    for (zxid, ctime, path, old, other) in [
+        (104, 1, "/a", "", ""),
+        (103, 1, "/a", ROOT, ""),
+        (103, 1, "/f", ROOT, "/f"),
+        (103, 2, "/f", "", ""),
+    ] {
+        let node = Node {
+            czxid: 101,
+            ctime,
+            ..Node::default()
+        };
+        let files = || Tree {
+            zxid,
+            nodes: [(path.to_owned(), node.clone())].into(),
+            ..Tree::default()
+        };
+        cluster.export("/zk/b", Some(files()), Finding::OldFiles, old)?;
+        cluster.export("/zk/a", Some(files()), Finding::OtherPath, other)?;
+    }
+    Ok(())
 }

@@ -10,12 +10,17 @@ use crate::backups::progress;
 use crate::failure::Failure;
 
 const VERSION: &str = "version-2";
+const PARTIAL: &str = "partial";
 /// The bytes between two syncs. One large sync would stall the log of a server on the same disk.
 const WRITE_BYTES: usize = 4 * 1024 * 1024;
 
 pub(super) fn check_empty(directory: &Path) -> Result<(), Failure> {
     match fs::read_dir(directory).map(Iterator::count) {
         Ok(0) => Ok(()),
+        Ok(1) if directory.join(PARTIAL).is_dir() => Err(Failure::configuration(format!(
+            "{} is an unfinished export: unless that is still running, delete it and repeat the command",
+            directory.join(PARTIAL).display()
+        ))),
         Ok(_) => Err(Failure::configuration(format!(
             "{} is not empty: export to a new directory",
             directory.display()
@@ -67,7 +72,7 @@ impl Partial {
             .mode(0o700)
             .recursive(true)
             .create(directory)?;
-        let path = directory.join("partial");
+        let path = directory.join(PARTIAL);
         // This fails if another export is writing here.
         DirBuilder::new().mode(0o700).create(&path)?;
         Ok(Self(path))
@@ -115,6 +120,14 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn the_remains_of_a_killed_export_are_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let _partial = Partial::create(directory.path()).unwrap();
+        let message = check_empty(directory.path()).unwrap_err().message;
+        assert!(message.contains("unfinished export"), "{message}");
+    }
 
     #[tokio::test]
     async fn an_export_is_private_and_whole_or_absent() {

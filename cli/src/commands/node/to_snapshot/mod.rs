@@ -155,10 +155,15 @@ impl Exported<'_> {
         } = self;
         let mut lines = vec![
             format!("exported {} as of zxid {zxid} to {directory}", nodes(self.nodes)),
+            format!("{} becomes {} in ZooKeeper", self.path, self.to),
             format!("ZooKeeper continues at zxid {snapshot_zxid:#x}"),
             "on every ZooKeeper server, move version-2 out of dataDir and dataLogDir, and copy the new one into dataDir".to_owned(),
             "give all servers this same export: ZooKeeper does not notice if two exports differ".to_owned(),
         ];
+        if self.merged_zxid.is_some() {
+            let text = "if ZooKeeper is still running, stop it and export again: its later writes would be lost";
+            lines.push(text.to_owned());
+        }
         let line = |it: &Setting| format!("start ZooKeeper with {} ({})", it.setting, it.reason);
         lines.extend(self.settings.iter().map(line));
         lines

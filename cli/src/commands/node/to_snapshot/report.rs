@@ -130,6 +130,21 @@ impl Report {
 fn describe(finding: Finding) -> (&'static str, Weight, &'static str) {
     use Weight::{Conflict, Loss, Warning};
     match finding {
+        Finding::Unfinished => (
+            "unfinished-import",
+            Loss,
+            "the import of these subtrees has not finished, so nodes can be missing: finish it, or keep ZooKeeper's own data",
+        ),
+        Finding::OldFiles => (
+            "old-files",
+            Loss,
+            "the files of --merge are older than the import of these subtrees: pass those of the last leader",
+        ),
+        Finding::OtherPath => (
+            "other-path",
+            Warning,
+            "ZooKeeper keeps the old original at this path: to replace it, export again with --to",
+        ),
         Finding::Newer => (
             "newer",
             Conflict,

@@ -12,9 +12,9 @@ use folkmoot_proto::zookeeper::{Life, ROOT};
 use folkmoot_proto::{Zxid, split_last};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::apply::is_ahead;
+use super::apply::{is_ahead, records};
 use super::plan::{Conflict, Survey};
-use crate::state::is_within;
+use crate::state::{View, is_within};
 
 /// A fact about a path. Records store its hash, which must therefore never change.
 #[derive(Clone, Copy)]
@@ -31,6 +31,8 @@ pub(super) enum Mark {
     Raised(u32),
     /// The cluster can delete the node by itself.
     Mortal,
+    /// The import has not written all its steps.
+    Unfinished,
     /// The node with this `czxid` is a container, which a running ZooKeeper does not show.
     Container(Zxid),
     /// The node with this `czxid` has a time to live.
@@ -46,6 +48,7 @@ impl Mark {
             Self::List(version) => [4, version.into(), 0],
             Self::Raised(version) => [5, version.into(), 0],
             Self::Mortal => [6, 0, 0],
+            Self::Unfinished => [7, 0, 0],
             Self::Container(czxid) => [16, czxid.0, 0],
             Self::Timed(czxid) => [17, czxid.0, 0],
         };
@@ -98,6 +101,70 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    /// Returns the records of all imports.
+    #[must_use]
+    pub fn read(view: &impl View) -> Self {
+        let mut ledger = Self::default();
+        for (record, written) in records(view) {
+            let marks = view.node(&format!("{}/{MARKS}", record.path()));
+            let marks = marks.and_then(|node| serde_json::from_slice(node.data).ok());
+            ledger.insert(Entry {
+                record,
+                marks: marks.unwrap_or_default(),
+                written,
+                is_same_source: false,
+            });
+        }
+        ledger
+    }
+
+    /// Returns the tops of the parts of a subtree whose last import has not ended.
+    #[must_use]
+    pub fn unfinished<'a>(&'a self, top: &'a str) -> Vec<&'a str> {
+        let (mut later, mut found) = (Vec::new(), Vec::new());
+        for entry in self.entries.iter().filter(|it| it.record.overlaps(top)) {
+            let record = &entry.record;
+            let part = if is_within(top, &record.root) {
+                top
+            } else {
+                record.root.as_str()
+            };
+            // The zxids show a command that follows changes, but not a repetition from the same files.
+            let is_open = record.finished < record.begun || entry.has(Mark::Unfinished, "");
+            if is_open && !later.iter().any(|root: &&str| is_within(part, root)) {
+                found.push(part);
+            }
+            later.push(part);
+        }
+        found
+    }
+
+    /// Returns the tops of the copies that were made from a later state of a source at `zxid`.
+    /// `has_original` returns whether that source has a node with the same creation.
+    pub fn ahead_of(
+        &self,
+        view: &impl View,
+        zxid: Zxid,
+        has_original: impl Fn(History) -> bool,
+    ) -> Vec<&str> {
+        let is_same_source = |entry: &&Entry| {
+            let root = &entry.record.root;
+            let names = view.children(root, None, usize::MAX).into_iter();
+            let mut paths = names
+                .map(|name| format!("{root}/{name}"))
+                .chain([root.clone()]);
+            paths.any(|path| {
+                let history = view.node(&path).map(|node| History::from_stat(&node.stat));
+                history.is_some_and(|it| entry.has(Mark::Witness(it), &path) && has_original(it))
+            })
+        };
+        let ahead = self.entries.iter().filter(|it| zxid < it.record.begun);
+        ahead
+            .filter(is_same_source)
+            .map(|it| it.record.root.as_str())
+            .collect()
+    }
+
     /// Adds the record at the first of these nodes, if it is one. Its marks can follow.
     pub fn add(&mut self, nodes: &[SnapshotNode]) {
         let Some((first, rest)) = nodes.split_first() else {

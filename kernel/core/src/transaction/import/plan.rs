@@ -475,7 +475,13 @@ impl<'a> Planner<'a> {
             Vec::from_iter(marks)
         };
         let [before, after] = std::mem::take(&mut self.plan.marks);
-        let first = join([&self.foreign_marks(), &witnesses, &before, &[]]);
+        let unfinished = survey.is_whole.then(|| Mark::Unfinished.at(""));
+        let first = join([
+            unfinished.as_slice(),
+            &self.foreign_marks(),
+            &witnesses,
+            &before,
+        ]);
         self.foreign.retain(|path| survey.pair(path).is_none());
         for step in self.plan.outline() {
             self.foreign.remove(step.path());

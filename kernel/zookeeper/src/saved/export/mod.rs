@@ -13,9 +13,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::iter::successors;
 
-use folkmoot_core::children_ever;
 use folkmoot_core::state::{View, is_within};
+use folkmoot_core::{ImportLedger, children_ever};
 use folkmoot_mutation::{self as mutation, Mutation};
+use folkmoot_proto::import::History;
 use folkmoot_proto::limits::TTL_MS_MAX;
 use folkmoot_proto::zookeeper::{
     AclEntry, Attributes, CALL_RESULTS, CONFIG, Life, ROOT, check_characters,
@@ -58,6 +59,10 @@ pub enum ExportError {
 /// A difference between the export and one of its sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Finding {
+    /// The import of this subtree was interrupted, or is still running.
+    Unfinished,
+    /// This subtree was imported from a later state of ZooKeeper than the merged one.
+    OldFiles,
     /// ZooKeeper's node has a change that the cluster lacks.
     Newer,
     /// ZooKeeper has an ephemeral node in the subtree.
@@ -76,6 +81,8 @@ pub enum Finding {
     Ephemeral,
     /// ZooKeeper's node is removed, because the cluster lacks it.
     Removed,
+    /// ZooKeeper keeps the original of the subtree at this other path.
+    OtherPath,
 }
 
 /// The top of a subtree in the cluster, and its path in ZooKeeper.
@@ -143,6 +150,7 @@ impl Export {
             nodes: stored(tree.nodes),
             sessions: tree.sessions,
         };
+        export.check_imports(cluster, route, Zxid(tree.zxid.cast_unsigned()));
         let mut subtree = export.read(cluster, route)?;
         export.exported = subtree
             .keys()
@@ -186,6 +194,33 @@ impl Export {
             .entry(finding)
             .or_default()
             .push(path.to_owned());
+    }
+
+    /// Reports what earlier imports show about the subtree, and about ZooKeeper's tree at `zxid`.
+    fn check_imports(&mut self, cluster: &impl View, route: Route<'_>, zxid: Zxid) {
+        let ledger = ImportLedger::read(cluster);
+        let mut originals = BTreeMap::new();
+        for (path, node) in self.nodes.iter().filter(|(_, node)| node.czxid != 0) {
+            let creation = (node.czxid.cast_unsigned(), node.ctime.cast_unsigned());
+            // The nodes of one transaction share their creation.
+            if path == route.to || !originals.contains_key(&creation) {
+                originals.insert(creation, path.as_str());
+            }
+        }
+        let original = |it: History| originals.get(&(it.czxid.0, it.ctime.0)).copied();
+        let ahead = ledger.ahead_of(cluster, zxid, |it| original(it).is_some());
+        let top = cluster
+            .node(route.from)
+            .and_then(|node| original(History::from_stat(&node.stat)));
+        if let Some(path) = top.filter(|path| *path != route.to).map(str::to_owned) {
+            self.report(Finding::OtherPath, &path);
+        }
+        for path in ahead {
+            self.report(Finding::OldFiles, path);
+        }
+        for path in ledger.unfinished(route.from) {
+            self.report(Finding::Unfinished, path);
+        }
     }
 
     /// Returns the nodes of the cluster that ZooKeeper can have.
