@@ -294,3 +294,18 @@ fn following_ends_at_a_node_that_a_client_has_changed() {
     import.end().failed(1, "import-conflicts", "\n  /app");
     assert_eq!(cli.ask(&["get", "/zk/app"])["data"], "here");
 }
+
+#[test]
+fn following_deletes_nothing_after_a_client_has_set_another_node() {
+    let ((source, sources), (cluster, _)) = (start(1, ""), start(1, ""));
+    let (mut client, cli) = (session(&sources[0]), cluster.cli());
+    for path in ["/app", "/app/a", "/app/b"] {
+        client.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    let import = cli.start(&["import", "--from-zookeeper", &sources[0]]);
+    import.note("the copy", |line| line.contains("following changes"));
+    cli.run_ok(&["set", "/zk/app/a", "here"]);
+    source.cli().run_ok(&["delete", "/zk/app/b"]);
+    import.end().failed(1, "import-conflicts", "\n  /app/a");
+    assert_eq!(cli.children("/zk/app"), ["a", "b"]);
+}

@@ -20,10 +20,14 @@ mod writer;
 use std::collections::BTreeSet;
 use std::pin::{Pin, pin};
 
-use folkmoot_client::{ClientConfig, Session};
+use folkmoot_client::{ClientConfig, Session, Watch, WatchOptions};
 use folkmoot_core::import_plan::{Fate, Plan};
+use folkmoot_core::state::is_within;
+use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::split_last;
+use futures_util::FutureExt as _;
 use serde::Serialize;
+use tokio::task::unconstrained;
 
 use self::changes::Changes;
 use self::check::{Checked, LeftOut, OWN, QUOTA, add_own_node, check, is_reserved};
@@ -397,15 +401,59 @@ impl Copier<'_> {
         } = self.copy_all(self.earlier.clone(), false).await?.0;
         let nodes = checked.count();
         drop(checked);
+        let mut watch = self.watch_copy().await?;
         *has_copied = true;
         note(format!(
             "copied {nodes} nodes: following changes until Ctrl-C"
         ));
         loop {
-            let paths = live.changes().await?;
-            let tree = live.read_some(&paths).await?;
+            let mut paths = BTreeSet::from_iter(live.changes().await?);
+            // A conflict at any node shows that the application has moved.
+            if let Some(events) = &mut watch {
+                match self.set_since(events).await? {
+                    Some(set) => paths.extend(set),
+                    None => {
+                        watch = self.watch_copy().await?;
+                        paths.extend(
+                            self.copied
+                                .iter()
+                                .filter(|path| !is_within(path, OWN))
+                                .cloned(),
+                        );
+                    }
+                }
+            }
+            let mut tree = live.read_some(&Vec::from_iter(paths)).await?;
+            tree.see(self.earlier.zxid);
             self.copy_changes(tree, &target, &mut left_out).await?;
         }
+    }
+
+    /// Watches for writes to the copy, unless the options accept conflicts.
+    async fn watch_copy(&self) -> Result<Option<Watch>, Failure> {
+        if self.options.load.overwrite {
+            return Ok(None);
+        }
+        let all = WatchOptions::recursive(&self.options.root());
+        Ok(Some(self.session.watch(all).await?))
+    }
+
+    /// Returns the copies whose values anybody has set since the last call, or `None` if events are lost.
+    async fn set_since(&self, watch: &mut Watch) -> Result<Option<Vec<String>>, Failure> {
+        self.session.sync().await?;
+        let mut paths = Vec::new();
+        while let Some(event) = unconstrained(watch.next()).now_or_never() {
+            let Some(Ok(transaction)) = event else {
+                return Ok(None);
+            };
+            let set = transaction
+                .changes
+                .into_iter()
+                .filter(|it| it.kind == ChangeKind::Set);
+            paths.extend(set.map(|it| it.path));
+        }
+        paths.retain(|path| self.copied.contains(path) && !is_within(path, OWN));
+        Ok(Some(paths))
     }
 
     async fn copy_changes(
@@ -423,7 +471,9 @@ impl Copier<'_> {
         for node in &tree.nodes {
             left_out.remove(&node.path);
         }
-        let last = tree.last();
+        let mut last = tree.last();
+        // A few nodes do not show the end of the source's history.
+        "the command has stopped following changes".clone_into(&mut last.text);
         let mut checked = check(tree, target, left_out)?;
         // The last pass fails if the cause still exists then.
         checked.findings.warn_of_loss();
