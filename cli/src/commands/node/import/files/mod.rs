@@ -140,6 +140,13 @@ fn read_listed(
     let missing = files.missing_changes(directory, end, tree.zxid);
     let missing = missing.filter(|_| !files.is_unchanged_export(log_directory, latest));
     findings.extend(missing.clone().map(|text| (Kind::MissingLogs, text)));
+    if log_directory.is_some_and(|logs| inner(logs) != inner(directory)) && directory.is_dir() {
+        findings.extend(
+            files
+                .ignored_log(directory)?
+                .map(|text| (Kind::MissingLogs, text)),
+        );
+    }
     let pid = inner(directory).with_file_name("zookeeper_server.pid");
     if pid.exists() {
         findings.push((Kind::Running, format!("{} exists", pid.display())));
@@ -242,6 +249,28 @@ impl Files {
             return Err(wrong(directory, problem));
         }
         Ok(files)
+    }
+
+    /// Returns the evidence that the snapshots have other logs beside them than those that were read.
+    /// Earlier ones can be from before ZooKeeper had a `dataLogDir`.
+    fn ignored_log(&self, directory: &Path) -> Result<Option<String>, Failure> {
+        // This includes the checksum, the session and the time of the first transaction.
+        let head = |log: &Saved| {
+            let mut bytes = [0; 56];
+            File::open(&log.path).ok()?.read_exact(&mut bytes).ok()?;
+            Some(bytes)
+        };
+        let is_ignored = |own: &Saved| {
+            self.logs.first().is_none_or(|log| log.zxid <= own.zxid)
+                && !self
+                    .logs
+                    .iter()
+                    .any(|log| log.zxid == own.zxid && head(log) == head(own))
+        };
+        let ignored = list(directory, "log")?.into_iter().find(is_ignored);
+        Ok(ignored.map(|log| format!(
+"{}: the directory of the logs lacks this one, and can be another server's: check --data-log-dir",
+log.path.display())))
     }
 
     /// Returns whether the logs need no snapshot. ZooKeeper 3.4 writes none at its first start.

@@ -303,3 +303,13 @@ fn a_log_that_is_still_being_copied_is_a_loss() {
     grow(0, 0);
     assert!(!read(data.path(), None, &mut grow).unwrap().1.is_whole());
 }
+
+#[test]
+fn other_logs_than_those_beside_the_snapshots_are_a_loss() {
+    let data = copy("3.9.5", &["snapshot.68", "log.1", "log.69"]);
+    let logs = copy("3.9.5", &["log.33", "log.69"]);
+    let said = || listed(data.path(), Some(logs.path())).1;
+    assert_eq!(said(), "");
+    edit(&data, "log.69", |bytes| bytes[30] ^= 1);
+    assert!(said().starts_with("MissingLogs "), "{}", said());
+}
