@@ -94,30 +94,67 @@ fn files_move_to_other_paths() {
     );
 }
 
-/// Returns an address that leads one client to `server`, and sets `path` before its second `sync`.
-fn write_after_the_read(server: &str, path: &'static str) -> String {
+/// Returns an address that leads one client to `server`, and calls `before` with each request.
+fn proxy(server: &str, mut before: impl FnMut(&[u8]) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (mut writer, mut server) = (session(server), TcpStream::connect(server).unwrap());
+    let mut server = TcpStream::connect(server).unwrap();
     std::thread::spawn(move || {
         let (mut client, _) = listener.accept().unwrap();
         let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
         std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let (mut size, mut syncs) = ([0; 4], 0);
+        let mut size = [0; 4];
         while client.read_exact(&mut size).is_ok() {
             let mut frame = vec![0; u32::from_be_bytes(size) as usize];
             client.read_exact(&mut frame).unwrap();
-            let is_sync = frame[4..8] == wire::SYNC.to_be_bytes();
-            syncs += u32::from(is_sync);
-            if is_sync && syncs == 2 {
-                writer
-                    .ask(wire::SET_DATA, body().text(path).text("late").int(-1))
-                    .unwrap();
-            }
+            before(&frame);
             server.write_all(&[&size[..], &frame].concat()).unwrap();
         }
     });
     address
+}
+
+/// Returns a proxy that sets `path` before its client's second `sync`.
+fn write_after_the_read(server: &str, path: &'static str) -> String {
+    let (mut writer, mut syncs) = (session(server), 0);
+    proxy(server, move |frame| {
+        let is_sync = frame[4..8] == wire::SYNC.to_be_bytes();
+        syncs += u32::from(is_sync);
+        if is_sync && syncs == 2 {
+            writer
+                .ask(wire::SET_DATA, body().text(path).text("late").int(-1))
+                .unwrap();
+        }
+    })
+}
+
+#[test]
+fn a_node_that_is_created_again_during_its_read_gets_its_own_list() {
+    let ((_source, sources), (cluster, copies)) = (start(1, ""), start(1, ""));
+    let (mut source, mut requests) = (session(&sources[0]), 0);
+    for path in ["/app", "/app/a"] {
+        source.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    let from = proxy(&sources[0], move |frame| {
+        let is_named = frame.windows(6).any(|bytes| bytes == b"/app/a");
+        requests += u32::from(is_named);
+        if is_named && requests == 2 {
+            let node = || body().text("/app/a").int(-1);
+            source.ask(wire::DELETE, node()).unwrap();
+            source
+                .ask(wire::CREATE, node().acl("ip", "127.0.0.0/8").int(0))
+                .unwrap();
+        }
+    });
+    cluster.cli().run_ok(&[
+        "import",
+        "--once",
+        "--accept-loss",
+        "--from-zookeeper",
+        &from,
+    ]);
+    let list = |server: &str| session(server).ask(wire::GET_ACL, body().text("/app/a"));
+    assert_eq!(list(&copies[0]).unwrap(), list(&sources[0]).unwrap());
 }
 
 #[test]

@@ -29,6 +29,8 @@ const READ_BYTES: usize = 512;
 const NAME_BYTES: usize = 256;
 /// Up to this size, a value in a `multiRead` is a cheaper way to a stat than a request of its own.
 const SMALL_BYTES_MAX: usize = 2048;
+/// The reads of a node that is created again during each of them.
+const READS_MAX: u32 = 8;
 const DEFAULT_PORT: u16 = 2181;
 
 pub(super) struct Live {
@@ -257,6 +259,26 @@ impl Live {
         tree: &mut Tree,
         mut below: Option<&mut Vec<String>>,
     ) -> Result<(), Failure> {
+        let mut torn = self.read_once(paths, tree, &mut below).await?;
+        for _ in 1..READS_MAX {
+            if torn.is_empty() {
+                break;
+            }
+            torn = self.read_once(&torn, tree, &mut below).await?;
+        }
+        // Each was missing at some moment, and its return is a change like any other.
+        tree.gone.append(&mut torn);
+        Ok(())
+    }
+
+    /// Returns the nodes that it has left out, because they were created again after their list was read.
+    async fn read_once(
+        &mut self,
+        paths: &[String],
+        tree: &mut Tree,
+        below: &mut Option<&mut Vec<String>>,
+    ) -> Result<Vec<String>, Failure> {
+        let mut torn = Vec::new();
         let wholes: Vec<String> = paths.iter().map(|path| self.scope.source(path)).collect();
         let begun = self.read_lists(paths, &wholes, tree).await?;
         let descends = below.is_some();
@@ -288,7 +310,11 @@ impl Live {
                 tree.ephemeral.push(node.path.to_owned());
                 continue;
             }
-            if let Some(below) = &mut below {
+            if stat.history.czxid != node.stat.history.czxid {
+                torn.push(node.path.to_owned());
+                continue;
+            }
+            if let Some(below) = below {
                 let parent = node.whole.trim_end_matches('/');
                 let children = names.iter().map(|name| [parent, "/", name].concat());
                 below.extend(children.filter_map(|child| self.scope.target(&child)));
@@ -303,7 +329,7 @@ impl Live {
                 next_child: Some(next_child(stat.history.cversion, stat.children)),
             });
         }
-        Ok(())
+        Ok(torn)
     }
 
     /// Reads the access control lists, and returns the nodes that belong to no session.
