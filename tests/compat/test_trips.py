@@ -113,6 +113,7 @@ def test_subtree(seed: int, tmp_path: Path) -> None:
             staying.check_removal()
             tree.move(address, "/app")
             tree.change()
+            tree.end_session()
         with ensemble(second, merged) as [address]:
             staying.check_same(address)
             tree.check_same(address)

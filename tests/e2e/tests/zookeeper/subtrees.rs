@@ -82,7 +82,11 @@ fn files_move_to_other_paths() {
             "--to",
             to,
         ];
-        cli.run_ok(&[&import[..], &["--delete"]].concat());
+        // The files have ephemeral nodes.
+        cli.run_ok(&[&import[..], &["--dry-run"]].concat());
+        cli.run(&import)
+            .failed(1, "import-loses", "can still write");
+        cli.run_ok(&[&import[..], &["--delete", "--accept-loss"]].concat());
         cli.run_ok(&[&import[..], &["--verify"]].concat());
     }
     cli.run_ok(&["stat", "/zk/new/place/n2/n2"]);

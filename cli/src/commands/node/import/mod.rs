@@ -101,9 +101,15 @@ pub(crate) async fn run(
             return copier.verify(tree, last, out).await;
         }
         let marks = options.checks_again(&tree).then(|| Marks::from(&tree));
-        if live.is_some() && options.subtree.is_some() && !tree.ephemeral.is_empty() {
+        if options.subtree.is_some() && !tree.ephemeral.is_empty() {
             let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
-            tree.findings.push((Kind::StillRunning, count));
+            // A dry run comes before the application stops.
+            let kind = if options.load.dry_run {
+                Kind::Running
+            } else {
+                Kind::StillRunning
+            };
+            tree.findings.push((kind, count));
         }
         let (Pass { mut checked, .. }, changes) = copier.copy_all(tree, true).await?;
         if let Some(marks) = marks {

@@ -118,7 +118,11 @@ impl Import {
         mut earlier: Tree,
     ) -> Result<Tree, Failure> {
         if self.from_zookeeper.is_none() {
-            return self.read_files();
+            let tree = self.read_files()?;
+            if tree.servers.len() > 1 {
+                tree.servers.iter().for_each(|server| note(server.line()));
+            }
+            return Ok(tree);
         }
         let read = async |live: &mut Live| live.read_all(std::mem::take(&mut earlier)).await;
         self.ask(live, read).await
@@ -158,9 +162,6 @@ impl Import {
                 )
             });
         })?;
-        if servers.len() > 1 {
-            servers.iter().for_each(|server| note(server.line()));
-        }
         let mut tree = Tree::cut(tree, &self.scope())?;
         (tree.findings, tree.servers) = (report.findings, servers);
         if report.has_changed {

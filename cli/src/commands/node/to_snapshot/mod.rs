@@ -154,7 +154,7 @@ impl Exported<'_> {
             ..
         } = self;
         let mut lines = vec![
-            format!("exported {} as of zxid {zxid} to {directory}", nodes(self.nodes)),
+            format!("exported {} as of zxid {:#x} to {directory}", nodes(self.nodes), zxid.0),
             format!("{} becomes {} in ZooKeeper", self.path, self.to),
             format!("ZooKeeper continues at zxid {snapshot_zxid:#x}"),
             "on every ZooKeeper server, move version-2 out of dataDir and dataLogDir, and copy the new one into dataDir".to_owned(),
