@@ -92,8 +92,6 @@ const (
 	ErrMemoryFull Code = "memory-full"
 	// A quota is used up: delete something, or raise it.
 	ErrQuotaExceeded Code = "quota-exceeded"
-	// A server met a bug, and the request had no effect: report it.
-	ErrInternalError Code = "internal-error"
 	// Too many listings and snapshots are open, in total or for the team: try later.
 	ErrTooManyViews Code = "too-many-views"
 	// Too many reads are waiting, in total or for the team: try later.
@@ -158,12 +156,6 @@ const (
 	ErrNotHeld Code = "not-held"
 	// The node has no session: delete it instead.
 	ErrNotAGrant Code = "not-a-grant"
-	// The component does not have this name: see `folkmoot plugin list`.
-	ErrUnknownName Code = "unknown-name"
-	// The cluster has just replaced another one, whose leases can still run: try again after the time in the message.
-	ErrFormerLeases Code = "former-leases"
-	// The event was delivered or skipped meanwhile: see `folkmoot cluster status`.
-	ErrUnknownEvent Code = "unknown-event"
 	// The session is not open: see `session list`.
 	ErrUnknownSession Code = "unknown-session"
 	// Grants and ephemeral nodes need a session: open one for the HTTP request.
@@ -194,7 +186,7 @@ const (
 	ErrZookeeper Code = "zookeeper"
 	// The connection to ZooKeeper was lost: import again.
 	ErrZookeeperDisconnected Code = "zookeeper-disconnected"
-	// The import cannot keep everything: see the list.
+	// The import or export cannot keep everything: see the list.
 	ErrImportLoses Code = "import-loses"
 	// The copy differs from ZooKeeper: import again.
 	ErrTreesDiffer Code = "trees-differ"
@@ -248,8 +240,6 @@ const (
 	ErrBackupFailed Code = "backup-failed"
 	// Lines or files of the audit log are missing or changed: read the report.
 	ErrAuditFlawed Code = "audit-flawed"
-	// The audit log does not show the document at that point: see the message.
-	ErrNotAudited Code = "not-audited"
 	// Another process uses the port: stop it.
 	ErrPortTaken Code = "port-taken"
 	// Another process uses the data directory: stop it.
@@ -280,6 +270,18 @@ const (
 	ErrCopiedData Code = "copied-data"
 	// The server stopped by itself: see the message.
 	ErrServerEnded Code = "server-ended"
+	// A server met a bug, and the request had no effect: report it.
+	ErrInternalError Code = "internal-error"
+	// The component does not have this name: see `folkmoot plugin list`.
+	ErrUnknownName Code = "unknown-name"
+	// The cluster has just replaced another one, whose leases can still run: try again after the time in the message.
+	ErrFormerLeases Code = "former-leases"
+	// The event was delivered or skipped meanwhile: see `folkmoot cluster status`.
+	ErrUnknownEvent Code = "unknown-event"
+	// The import would undo changes in the cluster: see the list.
+	ErrImportConflicts Code = "import-conflicts"
+	// The audit log does not show the document at that point: see the message.
+	ErrNotAudited Code = "not-audited"
 	// The request is malformed: correct it.
 	ErrBadRequest Code = "bad-request"
 	// The credential is missing, invalid or revoked: send a valid one.
