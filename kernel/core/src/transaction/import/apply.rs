@@ -277,6 +277,11 @@ fn check_seen(path: &str, here: &Present, seen: Seen) -> Result<(), Refusal> {
     if here.seen() == seen || mutation::is_on(Mutation::ImportTrustsItsCheck) {
         return Ok(());
     }
+    if here.history.version == seen.version {
+        // The node was created again, or has another access control list.
+        let path = path.to_owned();
+        return Err(Refusal::NodeExists { path });
+    }
     Err(Refusal::BadVersion {
         path: path.to_owned(),
         expected: seen.version.into(),
