@@ -13,6 +13,7 @@
 mod config;
 mod notes;
 mod operation;
+mod ranges;
 mod record;
 mod update;
 
@@ -24,6 +25,10 @@ pub use self::config::{
 };
 pub use self::notes::{Declined, Waiting, declined_path, waiting_path};
 pub use self::operation::{MapOperation, PartitionChange, PartitionLoad, PartitionReport};
+pub use self::ranges::{
+    HotKey, KeySample, Merging, Origin, RangeLimits, RangeSamples, SAMPLES_MAX, SPLIT_POINTS_MAX,
+    hot_keys_path, merging_path, origins_path, range_limits_path,
+};
 pub use self::record::{
     Assignment, Breaker, Bucket, MapLedger, MapRecord, Move, MovePhase, MoveReason, Owner,
     PartitionRecord, Permit, Replica,
