@@ -1,5 +1,6 @@
 //! Partition maps, for operators who create, inspect and change them.
 
+mod ranges;
 mod view;
 
 use std::time::Duration;

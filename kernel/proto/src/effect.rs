@@ -210,7 +210,7 @@ pub enum Effect {
         partition: PartitionId,
         assignment: Box<Assignment>,
     },
-    /// Replaces a partition by two new ones. The map's layout becomes the transaction's zxid (rule
+    /// Replaces a partition by its parts. The map's layout becomes the transaction's zxid (rule
     /// R39).
     SplitPartition {
         map: MapId,
@@ -297,6 +297,14 @@ pub enum Effect {
     /// Since feature level 3.
     ExplainRefusal {
         refused: Box<Refused>,
+    },
+    /// Replaces neighbouring ranges by one, which gets the map's next id. The map's layout becomes the
+    /// transaction's zxid (rule R66). Since feature level 3.
+    MergePartitions {
+        map: MapId,
+        /// In the order of their hashes.
+        partitions: Vec<PartitionId>,
+        whole: Box<PartitionRecord>,
     },
 }
 
@@ -436,6 +444,7 @@ crate::compact_enum!(Effect {
     46 = RemovePartitions { map, partitions },
     47 = ExplainMoves { reason, partitions },
     48 = ExplainRefusal { refused },
+    49 = MergePartitions { map, partitions, whole },
 });
 
 crate::compact_enum!(MountEvent {

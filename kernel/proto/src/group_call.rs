@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Zxid;
 use crate::group::GroupConfig;
-use crate::partition::PartitionId;
+use crate::partition::{PartitionId, RangeLimits};
 
 /// A named partition for a map that exists.
 #[derive(
@@ -130,6 +130,63 @@ pub struct CordonMember {
 #[serde(deny_unknown_fields)]
 pub struct RemoveGroup {
     pub group: String,
+}
+
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct LimitRanges {
+    pub group: String,
+    /// `None` ends the policy's splits and merges.
+    pub limits: Option<RangeLimits>,
+}
+
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct SplitRange {
+    pub group: String,
+    pub partition: PartitionId,
+    /// The first hash of each part but the first, in ascending order.
+    pub points: Vec<u64>,
+}
+
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct MergeRanges {
+    pub group: String,
+    /// The range that moves.
+    pub partition: PartitionId,
+    /// Its neighbour, whose replicas stay.
+    pub into: PartitionId,
 }
 
 /// A member's reports that it cannot keep replicas as they are. Only its own session can send them.

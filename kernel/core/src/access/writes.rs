@@ -347,6 +347,9 @@ impl<V: View> Writer<'_, V> {
                 manage(Target::Group(group))
             }
             KernelOperation::RemoveGroup(RemoveGroup { group }) => manage(Target::Group(group)),
+            KernelOperation::LimitRanges(call) => manage(Target::Group(&call.group)),
+            KernelOperation::SplitRange(call) => manage(Target::Group(&call.group)),
+            KernelOperation::MergeRanges(call) => manage(Target::Group(&call.group)),
             KernelOperation::CordonMember(cordon) => manage(Target::Group(&cordon.group)),
             KernelOperation::DeclinePartitions(call) => {
                 self.needs(Right::Write, Target::Group(&call.group))

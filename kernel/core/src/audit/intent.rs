@@ -129,6 +129,9 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
             let operation = if it.cordoned { "cordon" } else { "uncordon" };
             set(operation, &it.member, Some(&group_target(&it.group)))
         }
+        KernelOperation::LimitRanges(it) => set(call, "", Some(&group_target(&it.group))),
+        KernelOperation::SplitRange(it) => set(call, "", Some(&group_target(&it.group))),
+        KernelOperation::MergeRanges(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::RemoveGroup(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::ConfigureGroup(configure) => {
             set(call, "", Some(&group_target(&configure.group)))

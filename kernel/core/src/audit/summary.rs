@@ -140,6 +140,7 @@ const fn map_of(effect: &Effect) -> Option<MapId> {
         | Effect::Assign { map, .. }
         | Effect::AddPartitions { map, .. }
         | Effect::RemovePartitions { map, .. }
+        | Effect::MergePartitions { map, .. }
         | Effect::SplitPartition { map, .. } => Some(map),
         _ => None,
     }

@@ -241,6 +241,7 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
         | Effect::RemoveMap { map }
         | Effect::AddPartitions { map, .. }
         | Effect::RemovePartitions { map, .. }
+        | Effect::MergePartitions { map, .. }
         | Effect::SplitPartition { map, .. } => Notice::MapChanged { map },
         _ => return None,
     })

@@ -456,6 +456,9 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::PutLedger { ledger, .. } => compact_bytes(ledger),
         Effect::PutPartition { record, .. } => compact_bytes(record),
         Effect::Assign { assignment, .. } => compact_bytes(assignment),
+        Effect::MergePartitions {
+            partitions, whole, ..
+        } => compact_bytes(partitions) + compact_bytes(whole),
         Effect::SplitPartition { parts, .. } => compact_bytes(parts),
         Effect::AddPartitions { partitions, .. } => compact_bytes(partitions),
         Effect::RemovePartitions { partitions, .. } => compact_bytes(partitions),

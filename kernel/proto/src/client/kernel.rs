@@ -3,7 +3,8 @@
 use super::Operation;
 use crate::Zxid;
 use crate::group_call::{
-    AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions, RemoveGroup,
+    AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions, LimitRanges,
+    MergeRanges, RemoveGroup, SplitRange,
 };
 use crate::import::{Apply, CopiedNode, ITEMS_MAX};
 use crate::reply::Refusal;
@@ -55,6 +56,12 @@ pub enum KernelOperation {
     RemoveGroup(RemoveGroup),
     /// Replaces `ImportCopy` and `ImportRemove`. Since feature level 3.
     ImportApply(Box<Apply>),
+    /// Replies with `null`. Since feature level 3, like the next two.
+    LimitRanges(LimitRanges),
+    /// Replies with the new [`Partitions`](crate::group_call::Partitions).
+    SplitRange(SplitRange),
+    /// Replies with `null` when the merge has begun.
+    MergeRanges(MergeRanges),
 }
 
 impl KernelOperation {
@@ -98,6 +105,8 @@ impl KernelOperation {
             Self::Revoke(_) | Self::Expire(_) | Self::RemoveName(_) => call(),
             Self::ConfigureGroup(_) | Self::ImportAdvance(_) | Self::SkipEvent(_) => call(),
             Self::DeclinePartitions(_) | Self::CordonMember(_) | Self::RemoveGroup(_) => call(),
+            Self::LimitRanges(_) | Self::MergeRanges(_) => call(),
+            Self::SplitRange(split) => call() + size_of_val(&*split.points),
             Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),
             Self::DropPartitions(drop) => call() + text * drop.names.len(),
             Self::ImportRemove(paths) => paths.iter().map(|path| text + path.len()).sum(),

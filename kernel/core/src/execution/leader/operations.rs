@@ -128,7 +128,10 @@ fn kernel_operation(
         KernelOperation::ImportCopy(nodes) => import::copy_nodes(draft, nodes),
         KernelOperation::ImportRemove(paths) => import::remove_nodes(draft, &paths),
         KernelOperation::ImportCompare(nodes) => import::compare(draft, &nodes),
-        KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
+        KernelOperation::LimitRanges(_)
+        | KernelOperation::SplitRange(_)
+        | KernelOperation::MergeRanges(_)
+        | KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
         KernelOperation::Malformed { operation, payload } => {
             Err(malformed_call(&operation, &payload).into())
         }

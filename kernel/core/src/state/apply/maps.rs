@@ -245,6 +245,59 @@ pub(super) fn split<S: Store>(
     Ok(())
 }
 
+pub(super) fn merge<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    (map, partitions): (MapId, &[PartitionId]),
+    whole: &PartitionRecord,
+) -> Result<(), ApplyError> {
+    let part = |id: &PartitionId| expect_partition(store, map, *id).cloned();
+    let parts: Vec<_> = partitions.iter().map(part).collect::<Result<_, _>>()?;
+    check(
+        covers(&whole.key, &parts),
+        "the parts do not cover the merged range",
+    )?;
+    let is_fresh = whole.created == stamp.zxid && whole.changed == stamp.zxid;
+    check(
+        is_fresh,
+        "the zxids of the merged range are not the transaction's",
+    )?;
+    check_merged(stamp.zxid, &parts, &whole.assignment)?;
+    let mut record = expect(store, map)?.clone();
+    let id = record.next_partition;
+    record.next_partition = PartitionId(id.0.checked_add(1).ok_or(refused("no id is left"))?);
+    record.partitions += 1;
+    for &partition in partitions {
+        record.partitions -= 1;
+        write(store, Key::Partition(map, partition), None);
+    }
+    (record.layout, record.changed) = (stamp.zxid, stamp.zxid);
+    put_partition(store, map, id, whole.clone());
+    put_map(store, map, record);
+    Ok(())
+}
+
+/// A merge gives no key to another process, and makes no replica ready (rule R66).
+fn check_merged(
+    zxid: Zxid,
+    parts: &[PartitionRecord],
+    whole: &Assignment,
+) -> Result<(), ApplyError> {
+    check_assignment(zxid, &Assignment::default(), whole)?;
+    let process = |it: &Assignment| it.owner.map(|owner| (owner.member, owner.incarnation));
+    for part in parts.iter().map(|part| &part.assignment) {
+        check(
+            part.movement.is_none(),
+            "a moving partition cannot be merged",
+        )?;
+        let is_same = part.owner.is_some() && process(part) == process(whole);
+        check(is_same, "merged ranges need the same owner")?;
+        let has_all = whole.replicas.iter().all(|it| part.replicas.contains(it));
+        check(has_all, "merged ranges need the same replicas")?;
+    }
+    Ok(())
+}
+
 pub(super) fn add<S: Store>(
     store: &mut S,
     stamp: Stamp,

@@ -184,6 +184,11 @@ fn apply_strictly<S: Store>(
             partition,
             parts,
         } => maps::split(store, stamp, (*map, *partition), parts),
+        Effect::MergePartitions {
+            map,
+            partitions,
+            whole,
+        } => maps::merge(store, stamp, (*map, partitions), whole),
         Effect::AddPartitions { map, partitions } => maps::add(store, stamp, *map, partitions),
         Effect::RemovePartitions { map, partitions } => {
             maps::remove_named(store, stamp, *map, partitions)
