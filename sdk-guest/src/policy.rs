@@ -42,6 +42,23 @@ impl PolicyDescription {
         self
     }
 
+    /// Requires all that a rebalancer needs to split and merge: loads, ranges, samples and limits.
+    #[must_use]
+    pub fn needs_ranges(mut self) -> Self {
+        self.needs.extend([
+            "partitions.load",
+            "partitions.load-age",
+            "partitions.first",
+            "partitions.last",
+            "partitions.created",
+            "partitions.merging",
+            "request.partitions-min",
+            "request.partitions-max",
+            "samples.hash",
+        ]);
+        self
+    }
+
     /// Sets the JSON Schema of the configuration.
     #[must_use]
     pub fn configured_by(mut self, schema: Value) -> Self {

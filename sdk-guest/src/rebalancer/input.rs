@@ -1,12 +1,14 @@
 //! The input of a rebalancer: members, partitions, and the reason for the request.
 
 mod details;
+mod ranges;
 mod tables;
 
 use core::ops::Deref;
 use std::collections::BTreeSet;
 
 pub use self::details::{MemberDetails, PartitionDetails};
+pub use self::ranges::{HashRange, RangeLimits, Sample};
 use super::rows::{Each, MemberRow, PartitionRow, Row, ZoneRow};
 
 /// The number of dimensions in which weights and capacities are given, such as memory and requests.
@@ -297,6 +299,7 @@ pub struct Input {
     /// The policy's own lists of allowed members, and the list of each partition that has one.
     restrictions: Vec<Vec<MemberRow>>,
     restriction_of: Vec<Option<u32>>,
+    range_limits: Option<RangeLimits>,
     /// The reason and the conditions of this request.
     pub request: Request,
 }
@@ -313,6 +316,7 @@ impl Input {
             partition_details: Each::filled(partitions.len(), PartitionDetails::default()),
             restrictions: Vec::new(),
             restriction_of: Vec::new(),
+            range_limits: None,
             members: Each::of(members),
             zones,
             zone_count,

@@ -46,10 +46,11 @@ mod rows;
 pub use draft::{Draft, Held};
 pub use hash::mix;
 pub use input::{
-    DIMENSIONS, Input, Intent, Liveness, Load, Member, MemberDetails, Mode, Move, MoveState,
-    Partition, PartitionDetails, PartitionSpec, Replica, Request, Role, WEIGHT_MAX, Weights,
+    DIMENSIONS, HashRange, Input, Intent, Liveness, Load, Member, MemberDetails, Mode, Move,
+    MoveState, Partition, PartitionDetails, PartitionSpec, RangeLimits, Replica, Request, Role,
+    Sample, WEIGHT_MAX, Weights,
 };
-pub use plan::{Assignment, Plan, Score, Unplaced};
+pub use plan::{Assignment, HotKey, Merge, Plan, SPLIT_POINTS_MAX, Score, Split, Unplaced};
 pub use rows::{Each, MemberRow, PartitionRow, Row, ZoneRow};
 
 use crate::policy::{PolicyDescription, no_configuration};

@@ -1,7 +1,10 @@
 //! The output of a rebalancer.
 
+mod ranges;
+
 use std::borrow::Cow;
 
+pub use self::ranges::{HotKey, Merge, SPLIT_POINTS_MAX, Split};
 use super::input::Input;
 use super::rows::{MemberRow, PartitionRow, Row};
 use crate::table::{Table, TableError, table};
@@ -21,6 +24,9 @@ pub struct Plan {
     reasons: Vec<Cow<'static, str>>,
     unplaced: Vec<(PartitionRow, u32, u32)>,
     scores: Vec<Score>,
+    splits: Vec<(PartitionRow, Vec<u64>, u32)>,
+    merges: Vec<(PartitionRow, PartitionRow, u32)>,
+    hot_keys: Option<Vec<(u64, f64, u32)>>,
     /// The time after which the policy wants to be called again even if nothing changes, in
     /// milliseconds. The kernel limits it to between 1 s and 10 min.
     pub again_ms: Option<u64>,
@@ -141,12 +147,14 @@ impl Plan {
     /// Returns whether the plan changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.partitions.is_empty()
+        self.partitions.is_empty() && self.splits.is_empty() && self.merges.is_empty()
     }
 
-    /// Converts the plan to the tables `assign`, `unplaced`, `reasons`, `scores` and `again`.
+    /// Converts the plan to the tables `assign`, `unplaced`, `reasons` and `scores`, and as
+    /// needed `again`, `split`, `merge` and `hot`.
     #[must_use]
     pub fn into_tables(self) -> Vec<Table> {
+        let ranges = self.range_tables();
         let mut offsets = vec![0];
         offsets.extend(self.ends);
         let rows = |rows: Vec<PartitionRow>| rows.into_iter().map(|row| row.0).collect::<Vec<_>>();
@@ -173,6 +181,7 @@ impl Plan {
         if let Some(after) = self.again_ms {
             tables.push(Table::new("again", 1).with("after", vec![after]));
         }
+        tables.extend(ranges);
         tables
     }
 
@@ -209,6 +218,7 @@ impl Plan {
         if let Ok(again) = table(tables, "again") {
             plan.again_ms = again.column::<u64>("after")?.first().copied();
         }
+        plan.read_ranges(tables, input)?;
         Ok(plan)
     }
 

@@ -26,6 +26,14 @@ pub struct PartitionDetails {
     pub name: String,
     /// The time at which it got its owner, in milliseconds on the log clock; 0 if it never had one.
     pub since_ms: u64,
+    /// As in [`Input::range`].
+    pub range: Option<HashRange>,
+    /// As in [`Input::samples`].
+    pub samples: Vec<Sample>,
+    /// The time of the split or merge that has created it, on the same clock; otherwise 0.
+    pub created_ms: u64,
+    /// Whether it waits for a merge.
+    pub merging: bool,
 }
 
 impl Input {

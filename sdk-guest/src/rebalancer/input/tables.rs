@@ -5,21 +5,22 @@ use crate::table::{Cell, NONE, Table, TableError, table};
 
 impl Input {
     /// Converts the input to the tables `partitions`, `replicas`, `members`, `allowed`, `moves`,
-    /// `request` and `meta`.
+    /// `request`, `meta` and `samples`.
     #[must_use]
     pub fn to_tables(&self) -> Vec<Table> {
         vec![
-            self.partition_table(),
+            self.with_range_columns(self.partition_table()),
             self.replica_table(),
             self.member_table(),
             self.allowed_table(),
             self.move_table(),
             self.request_table(),
             self.meta_table(),
+            self.sample_table(),
         ]
     }
 
-    /// Reads the input from its tables. `allowed`, `moves`, `request` and `meta` are optional.
+    /// Reads the input from its tables. `allowed`, `moves`, `request`, `meta` and `samples` are optional.
     ///
     /// # Errors
     ///
@@ -49,6 +50,7 @@ impl Input {
             input.request = read_request(request)?;
         }
         input.read_details(tables)?;
+        input.read_ranges(tables)?;
         Ok(input)
     }
 
@@ -202,6 +204,14 @@ impl Input {
             .with("budget", vec![self.request.budget.unwrap_or(NONE)])
             .with("seed", vec![self.request.seed])
             .with("now", vec![self.request.now_ms])
+            .with(
+                "partitions-min",
+                vec![self.range_limits.map_or(0, |it| it.min)],
+            )
+            .with(
+                "partitions-max",
+                vec![self.range_limits.map_or(0, |it| it.max)],
+            )
     }
 }
 
