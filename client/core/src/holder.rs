@@ -6,11 +6,13 @@
 //! earlier than one session timeout after the leader applied the revoke. By then, the lease has
 //! expired.
 
+mod succession;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::Guard;
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{
@@ -19,11 +21,12 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{Tick, Zxid};
 
+use self::succession::{Keyed, heirs};
 use self::table::{Held, Revoke};
 pub use self::table::{SharedTable, Table};
 use super::Lease;
 use super::copies::{ChangedPartitions, FullMap, Keys};
-use super::replicas::{Replicas, Role, overlap};
+use super::replicas::{Replicas, Role};
 
 /// The maximum number of acknowledgements that wait for the map. With the default session timeout,
 /// that is about two minutes of heartbeats.
@@ -57,7 +60,8 @@ impl Grant {
 }
 
 /// An event for the owner of partitions. The events of one partition must be handled in order.
-/// `gains` is the number of `Assign` events with this token so far.
+/// `gains` is the number of `Assign` events with this token so far. Call [`Table::end_retired`] after
+/// each `Dropped`, `Split` and `Merged`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OwnerEvent {
     /// The map has arrived.
@@ -105,6 +109,12 @@ pub enum OwnerEvent {
         partition: PartitionId,
         key: PartitionKey,
         parts: Vec<(PartitionId, PartitionKey)>,
+    },
+    /// The partition no longer exists. The member has a replica of a range with all its hashes.
+    Merged {
+        partition: PartitionId,
+        key: PartitionKey,
+        whole: (PartitionId, PartitionKey),
     },
     /// No more events follow.
     Ended(HolderEnd),
@@ -187,33 +197,35 @@ impl OwnershipTracker {
             member.id == self.member && member.incarnation == Some(self.incarnation)
         });
         let me = me.map(|member| member.member);
-        match changed {
-            ChangedPartitions::Some(partitions) => {
-                for partition in partitions {
-                    self.drop_stale(&mut table, *partition, map.partitions.get(partition), me);
-                }
-                for partition in partitions {
-                    self.apply_record(&mut table, *partition, map.partitions.get(partition), me);
-                    self.apply_role(&mut table, *partition, map, me);
-                }
-            }
+        let partitions: BTreeSet<PartitionId> = match changed {
+            ChangedPartitions::Some(partitions) => partitions.iter().copied().collect(),
             ChangedPartitions::All => {
                 let known = table.held.keys().chain(self.preparing.keys());
-                let known = known.chain(table.due.keys()).copied();
-                let known = BTreeSet::from_iter(known.chain(table.replicas.partitions()));
-                for partition in known {
-                    let record = map.partitions.get(&partition);
-                    self.drop_stale(&mut table, partition, record, me);
-                    if record.is_none() {
-                        self.apply_record(&mut table, partition, None, me);
-                        self.apply_role(&mut table, partition, map, me);
-                    }
-                }
-                for (partition, record) in &map.partitions {
-                    self.apply_record(&mut table, *partition, Some(record), me);
-                    self.apply_role(&mut table, *partition, map, me);
-                }
+                let all = known.chain(table.due.keys()).chain(map.partitions.keys());
+                all.copied().chain(table.replicas.partitions()).collect()
             }
+        };
+        for partition in &partitions {
+            self.drop_stale(&mut table, *partition, map.partitions.get(partition), me);
+        }
+        let (mut ended, mut fresh) = (Vec::new(), Vec::new());
+        for partition in partitions {
+            let record = map.partitions.get(&partition);
+            self.apply_record(&mut table, partition, record, me);
+            // The end of the member drops nothing: its next incarnation can use the data.
+            let Some(me) = me else { continue };
+            let is_known = table.replicas.role(partition).is_some();
+            match record.filter(|it| self.apply_role(&mut table, partition, it, me)) {
+                Some(record) if !is_known => fresh.push((partition, record.key.clone())),
+                None if is_known => ended.push(partition),
+                _ => {}
+            }
+        }
+        for partition in ended {
+            self.retire(&mut table, partition, &fresh);
+        }
+        for (partition, key) in &fresh {
+            table.succession.add(*partition, key);
         }
     }
 
@@ -302,59 +314,48 @@ impl OwnershipTracker {
         }
     }
 
-    /// Reports that the member has become a follower, or no longer has a replica.
+    /// Records the member's role, and reports that it has become a follower. Returns whether it has a
+    /// replica.
     fn apply_role(
         &mut self,
         table: &mut Table,
         partition: PartitionId,
-        map: &FullMap,
-        me: Option<MemberIndex>,
-    ) {
-        // The end of the member drops nothing: its next incarnation can use the data.
-        let Some(me) = me else { return };
-        let own = (me, self.incarnation);
-        let is_ready = |record: &PartitionRecord| {
-            let mut replicas = record.assignment.replicas.iter();
-            replicas
-                .find(|it| (it.member, it.incarnation) == own)
-                .map(|it| it.ready)
+        record: &PartitionRecord,
+        me: MemberIndex,
+    ) -> bool {
+        let mut replicas = record.assignment.replicas.iter();
+        let Some(own) = replicas.find(|it| (it.member, it.incarnation) == (me, self.incarnation))
+        else {
+            return false;
         };
-        let record = map.partitions.get(&partition);
-        if let Some((record, is_ready)) = record.zip(record.and_then(is_ready)) {
-            let role = match (table.held.contains_key(&partition), is_ready) {
-                (true, _) => Role::Owner,
-                (false, true) => Role::Follower,
-                (false, false) => Role::Preparing,
-            };
-            if table.replicas.set(partition, &record.key, role) && role == Role::Follower {
-                let key = record.key.clone();
-                self.events.push(OwnerEvent::Follow { partition, key });
+        let role = match (table.held.contains_key(&partition), own.ready) {
+            (true, _) => Role::Owner,
+            (false, true) => Role::Follower,
+            (false, false) => Role::Preparing,
+        };
+        if table.replicas.set(partition, &record.key, role) && role == Role::Follower {
+            let key = record.key.clone();
+            self.events.push(OwnerEvent::Follow { partition, key });
+        }
+        true
+    }
+
+    /// Reports the end of a replica. Its heirs get the declines that the map did not reflect yet.
+    fn retire(&mut self, table: &mut Table, partition: PartitionId, fresh: &[Keyed]) {
+        let Some((key, mut declined)) = table.replicas.remove(partition) else {
+            return;
+        };
+        if mutation::is_on(Mutation::DeclinesEndWithRange) {
+            declined.clear();
+        }
+        let heirs = heirs(&key, fresh);
+        for kind in declined {
+            for (heir, _) in &heirs {
+                table.decline(*heir, kind);
             }
-            return;
         }
-        let Some((key, declined)) = table.replicas.remove(partition) else {
-            return;
-        };
-        let mut parts = Vec::new();
-        if record.is_none() && matches!(key, PartitionKey::Range { .. }) {
-            let own = map
-                .partitions
-                .iter()
-                .filter(|(_, it)| overlap(&key, &it.key) && is_ready(it).is_some());
-            parts.extend(own.map(|(part, record)| (*part, record.key.clone())));
-        }
-        if !parts.is_empty() {
-            let parts = parts.iter().map(|(part, _)| *part);
-            table.replicas.split(partition, &key, parts, &declined);
-        }
-        self.events.push(match parts.is_empty() {
-            true => OwnerEvent::Dropped { partition, key },
-            false => OwnerEvent::Split {
-                partition,
-                key,
-                parts,
-            },
-        });
+        self.events
+            .push(table.succession.retire((partition, key), heirs));
     }
 
     /// Returns the token with which this incarnation owns a partition.

@@ -45,8 +45,6 @@ fn subject(kind: DeclineKind) -> Subject {
 pub(crate) struct Replicas {
     known: BTreeMap<PartitionId, (PartitionKey, Role)>,
     wishes: BTreeMap<(PartitionId, Subject), Wish>,
-    /// The ranges that were split, and on which the owner may still work.
-    wholes: BTreeMap<PartitionId, PartitionKey>,
 }
 
 impl Replicas {
@@ -73,7 +71,7 @@ impl Replicas {
         true
     }
 
-    /// Forgets a replica, and returns its key and the declines that its parts would inherit.
+    /// Forgets a replica, and returns its key and the declines that its heirs would inherit.
     pub(crate) fn remove(
         &mut self,
         partition: PartitionId,
@@ -86,44 +84,6 @@ impl Replicas {
             key,
             wishes.into_iter().flatten().map(|it| it.kind).collect(),
         ))
-    }
-
-    /// Records a split. The declines that the map did not reflect yet hold for the parts.
-    pub(crate) fn split(
-        &mut self,
-        whole: PartitionId,
-        key: &PartitionKey,
-        parts: impl Iterator<Item = PartitionId>,
-        declined: &[DeclineKind],
-    ) {
-        self.wholes.insert(whole, key.clone());
-        for part in parts {
-            for kind in declined {
-                self.decline(part, *kind);
-            }
-        }
-    }
-
-    /// Returns the replicas that have replaced a range, until the owner has handled its split.
-    pub(crate) fn parts(&self, whole: PartitionId) -> Vec<PartitionId> {
-        let Some(whole) = self.wholes.get(&whole) else {
-            return Vec::new();
-        };
-        let parts = self
-            .known
-            .iter()
-            .filter(|(_, (key, _))| overlap(whole, key));
-        parts.map(|(part, _)| *part).collect()
-    }
-
-    pub(crate) fn end_split(&mut self, whole: PartitionId) {
-        self.wholes.remove(&whole);
-    }
-
-    /// Returns whether the owner may still work on a range that has contained this partition.
-    pub(crate) fn is_splitting(&self, partition: PartitionId) -> bool {
-        let key = self.known.get(&partition).map(|(key, _)| key);
-        key.is_some_and(|key| self.wholes.values().any(|whole| overlap(whole, key)))
     }
 
     pub(crate) fn has_failed(&self, partition: PartitionId) -> bool {
@@ -171,14 +131,4 @@ impl Replicas {
             wish.sent = Some(now);
         }
     }
-}
-
-/// Returns whether two ranges have a hash in common.
-pub(crate) fn overlap(one: &PartitionKey, other: &PartitionKey) -> bool {
-    let range = |key: &PartitionKey| match key {
-        PartitionKey::Range { first, last } => Some((*first, *last)),
-        PartitionKey::Name(_) => None,
-    };
-    let ranges = range(one).zip(range(other));
-    ranges.is_some_and(|(one, other)| one.0 <= other.1 && other.0 <= one.1)
 }

@@ -71,6 +71,19 @@ impl Handler {
         self.call_with(name, of, guard, Vec::new()).await
     }
 
+    /// Runs the last callback of a replica, which is never aborted.
+    async fn retire(
+        &self,
+        name: &'static str,
+        of: Partition,
+        heirs: &[(PartitionId, PartitionKey)],
+    ) {
+        let id = of.0;
+        let heirs = heirs.iter().map(|(id, key)| partition(*id, key)).collect();
+        self.call_with(name, of, None, heirs).await;
+        lock(&self.turns).remove(&id);
+    }
+
     async fn call_with(
         &self,
         name: &'static str,
@@ -132,7 +145,8 @@ impl PartitionHandler for Handler {
     }
 
     async fn replica_dropped(&self, id: PartitionId, key: &PartitionKey) {
-        self.call("replica_dropped", partition(id, key), None).await;
+        self.retire("replica_dropped", partition(id, key), &[])
+            .await;
     }
 
     async fn replica_split(
@@ -141,9 +155,22 @@ impl PartitionHandler for Handler {
         key: &PartitionKey,
         parts: &[(PartitionId, PartitionKey)],
     ) {
-        let parts = parts.iter().map(|(id, key)| partition(*id, key)).collect();
-        self.call_with("replica_split", partition(id, key), None, parts)
+        self.retire("replica_split", partition(id, key), parts)
             .await;
+    }
+
+    async fn replica_merged(
+        &self,
+        id: PartitionId,
+        key: &PartitionKey,
+        whole: &(PartitionId, PartitionKey),
+    ) {
+        self.retire(
+            "replica_merged",
+            partition(id, key),
+            std::slice::from_ref(whole),
+        )
+        .await;
     }
 
     async fn revoked(&self, id: PartitionId) {

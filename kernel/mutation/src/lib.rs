@@ -226,6 +226,14 @@ mutations! {
     NoOfflineDelay = "R38",
     /// The halves of a split partition keep its token.
     SplitKeepsToken = "R39",
+    /// A client reports a range as dropped if a larger one has replaced it.
+    MergeLooksDropped = "R39",
+    /// A client releases a range while it works on a former one with the same keys.
+    ReleaseBeforeFormerRange = "R39",
+    /// A client serves keys while it frees their data for a former range.
+    ServeBesideDrop = "R39",
+    /// A client forgets its declines at a split or a merge.
+    DeclinesEndWithRange = "R39",
     /// A replica is promoted before it is ready.
     PromoteUnready = "R40",
     /// A member that is suspected, or reports itself unhealthy, gets new partitions.

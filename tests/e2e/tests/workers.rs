@@ -114,7 +114,10 @@ while read -r event partition token key last; do
     prepare) echo "ready $partition $token" >&4 ;;
     revoked | lost) echo "released $partition $token" >&4 ;;
     esac
-    [ $event = split ] && echo "split $partition $last" || echo "$event $partition"
+    case $event in
+    split | merged) echo "$event $partition $last" ;;
+    *) echo "$event $partition" ;;
+    esac
 done <&3 &
 exec cat >&4"#;
 
@@ -122,8 +125,8 @@ exec cat >&4"#;
 fn a_command_follows_the_life_of_its_replica() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
-    let directed = |id: &str| {
-        let join = format!("member join g --id {id} --partitions -- sh -c");
+    let directed = |group: &str, id: &str| {
+        let join = format!("member join {group} --id {id} --partitions -- sh -c");
         let arguments = [words(&join), vec![DIRECTED]].concat();
         Process::start_waiting(&mut cli.command(&arguments))
     };
@@ -133,16 +136,16 @@ fn a_command_follows_the_life_of_its_replica() {
         wait_until(event, has_heard, || worker.stdout());
     };
     run(&cli, "partition create g --ranges 1 --replicas 2");
-    let mut a = directed("a");
+    let mut a = directed("g", "a");
     hears(&a, "assigned 0", 1);
-    let mut b = directed("b");
+    let mut b = directed("g", "b");
     hears(&b, "follow 0", 1);
 
     b.enter("unready 0");
     hears(&b, "prepare 0", 2);
     hears(&b, "follow 0", 2);
 
-    let c = directed("c");
+    let c = directed("g", "c");
     b.enter("give-back 0");
     hears(&c, "follow 0", 1);
     hears(&b, "dropped 0", 1);
@@ -158,6 +161,27 @@ fn a_command_follows_the_life_of_its_replica() {
     hears(&b, "follow 0", 3);
     run(&cli, "partition split g 0");
     hears(&b, "split 0 1,2", 1);
+
+    // The cluster merges no range that one of its members has given back, so this needs another map.
+    run(&cli, "partition create h --ranges 1 --replicas 2");
+    let c = directed("h", "c");
+    hears(&c, "assigned 0", 1);
+    let mut b = directed("h", "b");
+    hears(&b, "follow 0", 1);
+    run(&cli, "partition split h 0");
+    hears(&b, "split 0 1,2", 1);
+    hears(&c, "split 0 1,2", 1);
+    run(&cli, "partition merge h 1 2");
+    for worker in [&b, &c] {
+        hears(worker, "merged 1 3", 1);
+        hears(worker, "merged 2 3", 1);
+    }
+    hears(&c, "assigned 3", 1);
+    assert!(!c.stdout().contains("dropped"), "{}", c.stdout());
+
+    // This line has crossed both changes.
+    b.enter("unready 0");
+    hears(&b, "prepare 3", 1);
 }
 
 #[test]

@@ -29,6 +29,7 @@ mod servers;
 mod sessions;
 mod sharing;
 mod sick_members;
+mod successions;
 mod team_policies;
 mod team_sessions;
 mod watches;
@@ -121,6 +122,10 @@ pub const ALL: &[Scenario] = scenarios! {
     "R30" => watches::a_watch_resumes_where_history_begins,
     "R35" => maps::a_partition_lease_waits_for_map_updates,
     "R36" => maps::a_release_of_an_older_move_is_ignored,
+    "R39" => successions::only_hashes_that_leave_a_member_are_freed,
+    "R39" => successions::a_release_waits_for_each_former_range,
+    "R39" => successions::keys_are_served_after_their_drop,
+    "R39" => successions::a_decline_of_one_range_holds_for_the_whole,
     "R42" => maps::two_permits_are_counted_together,
     "R59" => maps::a_dropped_name_is_taken_while_its_owner_has_a_lease,
     "R60" => maps::a_member_stays_while_something_refers_to_it,

@@ -23,6 +23,7 @@ pub(super) enum Fate {
     Follow,
     Dropped,
     Split(Vec<PartitionId>),
+    Merged(PartitionId),
 }
 
 /// The request to bring a replica up to date.
@@ -44,6 +45,7 @@ impl Display for Event<'_> {
             Self::Replica(_, _, Fate::Follow) => "follow",
             Self::Replica(_, _, Fate::Dropped) => "dropped",
             Self::Replica(_, _, Fate::Split(_)) => "split",
+            Self::Replica(_, _, Fate::Merged(_)) => "merged",
         };
         let (partition, token, key, guard) = match *self {
             Self::Prepare(it) | Self::Cancelled(it) => {
@@ -52,6 +54,9 @@ impl Display for Event<'_> {
             Self::Replica(partition, key, Fate::Split(parts)) => {
                 let parts = Vec::from_iter(parts.iter().map(PartitionId::to_string));
                 (partition, 0, key, parts.join(","))
+            }
+            Self::Replica(partition, key, Fate::Merged(whole)) => {
+                (partition, 0, key, whole.to_string())
             }
             Self::Replica(partition, key, _) => (partition, 0, key, "-".to_owned()),
             Self::Assigned(it) | Self::Revoked(it) | Self::Lost(it) => {

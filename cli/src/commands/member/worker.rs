@@ -3,7 +3,7 @@
 //! The command works on a partition from `assigned` until its `released`. During that time, the
 //! [`Limit`] of its job is never later than the end of the partition's lease (rule R35).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{
@@ -21,6 +21,8 @@ use crate::supervise::{Limit, note_in_background, now};
 const LOOKS_PER_TIMEOUT: u32 = 40;
 /// The number of callbacks between two looks at the leases.
 const CALLS_MAX: usize = 4096;
+/// The number of split or merged ranges that a decline can still name.
+const REPLACED_MAX: usize = 4096;
 /// The number of characters of a bad line that its error shows.
 const SHOWN_MAX: usize = 60;
 
@@ -33,7 +35,8 @@ pub(super) enum Call {
     /// The callback `prepare` has returned, or was dropped.
     EndPrepare(PartitionId),
     Assign(Grant),
-    Replica(PartitionId, PartitionKey, Fate),
+    /// The callback waits, so that either the owner or the worker passes a decline on to new ranges.
+    Replica(PartitionId, PartitionKey, Fate, Done),
     Release(PartitionId, Release, Done),
 }
 
@@ -48,6 +51,14 @@ pub(super) enum Release {
 pub(super) struct Handler(pub(super) mpsc::UnboundedSender<Call>);
 
 impl Handler {
+    async fn pass_on(&self, partition: PartitionId, key: &PartitionKey, fate: Fate) {
+        let (done, recorded) = oneshot::channel();
+        let _ = self
+            .0
+            .send(Call::Replica(partition, key.clone(), fate, done));
+        let _ = recorded.await;
+    }
+
     async fn ask(&self, call: impl FnOnce(Done) -> Call) {
         let (done, answer) = oneshot::channel();
         let _ = self.0.send(call(done));
@@ -81,15 +92,11 @@ impl PartitionHandler for Handler {
     }
 
     async fn keep_following(&self, partition: PartitionId, key: &PartitionKey) {
-        let _ = self
-            .0
-            .send(Call::Replica(partition, key.clone(), Fate::Follow));
+        self.pass_on(partition, key, Fate::Follow).await;
     }
 
     async fn replica_dropped(&self, partition: PartitionId, key: &PartitionKey) {
-        let _ = self
-            .0
-            .send(Call::Replica(partition, key.clone(), Fate::Dropped));
+        self.pass_on(partition, key, Fate::Dropped).await;
     }
 
     async fn replica_split(
@@ -99,7 +106,17 @@ impl PartitionHandler for Handler {
         parts: &[(PartitionId, PartitionKey)],
     ) {
         let fate = Fate::Split(parts.iter().map(|(part, _)| *part).collect());
-        let _ = self.0.send(Call::Replica(partition, key.clone(), fate));
+        self.pass_on(partition, key, fate).await;
+    }
+
+    async fn replica_merged(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+        whole: &(PartitionId, PartitionKey),
+    ) {
+        let fate = Fate::Merged(whole.0);
+        self.pass_on(partition, key, fate).await;
     }
 
     async fn revoked(&self, partition: PartitionId) {
@@ -132,8 +149,8 @@ pub(super) struct Worker<'a> {
     /// The partitions on which the command may be working.
     served: BTreeMap<PartitionId, Grant>,
     releasing: BTreeMap<PartitionId, (Release, Done)>,
-    /// The callbacks of released partitions that have not returned yet.
-    released: Vec<Done>,
+    /// The latest ranges that were split or merged, oldest first, with their new ranges.
+    replaced: VecDeque<(PartitionId, Vec<PartitionId>)>,
 }
 
 impl<'a> Worker<'a> {
@@ -158,7 +175,7 @@ impl<'a> Worker<'a> {
             offered: BTreeMap::new(),
             served: BTreeMap::new(),
             releasing: BTreeMap::new(),
-            released: Vec::new(),
+            replaced: VecDeque::new(),
         }
     }
 
@@ -206,12 +223,6 @@ impl<'a> Worker<'a> {
         for line in lines.iter().filter(|line| !line.trim().is_empty()) {
             self.receive(line).map_err(|why| bad_line(line, &why))?;
         }
-        // The halves of a split must not move while the command works on the whole.
-        if !self.releasing.values().any(|it| it.0 == Release::Lost) {
-            for done in self.released.drain(..) {
-                let _ = done.send(());
-            }
-        }
         self.follow_leases().await;
         self.check_progress()
     }
@@ -237,8 +248,16 @@ impl<'a> Worker<'a> {
                     self.cancelled.insert(partition, preparation.number);
                 }
             }
-            Call::Replica(partition, key, fate) => {
+            Call::Replica(partition, key, fate, _done) => {
                 self.pipes.push(Event::Replica(partition, &key, &fate));
+                match fate {
+                    Fate::Split(parts) => self.replaced.push_back((partition, parts)),
+                    Fate::Merged(whole) => self.replaced.push_back((partition, vec![whole])),
+                    Fate::Follow | Fate::Dropped => {}
+                }
+                if self.replaced.len() > REPLACED_MAX {
+                    self.replaced.pop_front();
+                }
             }
             Call::Assign(grant) => {
                 self.offered.insert(grant.partition, grant);
@@ -246,7 +265,8 @@ impl<'a> Worker<'a> {
             Call::Release(partition, why, done) => {
                 self.offered.remove(&partition);
                 let Some(grant) = self.served.get(&partition) else {
-                    return self.released.push(done);
+                    let _ = done.send(());
+                    return;
                 };
                 // The command replies once, even if a revoked partition is lost meanwhile.
                 if self.releasing.insert(partition, (why, done)).is_none() {
@@ -283,7 +303,7 @@ impl<'a> Worker<'a> {
                 let advice = "reply once to each `revoked` or `lost`, with its two numbers";
                 let (_, done) = asked.flatten().ok_or(advice)?;
                 self.served.remove(&partition);
-                self.released.push(done);
+                let _ = done.send(());
             }
             Reply::Unserved(partition, token) => {
                 // The line can cross `revoked` or `lost`, so a former token is no error.
@@ -295,11 +315,24 @@ impl<'a> Worker<'a> {
             }
             Reply::Load(partition, load) => self.owner.report_load(partition, load),
             Reply::MemberLoad(load) => self.owner.report_member_load(load),
-            Reply::Failed(partition) => self.owner.fail(partition),
-            Reply::GiveBack(partition) => self.owner.give_back(partition),
-            Reply::Unready(partition) => self.owner.unready(partition),
+            Reply::Failed(partition) => self.decline(partition, PartitionOwner::fail),
+            Reply::GiveBack(partition) => self.decline(partition, PartitionOwner::give_back),
+            Reply::Unready(partition) => self.decline(partition, PartitionOwner::unready),
         }
         Ok(())
+    }
+
+    /// Declines a replica, or those that have replaced it: the line can cross `split` or `merged`.
+    fn decline(&self, partition: PartitionId, decline: fn(&PartitionOwner, PartitionId)) {
+        let mut present = BTreeSet::from([partition]);
+        for (former, heirs) in &self.replaced {
+            if present.remove(former) {
+                present.extend(heirs);
+            }
+        }
+        for partition in present {
+            decline(&self.owner, partition);
+        }
     }
 
     /// Moves the limit to the end of the first lease, and then passes new partitions on.

@@ -11,6 +11,7 @@ use folkmoot_proto::partition::{PartitionId, PartitionLoad, PartitionReport};
 use folkmoot_proto::{Tick, Zxid};
 
 use super::Grant;
+use super::succession::Succession;
 use crate::copies::Keys;
 use crate::replicas::{Replicas, Role, Subject};
 
@@ -46,10 +47,16 @@ pub(super) struct DueReport {
 
 impl DueReport {
     /// Returns the time from which the report is due. A failed replica is not reported as ready, because
-    /// it could replace a healthy one.
-    fn at(&self, replicas: &Replicas) -> Option<Tick> {
+    /// it could replace a healthy one. A release waits for the work on former ranges (rule R39).
+    fn at(&self, replicas: &Replicas, succession: &Succession) -> Option<Tick> {
         match (self.report, self.sent) {
             (PartitionReport::Ready { partition, .. }, _) if replicas.has_failed(partition) => None,
+            (PartitionReport::Released { partition, .. }, _)
+                if succession.has_predecessor(partition)
+                    && !mutation::is_on(Mutation::ReleaseBeforeFormerRange) =>
+            {
+                None
+            }
             (_, Some(sent)) => Some(sent.plus_millis(REPORT_AGAIN_MS)),
             (_, None) => Some(Tick::ZERO),
         }
@@ -70,6 +77,7 @@ pub struct Table {
     pub(super) loads: BTreeMap<PartitionId, u64>,
     pub member_load: Option<u64>,
     pub(super) replicas: Replicas,
+    pub(super) succession: Succession,
     /// Whether the map promotes only replicas that have reported ready.
     pub(super) readiness: bool,
     /// Whether the owner has changed what it may serve, since the leases were last checked.
@@ -169,8 +177,8 @@ impl Table {
         });
     }
 
-    /// Declines a replica, or its parts until [`Self::end_split`]. After `Failed`, the partition is no
-    /// longer owned.
+    /// Declines a replica, or its successors until [`Self::end_retired`]. After `Failed`, the partition
+    /// is no longer owned.
     pub fn decline(&mut self, partition: PartitionId, kind: DeclineKind) {
         match (kind, self.replicas.role(partition)) {
             (DeclineKind::Unserved, None | Some(Role::Preparing | Role::Follower))
@@ -180,8 +188,10 @@ impl Table {
                 self.is_changed |= kind == DeclineKind::Failed;
             }
             (_, None) => {
-                for part in self.replicas.parts(partition) {
-                    self.decline(part, kind);
+                for successor in self.succession.successors(partition) {
+                    if self.replicas.role(successor).is_some() {
+                        self.decline(successor, kind);
+                    }
                 }
             }
         }
@@ -192,14 +202,18 @@ impl Table {
         self.replicas.end_wish(partition, Subject::Ownership);
     }
 
-    /// Records that the owner has handled the split of a range, and so no longer works on it.
-    pub fn end_split(&mut self, whole: PartitionId) {
-        self.replicas.end_split(whole);
+    /// Records that the owner has handled a drop, a split or a merge, and so has ended its work on that
+    /// replica. Returns the partitions whose predecessor it was.
+    pub fn end_retired(&mut self, partition: PartitionId) -> BTreeSet<PartitionId> {
+        let later = self.succession.end(partition);
+        let waits = |it: &PartitionId| self.held.get(it).is_some_and(|held| !held.gained);
+        self.is_changed |= later.iter().any(waits);
+        later
     }
 
-    /// Returns whether the owner may still work on a range that has contained this partition.
-    pub fn is_splitting(&self, partition: PartitionId) -> bool {
-        self.replicas.is_splitting(partition)
+    /// Returns whether the owner may still work on a former partition with keys of this one.
+    pub fn has_predecessor(&self, partition: PartitionId) -> bool {
+        self.succession.has_predecessor(partition)
     }
 
     /// Returns whether the session's task must check the leases again, because of a decline.
@@ -225,7 +239,7 @@ impl Table {
                 .get(&partition)
                 .filter(|_| kind == DeclineKind::Failed);
             let works = held.is_some_and(|held| held.stopped < held.gains)
-                || (kind == DeclineKind::Failed && self.is_splitting(partition));
+                || (kind == DeclineKind::Failed && self.has_predecessor(partition));
             let token = held.map(|held| held.grant.token);
             (!works).then_some((
                 Decline {
@@ -259,7 +273,10 @@ impl Table {
 
     /// Returns at most `count` reports that are due at `now`.
     pub fn take_reports(&mut self, now: Tick, count: usize) -> Vec<PartitionReport> {
-        let is_due = |due: &&mut DueReport| due.at(&self.replicas).is_some_and(|at| at <= now);
+        let is_due = |due: &&mut DueReport| {
+            due.at(&self.replicas, &self.succession)
+                .is_some_and(|at| at <= now)
+        };
         let due = self.due.values_mut().filter(is_due).take(count);
         due.map(|due| {
             due.sent = Some(now);
@@ -270,7 +287,10 @@ impl Table {
 
     /// Returns the time at which the next report or decline is due.
     pub fn reports_at(&self) -> Option<Tick> {
-        let reports = self.due.values().filter_map(|due| due.at(&self.replicas));
+        let reports = self
+            .due
+            .values()
+            .filter_map(|due| due.at(&self.replicas, &self.succession));
         let declines = self.declines().map(|(_, at)| at);
         reports.chain(declines).min()
     }
@@ -321,6 +341,7 @@ impl Table {
         let (partition, unfinished) = (held.grant.partition, self.unfinished.as_ref());
         self.lease_of(held).is_some_and(|over| now < over)
             && !self.replicas.has_failed(partition)
+            && !self.succession.is_being_freed(partition)
             && unfinished.is_none_or(|it| it.contains(&partition))
     }
 
@@ -412,9 +433,12 @@ mod tests {
         let (whole, key) = (PartitionId(0), PartitionKey::Range { first: 0, last: 19 });
         for kind in [Failed, GiveBack, Unready] {
             let mut table = table(Role::Follower);
-            table.replicas.split(whole, &key, std::iter::once(P), &[]);
+            table
+                .succession
+                .retire((whole, key.clone()), vec![(P, KEY)]);
+            table.succession.add(P, &KEY);
             table.decline(whole, kind);
-            table.end_split(whole);
+            table.end_retired(whole);
             assert_eq!(sent(&mut table, 0), [(P, kind)]);
         }
     }

@@ -59,6 +59,7 @@ enum Call {
     Follow(PartitionKey),
     Dropped(PartitionKey),
     Split(PartitionKey, Vec<(PartitionId, PartitionKey)>),
+    Merged(PartitionKey, (PartitionId, PartitionKey)),
     /// Ends the work that a failed attempt has begun. Like `Lost`, it is never aborted.
     Undo,
     /// Waits, without a callback, and then becomes the next `Assign`.
@@ -269,6 +270,11 @@ impl<H: PartitionHandler> Engine<H> {
                 key,
                 parts,
             } => (partition, Call::Split(key, parts)),
+            OwnerEvent::Merged {
+                partition,
+                key,
+                whole,
+            } => (partition, Call::Merged(key, whole)),
             OwnerEvent::Assign(grant) => (grant.partition, Call::Assign(grant, 0)),
             OwnerEvent::Revoke {
                 partition,
@@ -323,6 +329,9 @@ impl<H: PartitionHandler> Engine<H> {
                 }
                 (Call::Stop, false) => continue,
                 _ if self.stops.is_some() && call.begins_work() => continue,
+                _ if call.is_about_replica() && self.table.read().has_predecessor(partition) => {
+                    return queue.waiting.push_front(call);
+                }
                 (Call::Assign(grant, failed), _) => {
                     self.working.insert(partition, (grant.clone(), *failed));
                 }
@@ -348,6 +357,7 @@ impl<H: PartitionHandler> Engine<H> {
         let Some(partition) = self.called.remove(&id) else {
             return;
         };
+        let mut next = vec![partition];
         let queue = self.queues.get_mut(&partition);
         if let Some(queue) = queue
             && let Some(running) = queue.running.take()
@@ -386,8 +396,8 @@ impl<H: PartitionHandler> Engine<H> {
                 }
                 Call::Assign(grant, failed) | Call::Fail(grant, failed) => {
                     queue.waiting.retain(|call| !matches!(call, Call::Fail(..)));
-                    // The work on the whole can be in the way of a part, which is not its fault.
-                    let counts = !self.table.read().is_splitting(partition);
+                    // The work on a former range can be in the way, which is not this one's fault.
+                    let counts = !self.table.read().has_predecessor(partition);
                     let failed = failed.saturating_add(u32::from(counts));
                     if failed >= UNSERVED_AFTER {
                         self.table.write().decline(partition, DeclineKind::Unserved);
@@ -396,7 +406,9 @@ impl<H: PartitionHandler> Engine<H> {
                     queue.waiting.push_front(Call::Undo);
                 }
                 Call::Pause(grant, failed) => queue.waiting.push_front(Call::Assign(grant, failed)),
-                Call::Split(..) => self.table.write().end_split(partition),
+                Call::Dropped(_) | Call::Split(..) | Call::Merged(..) => {
+                    next.extend(self.table.write().end_retired(partition));
+                }
                 _ => {}
             }
             if !self.working.contains_key(&partition) {
@@ -407,7 +419,9 @@ impl<H: PartitionHandler> Engine<H> {
                 let _ = self.session.command(Command::Wake);
             }
         }
-        self.advance(partition);
+        for partition in next {
+            self.advance(partition);
+        }
     }
 
     /// Sends either the declines or the reports that are due, if there are any. The wait has no time limit,
@@ -510,6 +524,7 @@ async fn run<H: PartitionHandler>(
         Call::Follow(key) => handler.keep_following(partition, &key).await,
         Call::Dropped(key) => handler.replica_dropped(partition, &key).await,
         Call::Split(key, parts) => handler.replica_split(partition, &key, &parts).await,
+        Call::Merged(key, whole) => handler.replica_merged(partition, &key, &whole).await,
         Call::Revoke { .. } | Call::Stop => handler.revoked(partition).await,
         Call::Lost { .. } | Call::Undo => handler.lost(partition).await,
         Call::Release { .. } => {}
@@ -522,6 +537,18 @@ impl Call {
         matches!(
             self,
             Self::Prepare { .. } | Self::Assign(..) | Self::Pause(..) | Self::Follow(_)
+        )
+    }
+
+    /// Returns whether the call waits for the callbacks of former partitions with the same keys.
+    fn is_about_replica(&self) -> bool {
+        matches!(
+            self,
+            Self::Prepare { .. }
+                | Self::Follow(_)
+                | Self::Dropped(_)
+                | Self::Split(..)
+                | Self::Merged(..)
         )
     }
 
@@ -545,6 +572,7 @@ impl Call {
             Self::Follow(_) => "keep_following",
             Self::Dropped(_) => "replica_dropped",
             Self::Split(..) => "replica_split",
+            Self::Merged(..) => "replica_merged",
             Self::Revoke { .. } | Self::Stop => "revoked",
             Self::Lost { .. } | Self::Undo => "lost",
             Self::Release { .. } => "release",

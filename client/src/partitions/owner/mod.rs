@@ -36,6 +36,10 @@ pub type PrepareError = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// A replica is prepared first, if the map requires that. Then it follows the owner, or the partition is
 /// assigned, and later revoked or lost. After either, it follows, is assigned again, or is dropped.
+///
+/// At a split or a merge, an owner gets `lost` for each former range, and beside it `assigned` for each new
+/// one. A new range is neither prepared, followed, dropped nor released before the callbacks of the former
+/// ones have returned.
 pub trait PartitionHandler: Send + Sync + 'static {
     /// Brings a replica up to date. After `Ok`, the member can be promoted to owner. After an
     /// error, this is called again, with pauses from 100 ms to 10 s. If the replica is no longer
@@ -106,8 +110,9 @@ pub trait PartitionHandler: Send + Sync + 'static {
         async {}
     }
 
-    /// The partition was split, and the member's replica now counts for these parts. Their callbacks can
-    /// run before this one.
+    /// The partition was split, and the member's replica now counts for these parts. Their `assigned` can
+    /// run before this. After several changes in one update, a part can reach beyond the partition, and
+    /// hashes can be in no part: free only the data of those.
     fn replica_split(
         &self,
         partition: PartitionId,
@@ -115,6 +120,18 @@ pub trait PartitionHandler: Send + Sync + 'static {
         parts: &[(PartitionId, PartitionKey)],
     ) -> impl Future<Output = ()> + Send {
         let _ = (partition, key, parts);
+        async {}
+    }
+
+    /// The partition was merged, and the member's replica now counts for `whole`: keep its data. This is
+    /// called for each former range. The `assigned` of the whole can run before it.
+    fn replica_merged(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+        whole: &(PartitionId, PartitionKey),
+    ) -> impl Future<Output = ()> + Send {
+        let _ = (partition, key, whole);
         async {}
     }
 
@@ -355,7 +372,8 @@ impl PartitionOwner {
     ///
     /// This and the next two methods return at once, and do nothing if the member has no such replica, or
     /// while a server has an earlier release. A failed partition is then assigned again. For a range that
-    /// was split, they apply to its parts until `replica_split` has returned.
+    /// was split or merged, they apply to the new ranges until `replica_split` or `replica_merged` has
+    /// returned.
     pub fn fail(&self, partition: PartitionId) {
         self.decline(partition, DeclineKind::Failed);
     }

@@ -1,6 +1,7 @@
 //! An owner, in a cluster that the test simulates.
 
 mod ends;
+mod ranges;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -80,6 +81,21 @@ impl PartitionHandler for Arc<Handler> {
 
     async fn lost(&self, partition: PartitionId) {
         self.step("lost", partition).await;
+    }
+
+    async fn replica_merged(
+        &self,
+        partition: PartitionId,
+        _: &PartitionKey,
+        _: &(PartitionId, PartitionKey),
+    ) {
+        self.step("merged", partition).await;
+    }
+
+    async fn replica_dropped(&self, partition: PartitionId, _: &PartitionKey) {
+        if self.gates.contains_key(&format!("free {partition}")) {
+            self.step("free", partition).await;
+        }
     }
 }
 

@@ -164,8 +164,12 @@ impl Worker {
         ctx.claims_changed = true;
         let duties = &mut owning.duties;
         match event {
-            OwnerEvent::Began | OwnerEvent::Follow { .. } | OwnerEvent::Dropped { .. } => {}
-            OwnerEvent::Split { partition, .. } => owning.table.write().end_split(partition),
+            OwnerEvent::Began | OwnerEvent::Follow { .. } => {}
+            OwnerEvent::Dropped { partition, .. }
+            | OwnerEvent::Split { partition, .. }
+            | OwnerEvent::Merged { partition, .. } => {
+                owning.table.write().end_retired(partition);
+            }
             OwnerEvent::Prepare {
                 partition,
                 movement,

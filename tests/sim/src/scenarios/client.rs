@@ -12,7 +12,7 @@ fn at(millis: u64) -> Tick {
 }
 
 /// Returns a session that was requested at each of these times, and attached at the last one.
-fn open(asked_at: &[u64]) -> Result<SessionCore, String> {
+pub(super) fn open(asked_at: &[u64]) -> Result<SessionCore, String> {
     let mut core = SessionCore::new(SessionSecret([1; 32]), TIMEOUT_MS);
     let mut now = at(0);
     for asked in asked_at {

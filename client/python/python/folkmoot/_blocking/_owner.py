@@ -65,10 +65,20 @@ class PartitionHandler:
         """Stops following, and frees the data. The end of the member drops nothing."""
 
     def replica_split(self, partition: Partition, parts: list[Partition]) -> None:
-        """Lets the replica count for its parts. Their callbacks can run before this one."""
+        """Lets the replica count for its parts. Their `assigned` can run before this.
+
+        After several changes in one update, a part can reach beyond the partition, and hashes can
+        be in no part: free only the data of those.
+        """
+
+    def replica_merged(self, partition: Partition, whole: Partition) -> None:
+        """Lets the replica count for `whole`, whose `assigned` can run before this.
+
+        This is called for each former range. Keep its data.
+        """
 
 
-_OPTIONAL = ("keep_following", "replica_dropped", "replica_split")
+_OPTIONAL = ("keep_following", "replica_dropped", "replica_split", "replica_merged")
 
 
 def _overrides(handler: PartitionHandler, name: str) -> bool:
@@ -246,6 +256,8 @@ class PartitionOwner(Scoped):
             return False
         if name == "replica_split":
             return self._run(name, Partition(*partition), [Partition(*it) for it in parts])
+        if name == "replica_merged":
+            return self._run(name, Partition(*partition), Partition(*parts[0]))
         if name == "prepare" or name in _OPTIONAL:
             return self._run(name, Partition(*partition))
         if guard is not None:
@@ -265,7 +277,7 @@ class PartitionOwner(Scoped):
                 del self._serving[id]
         return True
 
-    def _run(self, name: str, partition: Partition, *more: list[Partition]) -> bool:
+    def _run(self, name: str, partition: Partition, *more: object) -> bool:
         self._callers.add(running := caller())
         try:
             getattr(self._handler, name)(partition, *more)

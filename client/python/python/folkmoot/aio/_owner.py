@@ -64,10 +64,20 @@ class PartitionHandler:
         """Stops following, and frees the data. The end of the member drops nothing."""
 
     async def replica_split(self, partition: Partition, parts: list[Partition]) -> None:
-        """Lets the replica count for its parts. Their callbacks can run before this one."""
+        """Lets the replica count for its parts. Their `assigned` can run before this.
+
+        After several changes in one update, a part can reach beyond the partition, and hashes can
+        be in no part: free only the data of those.
+        """
+
+    async def replica_merged(self, partition: Partition, whole: Partition) -> None:
+        """Lets the replica count for `whole`, whose `assigned` can run before this.
+
+        This is called for each former range. Keep its data.
+        """
 
 
-_OPTIONAL = ("keep_following", "replica_dropped", "replica_split")
+_OPTIONAL = ("keep_following", "replica_dropped", "replica_split", "replica_merged")
 
 
 def _overrides(handler: PartitionHandler, name: str) -> bool:
@@ -245,6 +255,8 @@ class PartitionOwner(Scoped):
             return False
         if name == "replica_split":
             return await self._run(name, Partition(*partition), [Partition(*it) for it in parts])
+        if name == "replica_merged":
+            return await self._run(name, Partition(*partition), Partition(*parts[0]))
         if name == "prepare" or name in _OPTIONAL:
             return await self._run(name, Partition(*partition))
         if guard is not None:
@@ -264,7 +276,7 @@ class PartitionOwner(Scoped):
                 del self._serving[id]
         return True
 
-    async def _run(self, name: str, partition: Partition, *more: list[Partition]) -> bool:
+    async def _run(self, name: str, partition: Partition, *more: object) -> bool:
         self._callers.add(running := caller())
         try:
             await getattr(self._handler, name)(partition, *more)
