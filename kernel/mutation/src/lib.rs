@@ -483,6 +483,10 @@ mutations! {
     DropWhileFenced = "R59",
     /// A name is added again while its former partition still has an owner.
     AddWhileDropping = "R59",
+    /// A map that is created in steps takes its space only as its partitions appear.
+    HiddenMapUnreserved = "R68",
+    /// The partitions of an abandoned creation stay for ever.
+    KeepAbandonedMap = "R68",
     /// The retention of a member that is gone does not wait for its offline delay.
     RemoveWithinDelay = "R60",
     /// A member or its group is removed while a process that was taken over may rely on its lease.

@@ -13,7 +13,8 @@ use crate::group_call::NewPartition;
 use crate::import::History;
 use crate::intent::{Announcement, Intent, Refused};
 use crate::partition::{
-    Assignment, Layout, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord,
+    Assignment, HiddenMap, Layout, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionKey,
+    PartitionRecord,
 };
 use crate::session::ClientProcess;
 use crate::zookeeper::Attributes;
@@ -192,6 +193,30 @@ pub enum Effect {
     /// Deletes a map with its partitions.
     RemoveMap {
         map: MapId,
+    },
+    /// Begins a hidden map without partitions, whose id is the transaction's zxid (rule R68). This
+    /// effect and the next four need feature level 3.
+    ReserveMap {
+        hidden: Box<HiddenMap>,
+    },
+    /// Creates the next reserved partitions of a hidden map.
+    FillMap {
+        map: MapId,
+        keys: Vec<PartitionKey>,
+    },
+    /// Makes a complete hidden map the map of its group.
+    PublishMap {
+        map: MapId,
+        record: Box<MapRecord>,
+    },
+    /// Removes a map, and leaves its partitions in a hidden one.
+    HideMap {
+        map: MapId,
+    },
+    /// Deletes up to `count` partitions of a hidden map, and that map with its last one.
+    SweepMap {
+        map: MapId,
+        count: u32,
     },
     /// Replaces the part of a map that changes often.
     PutLedger {
@@ -445,6 +470,11 @@ crate::compact_enum!(Effect {
     47 = ExplainMoves { reason, partitions },
     48 = ExplainRefusal { refused },
     49 = MergePartitions { map, partitions, whole },
+    52 = ReserveMap { hidden },
+    53 = FillMap { map, keys },
+    54 = PublishMap { map, record },
+    55 = HideMap { map },
+    56 = SweepMap { map, count },
 });
 
 crate::compact_enum!(MountEvent {

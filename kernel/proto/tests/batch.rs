@@ -342,6 +342,28 @@ fn every_effect() -> Vec<Effect> {
             map: folkmoot_proto::MapId(7),
             partitions: vec![folkmoot_proto::partition::PartitionId(300)],
         },
+        Effect::ReserveMap {
+            hidden: Box::new(folkmoot_proto::partition::HiddenMap {
+                group: "a".to_owned(),
+                creator: Some((SessionId(2), RequestId(3))),
+                partitions: 0,
+                reserved: 4,
+                reserved_name_bytes: 5,
+            }),
+        },
+        Effect::FillMap {
+            map: folkmoot_proto::MapId(7),
+            keys: vec![folkmoot_proto::partition::PartitionKey::Name(
+                "a".to_owned(),
+            )],
+        },
+        Effect::HideMap {
+            map: folkmoot_proto::MapId(7),
+        },
+        Effect::SweepMap {
+            map: folkmoot_proto::MapId(7),
+            count: 9,
+        },
         Effect::ExplainMoves {
             reason: "a has more".to_owned(),
             partitions: vec![folkmoot_proto::partition::PartitionId(300)],

@@ -214,6 +214,9 @@ impl Auditor {
                 Effect::PutMount { mount, path, .. } => {
                     self.mounts.insert(*mount, path.clone());
                 }
+                Effect::PublishMap { map, record } => {
+                    self.maps.insert(*map, intent::group_target(&record.group));
+                }
                 Effect::CreateMap { record, .. } => {
                     let group = intent::group_target(&record.group);
                     self.maps.insert(MapId(zxid.0), group);
@@ -229,7 +232,7 @@ impl Auditor {
             match effect {
                 Effect::CloseSession { session, .. } => _ = self.sessions.remove(session),
                 Effect::RemoveMount { mount } => _ = self.mounts.remove(mount),
-                Effect::RemoveMap { map } => _ = self.maps.remove(map),
+                Effect::RemoveMap { map } | Effect::HideMap { map } => _ = self.maps.remove(map),
                 Effect::SetAccess { access } => self.access = Some(StoredDocument::new(access)),
                 _ => {}
             }

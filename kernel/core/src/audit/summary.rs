@@ -135,6 +135,8 @@ const fn map_of(effect: &Effect) -> Option<MapId> {
         Effect::PutMap { map, .. }
         | Effect::PutWholeMap { map, .. }
         | Effect::RemoveMap { map }
+        | Effect::PublishMap { map, .. }
+        | Effect::HideMap { map }
         | Effect::PutLedger { map, .. }
         | Effect::PutPartition { map, .. }
         | Effect::Assign { map, .. }

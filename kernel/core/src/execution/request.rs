@@ -2,7 +2,7 @@
 
 use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::partition::{Layout, MapOperation};
+use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{KernelRefusal, Refusal};
 use folkmoot_proto::zookeeper::WriteOperation;
 
@@ -92,8 +92,15 @@ pub(in crate::execution) fn changed_layout(operation: &Operation) -> Option<&str
 /// Returns whether an operation reads or writes all partitions of a large map.
 pub(in crate::execution) fn is_expensive(view: &impl View, operation: &Operation) -> bool {
     let size = |group: &str| {
+        let hidden = || {
+            let own = view
+                .hidden_maps()
+                .into_iter()
+                .find(|(_, it)| it.group == group);
+            own.map_or(0, |(_, it)| it.partitions + it.reserved)
+        };
         view.map_of(group)
-            .map_or(0, |(_, map)| map.partitions as usize)
+            .map_or_else(hidden, |(_, map)| map.partitions) as usize
     };
     let partitions = match operation {
         Operation::Map { group, operation } => match operation {
@@ -140,11 +147,7 @@ pub(in crate::execution) fn least_growth<'a>(
             group,
             operation: MapOperation::Create { layout, .. },
         } if view.map_of(group).is_none() && layout.validate().is_ok() => {
-            let text_bytes = match layout {
-                Layout::Ranges(_) => 0,
-                Layout::Names(names) => names.iter().map(String::len).sum::<usize>(),
-            };
-            (group.as_str(), layout.count(), text_bytes)
+            (group.as_str(), layout.count(), layout.name_bytes())
         }
         Operation::Kernel(operation) => match &**operation {
             KernelOperation::AddPartitions(call) if view.map_of(&call.group).is_some() => {

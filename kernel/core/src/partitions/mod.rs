@@ -15,6 +15,7 @@
 //! - `fallback`: the kernel's own plan, which finds owners for partitions that have none.
 //! - `operations`: requests of clients; `settings`: those that describe partitions; `permits`:
 //!   permission to stop members; [`names`]: named partitions that are added and dropped.
+//! - [`creation`]: new maps, of which large ones take several transactions.
 //! - `declines`: members that fail at a replica, give it back, or lag. `decliners`: what plans make of that.
 //! - `retention`: the removal of members that are gone, and of unused groups.
 //!
@@ -23,6 +24,7 @@
 
 mod assignment;
 mod comparison;
+pub(crate) mod creation;
 mod decliners;
 pub(crate) mod declines;
 mod fallback;

@@ -3,7 +3,7 @@
 //! A drop is a move that revokes the partition and has no target. So every client that can own
 //! partitions releases it, and the name stays taken until its owner has lost it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::effect::Effect;
@@ -15,8 +15,9 @@ use folkmoot_proto::reply::Refusal;
 
 use super::operations::{bad, busy, check_partitions, known_map, known_partition, run};
 use crate::mutation::{self, Mutation};
+use crate::state::View;
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::{put_map, visit_partitions};
+use crate::transaction::maps::put_map;
 use crate::transaction::tree::{check_count, check_limit};
 use folkmoot_proto::reply::KernelRefusal;
 
@@ -93,28 +94,25 @@ fn find(
         return Err(bad("name at least one partition".to_owned()));
     }
     check_count("partitions of a request", names.len(), MAP_NAMED_MAX)?;
-    let mut found = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for &name in names {
         check_name("partition", name).map_err(bad)?;
-        if found.insert(name, None).is_some() {
+        if !seen.insert(name) {
             return Err(bad(format!("the partition {name} is named twice")));
         }
     }
-    let mut has_ranges = false;
-    visit_partitions(draft.view(), map, |id, partition| match &partition.key {
-        PartitionKey::Range { .. } => has_ranges = true,
-        PartitionKey::Name(name) => {
-            if let Some(known) = found.get_mut(name.as_str()) {
-                *known = Some(id);
-            }
-        }
-    });
-    if has_ranges {
+    let view = draft.view();
+    // A map has only names, or only ranges.
+    let first = view.partitions_from(map, PartitionId(0), 1).pop();
+    if first.is_some_and(|(_, it)| matches!(it.key, PartitionKey::Range { .. })) {
         return Err(bad(format!(
             "the map of {} consists of ranges, which cover all keys: split one, or create a map \
              of names",
             record.group
         )));
     }
-    Ok(names.iter().map(|name| *found.get(name)?).collect())
+    Ok(names
+        .iter()
+        .map(|name| view.partition_named(map, name))
+        .collect())
 }

@@ -2,17 +2,18 @@
 
 use folkmoot_proto::access::Target;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::group::{check_name, live_path, members_path};
+use folkmoot_proto::group::{check_name, live_path};
 use folkmoot_proto::limits::{MAP_NAMED_MAX, MAP_PARTITIONS_MAX, MAP_REPLICAS_MAX, PARTITIONS_MAX};
 use folkmoot_proto::partition::{
-    Assignment, Breaker, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase,
-    MoveReason, Owner, PartitionId, PartitionKey, PartitionRecord, PartitionReport, PolicyConfig,
+    Assignment, Breaker, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason,
+    Owner, PartitionId, PartitionKey, PartitionRecord, PartitionReport, PolicyConfig,
     declined_path, waiting_path,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 
 use super::assignment::{revoking, timeout_ms};
+use super::creation;
 use super::permits;
 use super::places::Places;
 use super::preview;
@@ -24,7 +25,7 @@ use crate::policy::PolicyWorld;
 use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::components;
-use crate::transaction::group_pool::{self, make_group};
+use crate::transaction::group_pool;
 use crate::transaction::groups::{change_offline_delay, shifted};
 use crate::transaction::maps::{number, put_map, put_note};
 use crate::transaction::policies;
@@ -45,7 +46,7 @@ pub(crate) fn execute(
 ) -> Result<Outcome, Refusal> {
     check_name("group", group).map_err(bad)?;
     if let MapOperation::Create { config, layout } = operation {
-        return create(draft, group, config, layout);
+        return creation::create(draft, (session, request), group, config, layout);
     }
     let (map, record) = known_map(draft, group)?;
     match operation {
@@ -102,46 +103,6 @@ pub(super) fn known_map(
     Ok((map, record.clone()))
 }
 
-fn create(
-    draft: &mut TransactionBuilder,
-    group: &str,
-    config: MapConfig,
-    layout: Layout,
-) -> Result<Outcome, Refusal> {
-    check_config(draft, &config)?;
-    layout.validate().map_err(bad)?;
-    if draft.view().map_of(group).is_some() {
-        return Err(Refusal::MapExists {
-            group: group.to_owned(),
-        });
-    }
-    check_partitions(draft, group, layout.count())?;
-    make_group(draft, group)?;
-    let members = draft
-        .view()
-        .children(&members_path(group), None, usize::MAX);
-    let count = u32::try_from(layout.count()).unwrap_or(u32::MAX);
-    let zxid = draft.stamp().zxid;
-    let record = MapRecord {
-        group: group.to_owned(),
-        config,
-        layout: zxid,
-        members,
-        next_partition: PartitionId(count),
-        partitions: count,
-        frozen: false,
-        breaker: None,
-        // No partition has an owner yet, so the first plan needs no approval.
-        approved: true,
-        changed: zxid,
-    };
-    draft.effect(Effect::CreateMap {
-        record: Box::new(record),
-        layout,
-    })?;
-    Ok(Outcome::MapChanged)
-}
-
 /// Checks that all maps together can have this many more partitions: each server keeps them in
 /// memory.
 pub(super) fn check_partitions(
@@ -150,10 +111,12 @@ pub(super) fn check_partitions(
     more: usize,
 ) -> Result<(), Refusal> {
     let view = draft.view();
+    let hidden = view.hidden_maps();
+    let reserved: u64 = hidden.iter().map(|(_, it)| u64::from(it.reserved)).sum();
     let demand = Demand {
         measure: "partitions",
         limit: PARTITIONS_MAX as u64,
-        total: view.counters().partitions,
+        total: view.counters().partitions + reserved,
         more: more as u64,
     };
     let (limit, actual) = (demand.limit, demand.total + demand.more);
@@ -163,11 +126,15 @@ pub(super) fn check_partitions(
     demand.check_target(view, Target::Group(group), |is_own| {
         let maps = view.maps().into_iter().filter_map(|map| view.map(map));
         let own = maps.filter(|map| is_own(Target::Group(&map.group)));
-        own.map(|map| map.partitions as usize).sum()
+        let hidden = hidden
+            .iter()
+            .filter(|(_, it)| is_own(Target::Group(&it.group)));
+        let hidden = hidden.map(|(_, it)| (it.partitions + it.reserved) as usize);
+        own.map(|map| map.partitions as usize).chain(hidden).sum()
     })
 }
 
-fn check_config(draft: &TransactionBuilder, config: &MapConfig) -> Result<(), Refusal> {
+pub(super) fn check_config(draft: &TransactionBuilder, config: &MapConfig) -> Result<(), Refusal> {
     config.validate().map_err(bad)?;
     match &config.policy {
         Some(choice) => check_policy(draft, choice),
@@ -272,7 +239,10 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
     for path in [declined_path(&record.group), waiting_path(&record.group)] {
         put_note::<()>(draft, &path, &[])?;
     }
-    draft.effect(Effect::RemoveMap { map })
+    match creation::takes_steps(draft.view(), record.partitions as usize) {
+        true => draft.effect(Effect::HideMap { map }),
+        false => draft.effect(Effect::RemoveMap { map }),
+    }
 }
 
 pub(super) fn known_partition(

@@ -239,6 +239,8 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
         Effect::PutMap { map, .. }
         | Effect::PutWholeMap { map, .. }
         | Effect::RemoveMap { map }
+        | Effect::PublishMap { map, .. }
+        | Effect::HideMap { map }
         | Effect::AddPartitions { map, .. }
         | Effect::RemovePartitions { map, .. }
         | Effect::MergePartitions { map, .. }

@@ -26,6 +26,7 @@
 //! | 19 | ending | session |
 //! | 20 | credential | session |
 //! | 21 | access | none |
+//! | 22 | hidden map | map |
 //!
 //! Numbers are big-endian, so that their bytes sort in numeric order. Index keys are derived from
 //! other records: they have no tag, and checkpoints do not contain them.
@@ -195,6 +196,8 @@ pub enum Key {
     Credential(SessionId),
     /// The access document (rule R54).
     Access,
+    /// A map that is created or deleted in steps (rule R68).
+    HiddenMap(MapId),
     /// Index: sessions by secret.
     SessionBySecret(SecretHash),
     /// Index: the ephemeral nodes of a session.
@@ -215,6 +218,10 @@ pub enum Key {
     MapOf(String),
     /// Index: moving partitions.
     Moving(MapId, PartitionId),
+    /// Index: the same without those whose members only catch up after a return, which can be all.
+    Handover(MapId, PartitionId),
+    /// Index: partitions by name.
+    Named(MapId, Box<str>, PartitionId),
     /// Index: the partitions that a member holds or is a move's target for.
     HeldBy(MapId, MemberIndex, PartitionId),
     /// Index: partitions by the zxid of their last change.
@@ -252,6 +259,7 @@ impl Key {
             Self::Ending(session) => numbers(out, 19, &[session.0]),
             Self::Credential(session) => numbers(out, 20, &[session.0]),
             Self::Access => out.push(21),
+            Self::HiddenMap(map) => numbers(out, 22, &[map.0]),
             Self::Session(session) => numbers(out, 2, &[session.0]),
             Self::Reply(session, request) => numbers(out, 3, &[session.0, request.0]),
             Self::Completion(session, ticket) => numbers(out, 4, &[session.0, ticket.0]),
@@ -286,6 +294,8 @@ impl Key {
             | Self::UploadOf(..)
             | Self::MapOf(_)
             | Self::Moving(..)
+            | Self::Handover(..)
+            | Self::Named(..)
             | Self::HeldBy(..)
             | Self::ChangedAt(..)
             | Self::SpaceOf(_)
@@ -370,6 +380,7 @@ fn decode(bytes: &[u8]) -> Option<Key> {
         19 => Key::Ending(SessionId(one(rest)?)),
         20 => Key::Credential(SessionId(one(rest)?)),
         21 if rest.is_empty() => Key::Access,
+        22 => Key::HiddenMap(MapId(one(rest)?)),
         _ => return None,
     })
 }

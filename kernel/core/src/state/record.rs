@@ -63,6 +63,7 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Component(component) => component.encode(out),
         Value::Chunk(bytes) => out.extend_from_slice(bytes),
         Value::Map(map) => map.encode(out),
+        Value::HiddenMap(hidden) => hidden.encode(out),
         Value::Ledger(ledger) => ledger.encode(out),
         Value::Partition(partition) => partition.encode(out),
         Value::Attributes(attributes) => attributes.encode(out),
@@ -94,6 +95,7 @@ pub(super) fn decode_value(key: &Key, bytes: &[u8]) -> Result<Value, RestoreErro
         Key::Component(_) => boxed(bytes).map(Value::Component),
         Key::Chunk(..) => Ok(Value::Chunk(bytes::Bytes::copy_from_slice(bytes))),
         Key::Map(_) => boxed(bytes).map(Value::Map),
+        Key::HiddenMap(_) => boxed(bytes).map(Value::HiddenMap),
         Key::Ledger(_) => boxed(bytes).map(Value::Ledger),
         Key::Partition(..) => boxed(bytes).map(Value::Partition),
         Key::Attributes(_) => Compact::from_compact(bytes)

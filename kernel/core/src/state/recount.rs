@@ -257,6 +257,10 @@ impl Tally {
             ]),
             (_, Value::EventQueue(queue)) => keep([queue.count(), queue.bytes, 0, 0, 0, 0]),
             (_, Value::Map(map)) => keep([map.partitions.into(), 0, 0, 0, 0, 0]),
+            (&Key::HiddenMap(map), Value::HiddenMap(hidden)) => {
+                self.sums.entry(Key::Map(map)).or_default().0 =
+                    [hidden.partitions.into(), 0, 0, 0, 0, 0];
+            }
             (_, Value::Wait(wait)) => self.add_to_session(wait.session, [0, 0, 1, 0, 0, 0]),
             (&Key::Reply(session, _), Value::Reply(reply)) => {
                 self.add_to_session(session, [0, 0, 0, reply.bytes, 0, 0]);

@@ -4,11 +4,12 @@
 //! subtree or a mount is the size of that part. It approximates the memory that the record takes.
 
 use folkmoot_proto::import::CopiedNode;
-use folkmoot_proto::partition::{PartitionKey, PartitionRecord};
+use folkmoot_proto::partition::{HiddenMap, PartitionKey, PartitionRecord};
 use folkmoot_proto::zookeeper::AclEntry;
 
 use super::key::{Due, Key};
 use super::value::{Value, event_bytes, reply_bytes};
+use crate::mutation::{self, Mutation};
 
 /// Counted for each node, record and index entry, for its fixed fields and its place in the state.
 const RECORD_BYTES: u64 = 160;
@@ -37,6 +38,8 @@ pub fn copied_bytes(node: &CopiedNode) -> u64 {
 /// Returns the size of a record or an index entry. A session includes its unacknowledged replies.
 pub(crate) fn record_bytes(key: &Key, value: &Value) -> u64 {
     let of_key = match key {
+        // Servers of earlier releases lack these indexes, and must have the same sum.
+        Key::Handover(..) | Key::Named(..) => return 0,
         Key::Node(path)
         | Key::Attributes(path)
         | Key::EphemeralOf(_, path)
@@ -74,6 +77,7 @@ fn value_bytes(value: &Value) -> u64 {
             let configuration = policy.map(|policy| policy.configuration.len()).sum();
             bytes(configuration) + bytes(map.members.len()) * ITEM_BYTES
         }
+        Value::HiddenMap(hidden) => reserved_bytes(hidden, PARTITION_BYTES),
         Value::Ledger(ledger) => {
             let permits = ledger.permits.iter();
             bytes(permits.map(|permit| size_of_val(&*permit.members)).sum())
@@ -94,6 +98,14 @@ fn value_bytes(value: &Value) -> u64 {
         | Value::Space(_)
         | Value::Count(_) => 0,
     }
+}
+
+/// Returns the size of the partitions that a hidden map still gets, if one without a name has `each`.
+pub(super) fn reserved_bytes(hidden: &HiddenMap, each: u64) -> u64 {
+    if mutation::is_on(Mutation::HiddenMapUnreserved) {
+        return 0;
+    }
+    u64::from(hidden.reserved) * each + u64::from(hidden.reserved_name_bytes)
 }
 
 fn partition_bytes(partition: &PartitionRecord) -> u64 {

@@ -2,7 +2,9 @@
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::import::History;
-use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionRecord};
+use folkmoot_proto::partition::{
+    MemberIndex, MovePhase, MoveReason, PartitionId, PartitionKey, PartitionRecord,
+};
 use folkmoot_proto::zookeeper::ROOT;
 
 use super::apply::Stamp;
@@ -113,7 +115,13 @@ fn partition_indexes(
     let mut keys = vec![Key::ChangedAt(map, record.changed, partition)];
     if let Some(movement) = &assignment.movement {
         keys.push(Key::Moving(map, partition));
+        if (movement.reason, movement.phase) != (MoveReason::Rejoin, MovePhase::Preparing) {
+            keys.push(Key::Handover(map, partition));
+        }
         members.extend(&movement.target);
+    }
+    if let PartitionKey::Name(name) = &record.key {
+        keys.push(Key::Named(map, name.as_str().into(), partition));
     }
     members.sort_unstable();
     members.dedup();

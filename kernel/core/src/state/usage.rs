@@ -15,7 +15,7 @@ use folkmoot_proto::zookeeper::{CALL_RESULTS, GATEWAY_NODES};
 use folkmoot_proto::{MapId, MountId, SessionId};
 
 use super::key::{Key, PathKey, is_within};
-use super::size::{node_bytes, record_bytes};
+use super::size::{PARTITION_RECORD_BYTES, node_bytes, record_bytes, reserved_bytes};
 use super::store::Store;
 use super::team_sums::{self, Sums, TeamTally};
 use super::value::{Space, Value};
@@ -65,7 +65,10 @@ impl<V: View> Owners for V {
     }
 
     fn group_of(&self, map: MapId) -> Option<&str> {
-        Some(&self.map(map)?.group)
+        match self.map(map) {
+            Some(record) => Some(&record.group),
+            None => Some(&self.hidden_map(map)?.group),
+        }
     }
 }
 
@@ -94,7 +97,8 @@ impl UsageTally {
     pub(super) fn new(view: &impl View) -> Option<Self> {
         let access = view.access()?.clone();
         let (mounts, maps) = (view.mounts().into_iter(), view.maps().into_iter());
-        let group = |map| Some((map, view.map(map)?.group.clone()));
+        let maps = maps.chain(view.hidden_maps().into_iter().map(|(map, _)| map));
+        let group = |map| Some((map, view.group_of(map)?.to_owned()));
         let quotas = access.document().quota.keys();
         let space = quotas.map(|name| (name.clone(), Space::default()));
         Some(Self {
@@ -264,12 +268,20 @@ fn takes_space(key: &Key) -> bool {
             | Key::Upload(_)
             | Key::Component(_)
             | Key::Map(_)
+            | Key::HiddenMap(_)
             | Key::Ledger(_)
             | Key::Partition(..)
     )
 }
 
 fn record_space(key: &Key, value: &Value) -> Space {
+    if let Value::HiddenMap(hidden) = value {
+        let bytes = reserved_bytes(hidden, PARTITION_RECORD_BYTES);
+        return Space {
+            bytes,
+            ..Space::default()
+        };
+    }
     // Chunks have no name, and neither has an upload until it is sealed.
     let chunks = match value {
         Value::Upload(upload) if upload.sealed.is_none() => return Space::default(),
@@ -306,6 +318,7 @@ fn targets_of_record<'a>(
             Some(Target::Plugin(&component.name))
         }
         (_, Value::Map(map)) => Some(Target::Group(&map.group)),
+        (_, Value::HiddenMap(map)) => Some(Target::Group(&map.group)),
         (Key::Partition(map, _) | Key::Ledger(map), _) => owners.group_of(*map).map(Target::Group),
         _ => None,
     };

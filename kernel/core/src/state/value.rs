@@ -5,7 +5,7 @@ use folkmoot_proto::access::{Access, Credential};
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::effect::{MountEvent, SessionEnd};
-use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
+use folkmoot_proto::partition::{HiddenMap, MapLedger, MapRecord, PartitionRecord};
 use folkmoot_proto::released::Refusal;
 use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::session::Opener;
@@ -333,6 +333,7 @@ pub enum Value {
     Ending(SessionEnd),
     Credential(Box<Credential>),
     Access(Arc<Access>),
+    HiddenMap(Box<HiddenMap>),
     /// The value of [`Key::Follow`](super::Key::Follow) and of all index keys without a value of
     /// their own.
     Present,

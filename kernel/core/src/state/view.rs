@@ -9,7 +9,8 @@ use folkmoot_proto::effect::{MountEvent, SessionEnd};
 use folkmoot_proto::group::{GROUPS, live_path};
 use folkmoot_proto::limits::{Limits, UPLOAD_IDLE_MS_MAX};
 use folkmoot_proto::partition::{
-    MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord, partition_of_owner_path,
+    HiddenMap, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord,
+    partition_of_owner_path,
 };
 use folkmoot_proto::zookeeper::{AclEntry, Attributes};
 use folkmoot_proto::{
@@ -490,6 +491,22 @@ pub trait View {
         })
     }
 
+    fn hidden_map(&self, map: MapId) -> Option<&HiddenMap> {
+        match self.value(&Key::HiddenMap(map))? {
+            Value::HiddenMap(hidden) => Some(hidden),
+            _ => None,
+        }
+    }
+
+    /// Returns the maps that are created or deleted in steps, in ascending order (rule R68).
+    fn hidden_maps(&self) -> Vec<(MapId, &HiddenMap)> {
+        let from = Key::HiddenMap(MapId::ZERO);
+        collect(self, &from, |key, value| match (key, value) {
+            (&Key::HiddenMap(map), Value::HiddenMap(hidden)) => Some((map, &**hidden)),
+            _ => None,
+        })
+    }
+
     /// Returns the part of a map that changes often.
     fn ledger(&self, map: MapId) -> MapLedger {
         match self.value(&Key::Ledger(map)) {
@@ -529,8 +546,18 @@ pub trait View {
 
     /// Returns the same with their records, without a search for each.
     fn partition_records(&self, map: MapId) -> Vec<(PartitionId, &PartitionRecord)> {
-        let from = Key::Partition(map, PartitionId(0));
-        collect(self, &from, |key, value| match (key, value) {
+        self.partitions_from(map, PartitionId(0), usize::MAX)
+    }
+
+    /// Returns up to `limit` of them, from the id `first` on.
+    fn partitions_from(
+        &self,
+        map: MapId,
+        first: PartitionId,
+        limit: usize,
+    ) -> Vec<(PartitionId, &PartitionRecord)> {
+        let from = Key::Partition(map, first);
+        collect_at_most(self, &from, limit, |key, value| match (key, value) {
             (&Key::Partition(of, id), Value::Partition(record)) if of == map => {
                 Some((id, &**record))
             }
@@ -547,10 +574,38 @@ pub trait View {
         })
     }
 
+    /// Returns the same without those whose members only catch up after a return.
+    fn handovers(&self, map: MapId) -> Vec<PartitionId> {
+        let from = Key::Handover(map, PartitionId(0));
+        collect(self, &from, |key, _| match key {
+            &Key::Handover(within, partition) if within == map => Some(partition),
+            _ => None,
+        })
+    }
+
+    fn partition_named(&self, map: MapId, name: &str) -> Option<PartitionId> {
+        let from = Key::Named(map, name.into(), PartitionId(0));
+        let mut found = collect(self, &from, |key, _| match key {
+            Key::Named(within, other, id) if (*within, &**other) == (map, name) => Some(*id),
+            _ => None,
+        });
+        found.pop()
+    }
+
     /// Returns the partitions that a member holds or is a move's target for, in ascending order.
     fn held_by(&self, map: MapId, member: MemberIndex) -> Vec<PartitionId> {
-        let from = Key::HeldBy(map, member, PartitionId(0));
-        collect(self, &from, |key, _| match key {
+        self.held_from((map, member), PartitionId(0), usize::MAX)
+    }
+
+    /// Returns up to `limit` of them, from the id `first` on.
+    fn held_from(
+        &self,
+        (map, member): (MapId, MemberIndex),
+        first: PartitionId,
+        limit: usize,
+    ) -> Vec<PartitionId> {
+        let from = Key::HeldBy(map, member, first);
+        collect_at_most(self, &from, limit, |key, _| match key {
             &Key::HeldBy(within, by, partition) if (within, by) == (map, member) => Some(partition),
             _ => None,
         })

@@ -452,6 +452,9 @@ fn effect_bytes(effect: &Effect) -> usize {
             compact_bytes(effect)
         }
         Effect::CreateMap { record, layout } => compact_bytes(record) + compact_bytes(layout),
+        Effect::ReserveMap { hidden } => compact_bytes(hidden),
+        Effect::FillMap { keys, .. } => compact_bytes(keys),
+        Effect::PublishMap { record, .. } => compact_bytes(record),
         Effect::PutMap { record, names, .. } => compact_bytes(record) + compact_bytes(names),
         Effect::PutLedger { ledger, .. } => compact_bytes(ledger),
         Effect::PutPartition { record, .. } => compact_bytes(record),

@@ -51,6 +51,8 @@ pub enum Work {
         map: MapId,
     },
     Maps,
+    /// The steps that create and delete large maps.
+    HiddenMaps,
     /// The removal of a group's members that are gone.
     Members {
         group: String,

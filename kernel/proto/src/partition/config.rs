@@ -183,22 +183,44 @@ impl Layout {
         let Self::Names(names) = self else {
             return Ok(());
         };
-        let mut known = std::collections::BTreeSet::new();
-        for name in names {
-            check_name("partition", name)?;
-            if !known.insert(name) {
-                let name = name.clone();
-                return Err(InvalidValue::DuplicatePartition { name });
-            }
+        names
+            .iter()
+            .try_for_each(|name| check_name("partition", name))?;
+        // Hashes sort several times faster than names, and other writes wait meanwhile.
+        let mut sorted = Vec::from_iter(names.iter().map(|name| (key_hash(name.as_bytes()), name)));
+        sorted.sort_unstable();
+        match sorted.chunk_by(PartialEq::eq).find_map(|same| same.get(1)) {
+            Some(&(_, name)) => Err(InvalidValue::DuplicatePartition { name: name.clone() }),
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Returns the bytes of all names.
+    #[must_use]
+    pub fn name_bytes(&self) -> usize {
+        match self {
+            Self::Ranges(_) => 0,
+            Self::Names(names) => names.iter().map(String::len).sum(),
+        }
     }
 
     /// Returns the keys of the partitions, in the order of their ids.
     #[must_use]
     pub fn keys(&self) -> Vec<PartitionKey> {
+        self.keys_from(0, usize::MAX)
+    }
+
+    /// Returns up to `most` of these keys, from the id `first` on.
+    #[must_use]
+    pub fn keys_from(&self, first: usize, most: usize) -> Vec<PartitionKey> {
         match self {
-            Self::Names(names) => names.iter().cloned().map(PartitionKey::Name).collect(),
+            Self::Names(names) => names
+                .iter()
+                .skip(first)
+                .take(most)
+                .cloned()
+                .map(PartitionKey::Name)
+                .collect(),
             Self::Ranges(count) => {
                 let count = u128::from(*count);
                 // The first hash of a range; 2^64 for the range after the last one.
@@ -207,7 +229,7 @@ impl Layout {
                     first: u64::try_from(begin(place)).unwrap_or(u64::MAX),
                     last: u64::try_from(begin(place + 1) - 1).unwrap_or(u64::MAX),
                 };
-                (0..count).map(range).collect()
+                (first as u128..count).take(most).map(range).collect()
             }
         }
     }

@@ -30,8 +30,8 @@ pub use self::ranges::{
     hot_keys_path, merging_path, origins_path, range_limits_path,
 };
 pub use self::record::{
-    Assignment, Breaker, Bucket, MapLedger, MapRecord, Move, MovePhase, MoveReason, Owner,
-    PartitionRecord, Permit, Replica,
+    Assignment, Breaker, Bucket, HiddenMap, MapLedger, MapRecord, Move, MovePhase, MoveReason,
+    Owner, PartitionRecord, Permit, Replica,
 };
 pub use self::update::{
     FullBody, MapDetail, MapUpdate, RoutedMember, RoutedPartition, RoutingBody,

@@ -2,7 +2,7 @@
 
 use super::{MapConfig, MemberIndex, PartitionId, PartitionKey, PartitionSpec};
 use crate::released::AWAITS_APPROVAL;
-use crate::{LogTime, Zxid};
+use crate::{LogTime, RequestId, SessionId, Zxid};
 
 /// The part of a map that rarely changes.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -26,6 +26,20 @@ pub struct MapRecord {
     pub approved: bool,
     /// The zxid of the last change.
     pub changed: Zxid,
+}
+
+/// A large map that is not complete yet, or was removed. No client sees its partitions (rule R68).
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct HiddenMap {
+    pub group: String,
+    /// The request that can publish it; none once its partitions are being deleted.
+    pub creator: Option<(SessionId, RequestId)>,
+    /// The number of partitions that exist.
+    pub partitions: u32,
+    /// The number of partitions that are still to come. Limits and quotas count them already.
+    pub reserved: u32,
+    /// The bytes of their names.
+    pub reserved_name_bytes: u32,
 }
 
 /// The reason why a map's policy is stopped.
@@ -222,6 +236,14 @@ crate::compact_struct!(MapRecord {
     breaker,
     approved,
     changed,
+});
+
+crate::compact_struct!(HiddenMap {
+    group,
+    creator,
+    partitions,
+    reserved,
+    reserved_name_bytes
 });
 
 crate::compact_struct!(MapLedger {

@@ -98,6 +98,7 @@ impl Leader {
             | Work::SessionEnd { .. }
             | Work::Timer { .. }
             | Work::Deadlines
+            | Work::HiddenMaps
             | Work::Uploads
             | Work::Suspensions => {}
         }

@@ -7,6 +7,7 @@
 //! - `rates`: the requests that wait for their role's rate.
 //! - `touches` and `expiry`: heartbeats, and the end of sessions without them.
 //! - `endings`: the end of sessions with very many nodes.
+//! - `hidden_maps`: the creation and removal of large partition maps.
 //! - `lives`: containers and nodes with a time to live.
 //! - `events`: events and timers of mounts. `health`: the limits of each mount. `usage`: what
 //!   plugins have used, for operators. `examinations`: uploaded components.
@@ -24,6 +25,7 @@ mod executor;
 mod expiry;
 mod handler_writes;
 mod health;
+mod hidden_maps;
 mod lives;
 mod openings;
 mod operations;
@@ -55,6 +57,7 @@ use self::executor::{Executor, LeaderTurn};
 use self::expiry::Deadlines;
 use self::handler_writes::HandlerWrites;
 use self::health::MountHealth;
+use self::hidden_maps::HiddenMaps;
 use self::lives::Lives;
 use self::openings::Openings;
 use self::policy_requests::PolicyRequests;
@@ -108,6 +111,7 @@ pub(in crate::execution) struct Leader {
     /// Whether the next guest call is for an event: events and requests take turns.
     events_turn: bool,
     maps: Maps,
+    hidden_maps: HiddenMaps,
     retention: Retention,
     lives: Lives,
     /// Whether the nodes of the servers may differ from the servers.
@@ -160,6 +164,7 @@ impl Leader {
             failing_events: std::collections::BTreeMap::new(),
             events_turn: true,
             maps: Maps::default(),
+            hidden_maps: HiddenMaps::default(),
             retention: Retention::default(),
             lives: Lives::default(),
             servers_changed: true,
@@ -476,6 +481,7 @@ impl Leader {
         self.attempts.clear();
         // The servers send the waiting requests again.
         self.rates = Rates::default();
+        self.hidden_maps = HiddenMaps::default();
         self.rewinds_sent.clear();
         // The controllers may hold state from the overlay: they start over.
         self.maps = Maps::default();

@@ -7,10 +7,11 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::FrontendMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::ClientProcess;
-use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
+use folkmoot_proto::{ConnEpoch, MapId, RequestId, SecretHash, ServerId, SessionId};
 
 use super::calls::awaits_compiler;
 use super::health::Account;
+use super::hidden_maps::KEYS_PER_PARTITION;
 use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, called_mount, calls_guest, keys_allowed};
 use super::{Attempt, Leader, examinations, operations};
 use crate::access;
@@ -22,6 +23,7 @@ use crate::execution::request::{
 };
 use crate::execution::results::Excess;
 use crate::mutation::{self, Mutation};
+use crate::partitions::creation::{self, Creation};
 use crate::plugin::PluginRuntime;
 use crate::state::{LEVEL_OF_ACCESS, Session, View};
 use crate::transaction::tree::check_guards;
@@ -89,6 +91,11 @@ impl Leader {
             self.queue.prefetch(cx.state());
         }
         let mut called = false;
+        if self.executor.may_execute_requests(cx)
+            && let Some((sender, request)) = self.hidden_maps.take_filled(cx.overlay())
+        {
+            called = self.run_request(cx, sender, request, plugins);
+        }
         let began = cx.overlay().touched();
         while cx.overlay().touched() - began < KEYS_PER_STEP
             && self.executor.may_execute_requests(cx)
@@ -315,19 +322,34 @@ impl Leader {
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
         let Sender { session, epoch, .. } = sender;
-        match self.check_request(cx, session, epoch, &request) {
+        let check = self.check_request(cx, session, epoch, &request);
+        let is_next = matches!(
+            check,
+            RequestCheck::Execute | RequestCheck::Paused | RequestCheck::Full
+        );
+        if is_next && let Some(map) = self.hidden_maps.take_repeated(session, &request) {
+            self.hidden_maps.hold(map, sender, request);
+            return false;
+        }
+        match check {
+            RequestCheck::Gap(_) if self.hidden_maps.holds(session) => {
+                refuse(cx, sender, request.id, NotAdmitted::Overloaded);
+            }
             RequestCheck::Repeated | RequestCheck::Stale => {}
             RequestCheck::Gap(next) => self.request_rewind(cx, sender, next),
             RequestCheck::Full => refuse(cx, sender, request.id, NotAdmitted::SessionFull),
             RequestCheck::Paused => refuse(cx, sender, request.id, NotAdmitted::Overloaded),
-            RequestCheck::Execute if awaits_compiler(cx.overlay(), session, &request, plugins) => {
+            RequestCheck::Execute
+                if awaits_compiler(cx.overlay(), session, &request, plugins)
+                    || self.hidden_maps.competes(session, &request) =>
+            {
                 refuse(cx, sender, request.id, NotAdmitted::Overloaded);
             }
             RequestCheck::Execute => {
                 let team = paying_team(cx.overlay(), session, &request);
                 let began = cx.overlay().touched();
                 let allowance = keys_allowed(&request.operation);
-                let called = self.execute(cx, session, request, plugins);
+                let called = self.execute(cx, sender, request, plugins);
                 let keys = (cx.overlay().touched() - began).saturating_sub(allowance);
                 self.rewinds_sent.remove(&session);
                 self.pauses.executed(session, cx.tick(), keys);
@@ -404,15 +426,17 @@ impl Leader {
     }
 
     /// Executes a request in a transaction of its own. Whatever the reply, the request consumes its
-    /// id and is logged (rule R1). Returns whether it called a guest.
+    /// id and is logged (rule R1), unless it waits for a hidden map (rule R68). Returns whether
+    /// it called a guest.
     fn execute(
         &mut self,
         cx: &mut Context,
-        session: SessionId,
+        sender: Sender,
         request: Request,
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
-        let (id, acked_up_to) = (request.id, request.acked_up_to);
+        let (session, id, acked_up_to) = (sender.session, request.id, request.acked_up_to);
+        let publishes = creation::publishes(cx.overlay(), session, &request);
         let deposit = self.rates.deposit_of(&request);
         let payment = self.rates.payment_for(&request);
         let request = match mutation::is_on(Mutation::RightsOfAppliedState) {
@@ -453,6 +477,18 @@ impl Leader {
                 }
                 reply
             }
+            Ok(request)
+                if Creation::new(session, &request)
+                    .is_some_and(|it| it.must_reserve(draft.view())) =>
+            {
+                match self.reserve_map(cx, &mut draft, sender, request.into_inner()) {
+                    Ok(()) => {
+                        self.turn(cx).commit(draft, None);
+                        return false;
+                    }
+                    Err(refusal) => Err(refusal),
+                }
+            }
             Ok(request) => {
                 let takes_room = takes_room(&request.operation);
                 let reply = operations::execute(&mut draft, session, request);
@@ -474,6 +510,16 @@ impl Leader {
                 map.into_iter().for_each(|map| self.maps.replan(map));
             }
             Ok(_) => {}
+        }
+        // A jump of the zxid cannot be abandoned, and a map that is refused at its end would begin again.
+        if let Err(refusal) = &reply
+            && !(calls_guest || publishes || floor.is_some())
+            && self.hidden_maps.may_lift(draft.view(), refusal)
+            && !self.executor.suspensions.contains(&Work::HiddenMaps)
+        {
+            self.turn(cx).abandon(draft);
+            refuse(cx, sender, id, NotAdmitted::Overloaded);
+            return false;
         }
         let (before, after) = draft.state_bytes();
         let has_removed = draft.len() > 0 && (!calls_guest || after < before);
@@ -503,6 +549,29 @@ impl Leader {
         calls_guest
     }
 
+    /// Begins the creation of a large map, and keeps the request until the map is filled. Its team pays for
+    /// all steps in advance.
+    fn reserve_map(
+        &mut self,
+        cx: &mut Context,
+        draft: &mut TransactionBuilder,
+        sender: Sender,
+        request: Request,
+    ) -> Result<(), Refusal> {
+        let Some(creation) = Creation::new(sender.session, &request) else {
+            panic!("the request creates no map");
+        };
+        let reply = creation.reserve(draft);
+        cx.check_fits(draft, sender.session, &reply).and(reply)?;
+        if let Some(team) = access::team_of(draft.view(), sender.session) {
+            let keys = creation.layout.count() as u64 * KEYS_PER_PARTITION;
+            self.pauses.charge_team(team, cx.tick(), keys);
+        }
+        let map = MapId(draft.stamp().zxid.0);
+        self.hidden_maps.hold(map, sender, request);
+        Ok(())
+    }
+
     /// Checks the disks, the guards, the quotas and the memory, before a request is executed.
     fn admit(
         &self,
@@ -518,6 +587,9 @@ impl Leader {
         }
         check_former_leases(draft, &request.operation)?;
         check_guards(draft, &request.guards)?;
+        if creation::publishes(draft.view(), session, request) {
+            return Ok(());
+        }
         let Some(growth) = least_growth(draft.view(), &request.operation) else {
             return Ok(());
         };
@@ -559,7 +631,7 @@ impl Leader {
 
 /// Returns the session's team, if the request is expensive.
 fn paying_team(view: &impl View, session: SessionId, request: &Request) -> Option<Team> {
-    is_expensive(view, &request.operation)
+    (is_expensive(view, &request.operation) && !creation::publishes(view, session, request))
         .then(|| access::team_of(view, session))
         .flatten()
 }

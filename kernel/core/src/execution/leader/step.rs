@@ -81,6 +81,9 @@ impl Leader {
         self.run_part(cx, Work::Maps, |leader, cx| {
             (leader.maps).run(&mut LeaderTurn::new(cx, &mut leader.executor));
         });
+        self.run_part(cx, Work::HiddenMaps, |leader, cx| {
+            (leader.hidden_maps).step(&mut LeaderTurn::new(cx, &mut leader.executor));
+        });
         self.run_part(cx, Work::Retention, |leader, cx| {
             (leader.retention).run(&mut LeaderTurn::new(cx, &mut leader.executor));
         });

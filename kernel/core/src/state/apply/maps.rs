@@ -14,11 +14,11 @@ use crate::state::progress;
 use crate::state::store::{Store, write};
 use crate::state::value::Value;
 
-const fn refused(problem: &'static str) -> ApplyError {
+pub(super) const fn refused(problem: &'static str) -> ApplyError {
     ApplyError::BadMap { problem }
 }
 
-fn check(holds: bool, problem: &'static str) -> Result<(), ApplyError> {
+pub(super) fn check(holds: bool, problem: &'static str) -> Result<(), ApplyError> {
     if holds { Ok(()) } else { Err(refused(problem)) }
 }
 
@@ -29,20 +29,41 @@ pub(super) fn create<S: Store>(
     layout: &Layout,
 ) -> Result<(), ApplyError> {
     let map = MapId(stamp.zxid.0);
+    let count = u32::try_from(layout.count()).unwrap_or(u32::MAX);
+    create_record(store, stamp, (map, record), count)?;
+    create_partitions(store, stamp, map, (0..).zip(layout.keys()));
+    Ok(())
+}
+
+/// Creates the record and the ledger of a map with `count` partitions.
+pub(super) fn create_record<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    (map, record): (MapId, &MapRecord),
+    count: u32,
+) -> Result<(), ApplyError> {
     check(
         store.map(map).is_none(),
         "a transaction can create only one map",
     )?;
     let other = store.map_of(&record.group);
     check(other.is_none(), "the group already has a map")?;
-    let count = u32::try_from(layout.count()).unwrap_or(u32::MAX);
     let counts = record.partitions == count && record.next_partition == PartitionId(count);
     check(counts, "its number of partitions differs from its layout")?;
     let as_of_now = record.layout == stamp.zxid && record.changed == stamp.zxid;
     check(as_of_now, "its zxids are not the transaction's")?;
     put_map(store, map, record.clone());
     write(store, Key::Ledger(map), Some(Value::Ledger(Box::default())));
-    for (number, key) in (0_u32..).zip(layout.keys()) {
+    Ok(())
+}
+
+pub(super) fn create_partitions<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    map: MapId,
+    keys: impl Iterator<Item = (u32, PartitionKey)>,
+) {
+    for (number, key) in keys {
         progress::report(number as usize);
         let record = PartitionRecord {
             key,
@@ -53,7 +74,6 @@ pub(super) fn create<S: Store>(
         };
         put_partition(store, map, PartitionId(number), record);
     }
-    Ok(())
 }
 
 pub(super) fn put<S: Store>(
@@ -366,7 +386,7 @@ fn covers(whole: &PartitionKey, parts: &[PartitionRecord]) -> bool {
     !parts.is_empty() && next == last.checked_add(1)
 }
 
-fn expect<S: Store>(store: &S, map: MapId) -> Result<&MapRecord, ApplyError> {
+pub(super) fn expect<S: Store>(store: &S, map: MapId) -> Result<&MapRecord, ApplyError> {
     store.map(map).ok_or(refused("the map does not exist"))
 }
 

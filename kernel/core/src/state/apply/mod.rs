@@ -3,6 +3,7 @@
 
 mod components;
 mod error;
+mod hidden_maps;
 mod maps;
 mod mounts;
 mod nodes;
@@ -168,6 +169,11 @@ fn apply_strictly<S: Store>(
         Effect::PutMap { map, record, names } => maps::put(store, stamp, *map, record, names),
         Effect::PutWholeMap { map, record } => maps::put_whole(store, stamp, *map, record),
         Effect::RemoveMap { map } => maps::remove(store, *map),
+        Effect::ReserveMap { hidden } => hidden_maps::reserve(store, stamp, hidden),
+        Effect::FillMap { map, keys } => hidden_maps::fill(store, stamp, *map, keys),
+        Effect::PublishMap { map, record } => hidden_maps::publish(store, stamp, *map, record),
+        Effect::HideMap { map } => hidden_maps::hide(store, *map),
+        Effect::SweepMap { map, count } => hidden_maps::sweep(store, *map, *count),
         Effect::PutLedger { map, ledger } => maps::put_ledger(store, *map, ledger),
         Effect::PutPartition {
             map,
