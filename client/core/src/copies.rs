@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use folkmoot_proto::Zxid;
-use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::partition::{
     FullBody, MapDetail, MapRecord, MapUpdate, MemberIndex, PartitionId, PartitionKey,
-    PartitionRecord, RoutedMember, RoutedPartition, RoutingBody, key_hash,
+    PartitionRecord, Removals, RoutedMember, RoutedPartition, RoutingBody, key_hash,
 };
 
 use super::Violation;
@@ -34,34 +33,51 @@ impl SharedCopy {
 #[derive(Debug)]
 pub enum MapCopy {
     Routing(RoutingMap),
-    Full(FullMap),
+    Full(FullMap, Box<MapHistory>),
 }
 
-/// The partitions that an update has changed.
+/// The partitions that an update has added, changed or removed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChangedPartitions {
     All,
     Some(Vec<PartitionId>),
 }
 
+impl ChangedPartitions {
+    pub(super) fn add(&mut self, more: Self) {
+        match (self, more) {
+            (Self::Some(known), Self::Some(more)) => known.extend(more),
+            (known, _) => *known = Self::All,
+        }
+    }
+}
+
+/// The changes of a [`FullMap`] that its records do not show. The HTTP API needs them for differences.
+#[derive(Debug, Default)]
+pub struct MapHistory {
+    pub removals: Removals,
+    /// The zxid of each member's last change, within the time that `removals` covers.
+    pub members: BTreeMap<MemberIndex, Zxid>,
+}
+
 impl MapCopy {
     pub(super) fn new(detail: MapDetail) -> Self {
         match detail {
             MapDetail::Routing => Self::Routing(RoutingMap::default()),
-            MapDetail::Full => Self::Full(FullMap::default()),
+            MapDetail::Full => Self::Full(FullMap::default(), Box::default()),
         }
     }
 
     pub fn routing(&self) -> Option<&RoutingMap> {
         match self {
             Self::Routing(map) => Some(map),
-            Self::Full(_) => None,
+            Self::Full(..) => None,
         }
     }
 
     pub fn full(&self) -> Option<&FullMap> {
         match self {
-            Self::Full(map) => Some(map),
+            Self::Full(map, _) => Some(map),
             Self::Routing(_) => None,
         }
     }
@@ -70,25 +86,61 @@ impl MapCopy {
     pub(super) fn through(&self) -> Zxid {
         match self {
             Self::Routing(map) => map.through,
-            Self::Full(map) => map.through,
+            Self::Full(map, _) => map.through,
         }
     }
 
-    /// Applies an update. The caller has checked that it follows the last one.
-    pub(super) fn apply(&mut self, update: &MapUpdate) -> Result<ChangedPartitions, Violation> {
+    pub fn history(&self) -> Option<&MapHistory> {
+        match self {
+            Self::Full(_, history) => Some(history),
+            Self::Routing(_) => None,
+        }
+    }
+
+    /// Begins the history of a copy that has arrived as a whole.
+    pub(super) fn begin_history(&mut self) {
+        if let Self::Full(map, history) = self {
+            history.removals = Removals::new(map.through);
+            history.members.clear();
+        }
+    }
+
+    /// Applies a part of an update that leads to `through`. The caller has checked that it follows the
+    /// last one, and applies a whole map to an empty copy.
+    pub(super) fn apply(
+        &mut self,
+        update: &MapUpdate,
+        through: Zxid,
+    ) -> Result<ChangedPartitions, Violation> {
         let bad = |error| Violation::BadMap {
             group: update.group.clone(),
             error,
         };
-        let is_full = update.base.is_none();
+        let check_layout = |known: Zxid, received: Zxid, removed: Option<Vec<PartitionId>>| {
+            match known == received || update.base.is_none() || removed.is_some() {
+                true => Ok(removed.unwrap_or_default()),
+                false => Err(Violation::OtherLayout { known, received }),
+            }
+        };
         match self {
             Self::Routing(map) => {
-                let body = RoutingBody::from_compact(&update.body).map_err(bad)?;
-                map.apply(is_full, update.through, body)
+                let (body, removed) = update.decode::<RoutingBody>().map_err(bad)?;
+                let removed = check_layout(map.layout, body.layout, removed)?;
+                map.apply(through, body, &removed)
             }
-            Self::Full(map) => {
-                let body = FullBody::from_compact(&update.body).map_err(bad)?;
-                map.apply(is_full, update.through, body)
+            Self::Full(map, history) => {
+                let (mut body, removed) = update.decode::<FullBody>().map_err(bad)?;
+                let removed = check_layout(map.layout, body.layout, removed)?;
+                // Each change of the map's record repeats the numbers that are free.
+                body.members.retain(|new| {
+                    map.members.get(&new.member) != (!new.id.is_empty()).then_some(new)
+                });
+                let members = body.members.iter().map(|new| (new.member, through));
+                history.members.extend(members);
+                history
+                    .removals
+                    .record(through, &removed, map.partitions.len());
+                Ok(map.apply(through, body, removed))
             }
         }
     }
@@ -107,31 +159,21 @@ pub struct FullMap {
 impl FullMap {
     fn apply(
         &mut self,
-        is_full: bool,
         through: Zxid,
         body: FullBody,
-    ) -> Result<ChangedPartitions, Violation> {
-        if is_full {
-            *self = Self {
-                layout: body.layout,
-                ..Self::default()
-            };
-        }
-        check_layout(self.layout, body.layout)?;
-        let mut changed = match (is_full, body.members.is_empty()) {
-            (false, true) => Some(Vec::with_capacity(body.partitions.len())),
-            _ => None,
-        };
-        self.through = through;
+        removed: Vec<PartitionId>,
+    ) -> ChangedPartitions {
+        (self.through, self.layout) = (through, body.layout);
         self.map = body.map.or(self.map.take());
-        put_members(&mut self.members, body.members);
-        for (partition, record) in body.partitions {
-            if let Some(changed) = &mut changed {
-                changed.push(partition);
-            }
-            self.partitions.insert(partition, record);
+        let mut changed = removed;
+        changed.retain(|partition| self.partitions.remove(partition).is_some());
+        changed.extend(body.partitions.iter().map(|(partition, _)| *partition));
+        self.partitions.extend(body.partitions);
+        if body.members.is_empty() {
+            return ChangedPartitions::Some(changed);
         }
-        Ok(changed.map_or(ChangedPartitions::All, ChangedPartitions::Some))
+        put_members(&mut self.members, body.members);
+        ChangedPartitions::All
     }
 }
 
@@ -168,18 +210,16 @@ impl RoutingMap {
 
     fn apply(
         &mut self,
-        is_full: bool,
         through: Zxid,
         body: RoutingBody,
+        removed: &[PartitionId],
     ) -> Result<ChangedPartitions, Violation> {
-        if is_full {
-            *self = Self {
-                layout: body.layout,
-                ..Self::default()
-            };
+        (self.through, self.layout) = (through, body.layout);
+        for partition in removed {
+            if let Some(routed) = self.partitions.remove(partition) {
+                self.keys.remove(&routed.key, *partition);
+            }
         }
-        check_layout(self.layout, body.layout)?;
-        self.through = through;
         put_members(&mut self.members, body.members);
         for RoutedPartition {
             partition,
@@ -205,13 +245,6 @@ impl RoutingMap {
         }
         Ok(ChangedPartitions::All)
     }
-}
-
-fn check_layout(known: Zxid, received: Zxid) -> Result<(), Violation> {
-    if known == received {
-        return Ok(());
-    }
-    Err(Violation::OtherLayout { known, received })
 }
 
 /// Updates the members of a copy. A member with an empty id was removed from the map, and its index

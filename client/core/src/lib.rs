@@ -40,7 +40,7 @@ use folkmoot_proto::{
 };
 
 use backoff::Backoff;
-pub use copies::{FullMap, MapCopy, Routed, RoutingMap, SharedCopy};
+pub use copies::{FullMap, MapCopy, MapHistory, Routed, RoutingMap, SharedCopy};
 pub use grants::{GrantEvent, GrantKey, Grants, grant_lease};
 pub use guards::Guards;
 pub use heartbeats::{Heartbeat, Heartbeats};
@@ -583,7 +583,7 @@ impl SessionCore {
         }
         if let Some(frame) = self.maps.poll() {
             return Some(match frame {
-                MapFrame::Watch { map, since } => ClientFrame::WatchMap {
+                MapFrame::Watch { map, since } => ClientFrame::FollowMap {
                     group: map.group,
                     detail: map.detail,
                     since,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::partition::{MapDetail, MapUpdate, PartitionLoad};
 use folkmoot_proto::{RequestId, Tick, Zxid};
 
@@ -42,6 +43,8 @@ struct Subscription {
     copy: SharedCopy,
     /// The parts that have arrived so far, while the server sends a complete map in several parts.
     parts: Option<MapCopy>,
+    /// The parts of a difference, until the one that advances the copy.
+    pending: Vec<MapUpdate>,
     /// The last transaction that the copy reflects.
     through: Option<Zxid>,
     sent: bool,
@@ -83,6 +86,7 @@ impl Maps {
             .or_insert_with(|| Subscription {
                 copy: SharedCopy::new(detail),
                 parts: None,
+                pending: Vec::new(),
                 through: None,
                 sent: false,
             });
@@ -165,6 +169,7 @@ impl Maps {
         self.unwatch.clear();
         for subscription in self.subscriptions.values_mut() {
             subscription.parts = None;
+            subscription.pending.clear();
             subscription.sent = false;
         }
     }
@@ -329,8 +334,8 @@ enum Applied {
 }
 
 impl Subscription {
-    /// Applies an update. A complete map in several parts replaces the copy only when all parts
-    /// have arrived, because only then is it known which partitions no longer exist.
+    /// Applies an update. The copy changes only when all parts have arrived, so that it never has a gap or
+    /// an overlap (rule R67).
     fn apply(&mut self, update: &MapUpdate) -> Result<Applied, Violation> {
         let is_complete = update.through != Zxid::ZERO;
         let parts = match update.base {
@@ -339,7 +344,8 @@ impl Subscription {
             Some(_) => None,
         };
         if let Some(mut parts) = parts {
-            parts.apply(update)?;
+            self.pending.clear();
+            parts.apply(update, update.through)?;
             if !is_complete {
                 self.parts = Some(parts);
                 return Ok(Applied::Part);
@@ -347,6 +353,7 @@ impl Subscription {
             if self.through > Some(update.through) {
                 return Ok(Applied::OutOfOrder);
             }
+            parts.begin_history();
             *self.copy.write() = parts;
             self.through = Some(update.through);
             return Ok(Applied::Changed(ChangedPartitions::All));
@@ -354,7 +361,17 @@ impl Subscription {
         if update.base != self.through || Some(update.through) < self.through {
             return Ok(Applied::OutOfOrder);
         }
-        let changed = self.copy.write().apply(update)?;
+        let mut changed = ChangedPartitions::Some(Vec::new());
+        if update.base == Some(update.through) && !mutation::is_on(Mutation::DifferenceShownInParts)
+        {
+            // This can also be the empty answer to a resumption, which is harmless to apply later.
+            self.pending.push(update.clone());
+            return Ok(Applied::Changed(changed));
+        }
+        let mut copy = self.copy.write();
+        for part in std::mem::take(&mut self.pending).iter().chain([update]) {
+            changed.add(copy.apply(part, update.through)?);
+        }
         self.through = Some(update.through);
         Ok(Applied::Changed(changed))
     }

@@ -214,6 +214,12 @@ mutations! {
     LeaseWithoutPosition = "R35",
     /// A client keeps its lease of a partition after it has processed the revoke.
     LeaseThroughRevoke = "R35",
+    /// A difference does not name the partitions that were removed.
+    DifferenceKeepsRemoved = "R67",
+    /// A client gets a difference although the server lacks removals, or has another map.
+    DifferenceFromAnyCopy = "R67",
+    /// A client shows each part of a difference when it arrives.
+    DifferenceShownInParts = "R67",
     /// A report about an older move is accepted for the current one.
     LateReportTaken = "R36",
     /// A move is cancelled although the owner is already releasing the partition.

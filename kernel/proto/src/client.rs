@@ -186,6 +186,13 @@ pub enum ClientFrame {
         timeout_ms: u32,
         process: Box<ClientProcess>,
     },
+    /// Does the same as `WatchMap`, but a new layout can arrive as a difference (rule R67). Since version
+    /// 4; earlier versions encode it as `WatchMap`.
+    FollowMap {
+        group: String,
+        detail: MapDetail,
+        since: Option<Zxid>,
+    },
 }
 
 impl ClientFrame {

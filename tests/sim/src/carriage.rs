@@ -20,7 +20,7 @@ pub(crate) fn round_trip<T: Debug + PartialEq + Frame>(value: &T, version: Versi
     let arrives = decoded == *value
         || version != Version::NEWEST
             && lacks_only_options(
-                &with_former_refusals(&format!("{value:?}")),
+                &with_former_variants(&format!("{value:?}")),
                 &format!("{decoded:?}"),
             );
     assert!(
@@ -32,10 +32,11 @@ pub(crate) fn round_trip<T: Debug + PartialEq + Frame>(value: &T, version: Versi
     decoded
 }
 
-/// Replaces the two refusals of reads that an older version cannot tell from others.
-fn with_former_refusals(sent: &str) -> String {
+/// Replaces the frame and the two refusals of reads that an older version cannot tell from others.
+fn with_former_variants(sent: &str) -> String {
     sent.replace("result: Err(InternalError)", "result: Err(TooManyViews)")
         .replace("result: Err(BehindWatch)", "result: Err(NoLeader)")
+        .replace("FollowMap {", "WatchMap {")
 }
 
 /// Returns whether two values, as text, differ only in options that have arrived as `None`. These are

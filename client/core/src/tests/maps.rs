@@ -230,7 +230,7 @@ fn leave(member: &str) -> Operation {
 }
 
 fn watch_map(since: Option<u64>) -> ClientFrame {
-    ClientFrame::WatchMap {
+    ClientFrame::FollowMap {
         group: "g".to_owned(),
         detail: MapDetail::Full,
         since: since.map(Zxid),

@@ -88,7 +88,7 @@ impl Script {
         loop {
             match self.core.poll_frame(self.now) {
                 Some(ClientFrame::WatchesResumed) => return sent,
-                Some(frame @ (ClientFrame::Watch(_) | ClientFrame::WatchMap { .. })) => {
+                Some(frame @ (ClientFrame::Watch(_) | ClientFrame::FollowMap { .. })) => {
                     sent.push(frame)
                 }
                 other => panic!("sent before all watches were resumed: {other:?}"),

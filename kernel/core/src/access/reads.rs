@@ -380,7 +380,8 @@ pub(crate) fn frame(
                 return Err(Some(Box::new(ServerFrame::WatchEnded { watch, reason })));
             }
         }
-        ClientFrame::WatchMap { group, detail, since: _ } => {
+        ClientFrame::WatchMap { group, detail, since: _ }
+        | ClientFrame::FollowMap { group, detail, since: _ } => {
             if let Err(denial) = reader().check_map(group) {
                 let (group, detail, reason) = (group.clone(), *detail, MapRefusal::AccessDenied(denial));
                 return Err(Some(Box::new(ServerFrame::MapRefused { group, detail, reason })));

@@ -41,7 +41,8 @@ impl Deferred {
                     ClientFrame::Read(_)
                     | ClientFrame::More { .. }
                     | ClientFrame::Watch(_)
-                    | ClientFrame::WatchMap { .. },
+                    | ClientFrame::WatchMap { .. }
+                    | ClientFrame::FollowMap { .. },
                 ..
             } => Some(*stream),
             ClientEvent::Frame { stream, .. }

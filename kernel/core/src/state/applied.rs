@@ -120,6 +120,11 @@ pub enum Notice {
         /// The map, which may no longer exist.
         map: MapId,
     },
+    /// Partitions were split, merged or dropped. This follows the effect's `MapChanged`.
+    PartitionsRemoved {
+        map: MapId,
+        partitions: Vec<PartitionId>,
+    },
     /// An upload is complete and waits for its examination.
     UploadSealed {
         digest: Digest,

@@ -132,6 +132,7 @@ impl State {
             planted::trip(Site::Apply, effect);
             apply_effect(self, stamp, effect, &mut changes)?;
             notices.extend(notice_of(stamp, effect));
+            notices.extend(removed_by(effect));
             changes.extend(change_of(effect, acls));
             if let Effect::SetAttributes { path, .. } = effect
                 && let Some(created) = changes.last_mut().filter(|change| change.path == *path)
@@ -247,6 +248,18 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
         | Effect::SplitPartition { map, .. } => Notice::MapChanged { map },
         _ => return None,
     })
+}
+
+fn removed_by(effect: &Effect) -> Option<Notice> {
+    let (map, partitions) = match effect {
+        Effect::SplitPartition { map, partition, .. } => (*map, vec![*partition]),
+        Effect::MergePartitions {
+            map, partitions, ..
+        }
+        | Effect::RemovePartitions { map, partitions } => (*map, partitions.clone()),
+        _ => return None,
+    };
+    Some(Notice::PartitionsRemoved { map, partitions })
 }
 
 /// Converts a node effect into the change that watches report. Moves the path and value out of the

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::Zxid;
-use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::partition::{
     FullBody, MapUpdate, MemberIndex, MovePhase, PartitionId, PartitionRecord,
 };
@@ -26,6 +25,8 @@ pub(crate) struct MapCopy {
     has_begun: bool,
     /// The last transaction that the copy reflects; zero until the whole map has arrived.
     through: Zxid,
+    /// Whether further parts of a difference follow. Until then, a range can lack its successor.
+    is_partial: bool,
     layout: Zxid,
     /// The incarnations of those that are alive.
     members: BTreeMap<MemberIndex, Zxid>,
@@ -70,9 +71,11 @@ impl MapCopy {
             Some(base) if base == self.through && base <= update.through => {}
             Some(_) => return Err(format!("the map of {} has a gap", update.group)),
         }
-        let body = FullBody::from_compact(&update.body)
+        let (body, removed) = update
+            .decode::<FullBody>()
             .map_err(|error| format!("cannot decode the map of {}: {error}", update.group))?;
         (self.through, self.layout) = (update.through, body.layout);
+        self.is_partial = update.base == Some(update.through) && !body.partitions.is_empty();
         for member in body.members {
             let own = member.incarnation.filter(|_| self.ids.contains(&member.id));
             match own {
@@ -84,6 +87,9 @@ impl MapCopy {
         (self.duties).retain(|incarnation, _| members.values().any(|alive| alive == incarnation));
         for (&member, &incarnation) in members {
             let duties = self.duties.entry(incarnation).or_default();
+            for id in removed.iter().flatten() {
+                duties.remove(id);
+            }
             for &(id, ref record) in &body.partitions {
                 match duty(record, (member, incarnation)) {
                     Some(duty) => {
@@ -104,7 +110,7 @@ impl MapCopy {
     /// Returns whether the copy has every revoke that precedes an acknowledgement with this position.
     pub(crate) fn has_reached(&self, id: &str, position: Zxid) -> bool {
         let has_reached = self.through >= position || mutation::is_on(Mutation::ListBeforePosition);
-        self.ids.contains(id) && self.through > Zxid::ZERO && has_reached
+        self.ids.contains(id) && self.through > Zxid::ZERO && !self.is_partial && has_reached
     }
 
     /// Lists the partitions of an incarnation.

@@ -536,7 +536,7 @@ impl Attached {
             for (group, ids) in beat.groups() {
                 if self.maps.entry(group.clone()).or_default().follow(ids) {
                     let (detail, since) = (MapDetail::Full, None);
-                    let watch = ClientFrame::WatchMap {
+                    let watch = ClientFrame::FollowMap {
                         group,
                         detail,
                         since,

@@ -34,7 +34,7 @@ pub use self::record::{
     Owner, PartitionRecord, Permit, Replica,
 };
 pub use self::update::{
-    FullBody, MapDetail, MapUpdate, RoutedMember, RoutedPartition, RoutingBody,
+    FullBody, MapDetail, MapUpdate, Removals, RoutedMember, RoutedPartition, RoutingBody,
 };
 
 /// The id of a partition within its map, from 0. New partitions get new ids, and none is reused.

@@ -1,7 +1,13 @@
 //! The updates that keep a client's copy of a partition map up to date.
 
+use std::collections::VecDeque;
+
 use super::{MapRecord, MemberIndex, PartitionId, PartitionKey, PartitionRecord};
 use crate::Zxid;
+use crate::codec::{Compact, DecodeError, Input};
+
+/// The number of [`Removals`] beyond the size of their map. With more, the whole map is hardly larger.
+const SPARE_REMOVALS: usize = 256;
 
 /// The level of detail in the updates of a map.
 #[derive(
@@ -43,7 +49,69 @@ pub struct MapUpdate {
     /// The position of the client after the update.
     pub through: Zxid,
     /// A [`RoutingBody`] or a [`FullBody`] in the compact encoding, according to `detail`.
+    ///
+    /// If a difference changes the layout, the ids of the removed partitions follow in its first part. Only
+    /// `FollowMap` gets such a difference.
     pub body: Vec<u8>,
+}
+
+impl MapUpdate {
+    /// Returns the body and, if it is a difference to another layout, the removed partitions. These can
+    /// include partitions that the client has never received.
+    ///
+    /// # Errors
+    ///
+    /// The body is malformed.
+    pub fn decode<B: Compact>(&self) -> Result<(B, Option<Vec<PartitionId>>), DecodeError> {
+        let mut input = Input::new(&self.body);
+        let body = B::decode(&mut input)?;
+        let has_removed = self.base.is_some() && !input.is_empty();
+        let removed = has_removed
+            .then(|| Vec::<PartitionId>::decode(&mut input))
+            .transpose()?;
+        input.finish()?;
+        Ok((body, removed))
+    }
+}
+
+/// The partitions that a map has lost lately. A difference must name them, and they leave no record.
+#[derive(Clone, Debug, Default)]
+pub struct Removals {
+    complete_after: Zxid,
+    removed: VecDeque<(Zxid, PartitionId)>,
+}
+
+impl Removals {
+    /// Creates a list that will get all removals after a zxid.
+    #[must_use]
+    pub fn new(complete_after: Zxid) -> Self {
+        Self {
+            complete_after,
+            removed: VecDeque::new(),
+        }
+    }
+
+    /// Adds the latest removals from a map that has `size` partitions, and drops the oldest ones.
+    pub fn record(&mut self, zxid: Zxid, partitions: &[PartitionId], size: usize) {
+        let excess = self.removed.len().saturating_sub(size + SPARE_REMOVALS);
+        if let Some((dropped, _)) = self.removed.drain(..excess).next_back() {
+            self.complete_after = self.complete_after.max(dropped);
+        }
+        self.removed.extend(partitions.iter().map(|id| (zxid, *id)));
+    }
+
+    /// Returns whether the list has all removals after a zxid.
+    #[must_use]
+    pub fn covers(&self, since: Zxid) -> bool {
+        since >= self.complete_after
+    }
+
+    /// Returns the partitions in the list that were removed after a zxid.
+    #[must_use]
+    pub fn after(&self, since: Zxid) -> Vec<PartitionId> {
+        let first = self.removed.partition_point(|(zxid, _)| *zxid <= since);
+        self.removed.range(first..).map(|(_, id)| *id).collect()
+    }
 }
 
 /// The body of an update with [`MapDetail::Routing`].
@@ -54,7 +122,7 @@ pub struct RoutingBody {
     pub layout: Zxid,
     /// New and changed members.
     pub members: Vec<RoutedMember>,
-    /// New and changed partitions. The first update after a change of the layout has no `base`.
+    /// New and changed partitions.
     pub partitions: Vec<RoutedPartition>,
 }
 
@@ -86,8 +154,7 @@ pub struct RoutedMember {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoutedPartition {
     pub partition: PartitionId,
-    /// `None` in an update that contains only changes, because the key of a partition never
-    /// changes.
+    /// Can be `None` if the client has the partition, because its key never changes.
     pub key: Option<PartitionKey>,
     /// The member that was promoted last. It may have lost the partition since, so it must check
     /// each request.
@@ -123,3 +190,20 @@ crate::compact_struct!(RoutedPartition {
     owner,
     followers
 });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removals_of_partitions_cover_only_what_they_keep() {
+        let mut removals = Removals::new(Zxid(5));
+        assert!(removals.covers(Zxid(5)) && !removals.covers(Zxid(4)));
+        removals.record(Zxid(6), &[PartitionId(0); SPARE_REMOVALS + 2], 2);
+        removals.record(Zxid(7), &[PartitionId(1)], 2);
+        assert!(removals.covers(Zxid(5)));
+        removals.record(Zxid(8), &[PartitionId(2)], 2);
+        assert!(removals.covers(Zxid(6)) && !removals.covers(Zxid(5)));
+        assert_eq!(removals.after(Zxid(6)), [1, 2].map(PartitionId));
+    }
+}

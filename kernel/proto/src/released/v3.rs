@@ -64,6 +64,15 @@ impl Extended for ClientFrame {
                 request.operation.encode_kernel_call();
                 Cow::Owned(Self::Request(request))
             }
+            Self::FollowMap {
+                group,
+                detail,
+                since,
+            } => Cow::Owned(Self::WatchMap {
+                group: group.clone(),
+                detail: *detail,
+                since: *since,
+            }),
             other => Cow::Borrowed(other),
         }
     }

@@ -23,7 +23,7 @@ kinds!(FrameKind of ClientFrame {
     More = ClientFrame::More { .. },
     Watch = ClientFrame::Watch(_),
     Unwatch = ClientFrame::Unwatch { .. },
-    WatchMap = ClientFrame::WatchMap { .. },
+    WatchMap = ClientFrame::WatchMap { .. } | ClientFrame::FollowMap { .. },
     UnwatchMap = ClientFrame::UnwatchMap { .. },
     Loads = ClientFrame::Loads { .. },
 });

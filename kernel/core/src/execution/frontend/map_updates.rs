@@ -1,116 +1,179 @@
 //! Encodes the updates of a partition map.
 
-use folkmoot_proto::Zxid;
+use core::ops::{ControlFlow, Range};
+use std::collections::BTreeMap;
+
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::{MemberRecord, MemberSpec, live_path, members_path};
 use folkmoot_proto::partition::{
-    FullBody, MapDetail, MapRecord, MapUpdate, MemberIndex, PartitionId, PartitionRecord,
-    RoutedMember, RoutedPartition, RoutingBody,
+    MapDetail, MapRecord, MapUpdate, MemberIndex, PartitionId, PartitionRecord, RoutedMember,
+    RoutedPartition,
 };
+use folkmoot_proto::{MapId, Zxid};
 
-use crate::state::View;
+use crate::state::{Key, View};
 
-/// Partitions in one update. A map with more is sent in several.
+/// Partitions in one update, and in one step of encoding.
 const PARTITIONS_PER_UPDATE: usize = 4096;
 
 type Partition<'a> = (PartitionId, &'a PartitionRecord);
 
-/// The changes of a map, or all of it.
-pub(super) struct Encoded<'a> {
-    group: &'a str,
+/// The records of a map that have changed after `base`, or all, encoded in steps.
+///
+/// The steps follow the order of changes. A record that changes meanwhile therefore comes again, and the
+/// result shows the map as of the last step, without ever starting over.
+#[derive(Debug)]
+pub(super) struct Encoder {
+    pub(super) map: Option<MapId>,
     detail: MapDetail,
-    through: Zxid,
-    is_whole: bool,
-    bodies: Vec<Vec<u8>>,
+    base: Option<Zxid>,
+    /// The place in the order of changes at which the next step begins.
+    next: (Zxid, PartitionId),
+    bytes: Vec<u8>,
+    /// The place of each partition's latest record in `bytes`.
+    records: BTreeMap<PartitionId, Range<usize>>,
 }
 
-impl<'a> Encoded<'a> {
-    /// Encodes what a client lacks that has a group's map as of `since`.
-    pub(super) fn new(
-        view: &impl View,
-        group: &'a str,
-        detail: MapDetail,
-        since: Option<Zxid>,
-    ) -> Self {
-        let through = view.zxid();
-        let (id, map) = view.map_of(group).unzip();
-        // If the map was removed, or has a newer layout than the client's copy, the client gets all
-        // of it.
-        let base =
-            since.filter(|since| map.is_some_and(|map| (map.layout..=through).contains(since)));
-        let partitions = match (id, base) {
-            (None, _) => Vec::new(),
-            (Some(id), None) => view.partition_records(id),
-            (Some(id), Some(base)) => {
-                let record = |partition| Some((partition, view.partition(id, partition)?));
-                let changed = view.changed_after(id, base).into_iter();
-                changed.filter_map(record).collect()
-            }
-        };
-        let mut parts = partitions.chunks(PARTITIONS_PER_UPDATE);
-        let first = parts.next().unwrap_or_default();
-        let mut bodies = vec![body(view, map, (detail, base), true, first)];
-        bodies.extend(parts.map(|part| body(view, map, (detail, base), false, part)));
+impl Encoder {
+    pub(super) fn new(map: Option<MapId>, detail: MapDetail, base: Option<Zxid>) -> Self {
         Self {
-            group,
+            map,
             detail,
-            through,
-            is_whole: base.is_none(),
-            bodies,
+            base,
+            next: (base.map_or(Zxid::ZERO, Zxid::next), PartitionId(0)),
+            bytes: Vec::new(),
+            records: BTreeMap::new(),
         }
     }
 
+    /// Returns the result if it takes only one step.
+    pub(super) fn at_once(mut self, view: &impl View) -> Option<Encoded> {
+        if self.upcoming(view).len() > PARTITIONS_PER_UPDATE {
+            return None;
+        }
+        self.step(view)
+    }
+
+    /// Returns the changes for the next step, and the one after them.
+    fn upcoming(&self, view: &impl View) -> Vec<(Zxid, PartitionId)> {
+        let mut changes = Vec::new();
+        if let Some(map) = self.map {
+            let from = Key::ChangedAt(map, self.next.0, self.next.1);
+            view.scan(&from, &mut |key, _| match *key {
+                Key::ChangedAt(within, zxid, id)
+                    if within == map && changes.len() <= PARTITIONS_PER_UPDATE =>
+                {
+                    changes.push((zxid, id));
+                    ControlFlow::Continue(())
+                }
+                _ => ControlFlow::Break(()),
+            });
+        }
+        changes
+    }
+
+    /// Encodes further records. Returns the result if none is left; a later step brings it up to date.
+    pub(super) fn step(&mut self, view: &impl View) -> Option<Encoded> {
+        let changes = self.upcoming(view);
+        for &(_, id) in changes.iter().take(PARTITIONS_PER_UPDATE) {
+            if let Some(record) = self.map.and_then(|map| view.partition(map, id)) {
+                self.put((id, record));
+            }
+        }
+        let rest = changes.get(PARTITIONS_PER_UPDATE).copied();
+        self.next = rest.unwrap_or((view.zxid().next(), PartitionId(0)));
+        rest.is_none().then(|| self.assemble(view))
+    }
+
+    fn put(&mut self, (id, record): Partition<'_>) {
+        let start = self.bytes.len();
+        match self.detail {
+            MapDetail::Routing => {
+                let is_new = Some(record.created) > self.base;
+                routed((id, record), is_new).encode(&mut self.bytes);
+            }
+            MapDetail::Full => {
+                id.encode(&mut self.bytes);
+                record.encode(&mut self.bytes);
+            }
+        }
+        self.records.insert(id, start..self.bytes.len());
+    }
+
+    /// Leaves out partitions that were removed between two steps.
+    pub(super) fn remove(&mut self, partitions: &[PartitionId]) {
+        for id in partitions {
+            self.records.remove(id);
+        }
+    }
+
+    /// Writes the fields of a `RoutingBody` or a `FullBody` for each part. Only the first part contains
+    /// the map and its members.
+    fn assemble(&self, view: &impl View) -> Encoded {
+        let mut map = self.map.and_then(|map| view.map(map));
+        let layout = map.map_or(Zxid::ZERO, |map| map.layout);
+        let (mut records, mut bodies) = (self.records.values(), Vec::new());
+        for _ in 0..self.records.len().div_ceil(PARTITIONS_PER_UPDATE).max(1) {
+            let (map, mut body) = (map.take(), layout.to_compact());
+            if self.detail == MapDetail::Full {
+                let changed = map.filter(|map| Some(map.changed) > self.base);
+                let without_members = |map: &MapRecord| MapRecord {
+                    members: Vec::new(),
+                    ..map.clone()
+                };
+                changed.map(without_members).encode(&mut body);
+            }
+            let members = map.map_or_else(Vec::new, |map| members(view, map, self.base));
+            members.encode(&mut body);
+            let part = records.by_ref().take(PARTITIONS_PER_UPDATE);
+            (part.len() as u64).encode(&mut body);
+            for place in part {
+                body.extend_from_slice(&self.bytes[place.clone()]);
+            }
+            bodies.push(body);
+        }
+        Encoded {
+            detail: self.detail,
+            base: self.base,
+            through: view.zxid(),
+            layout,
+            bodies,
+        }
+    }
+}
+
+/// The changes of a map after `base`, or all of it.
+pub(super) struct Encoded {
+    pub(super) detail: MapDetail,
+    pub(super) base: Option<Zxid>,
+    pub(super) through: Zxid,
+    layout: Zxid,
+    bodies: Vec<Vec<u8>>,
+}
+
+impl Encoded {
     /// Returns the updates for a client whose copy, as of `since`, is at least as recent. Only the
     /// last one advances the copy.
-    pub(super) fn updates(&self, since: Option<Zxid>) -> impl Iterator<Item = MapUpdate> {
-        let base = since.filter(|_| !self.is_whole);
+    pub(super) fn updates(
+        &self,
+        group: &str,
+        since: Option<Zxid>,
+        removed_after: impl FnOnce(Zxid) -> Vec<PartitionId>,
+    ) -> Vec<MapUpdate> {
+        let base = self.base.and(since);
         let (from, last) = (base.unwrap_or(Zxid::ZERO), self.bodies.len() - 1);
         let bodies = self.bodies.iter().enumerate();
-        bodies.map(move |(place, body)| MapUpdate {
-            group: self.group.to_owned(),
+        let mut updates = Vec::from_iter(bodies.map(|(place, body)| MapUpdate {
+            group: group.to_owned(),
             detail: self.detail,
             base: if place == 0 { base } else { Some(from) },
             through: if place == last { self.through } else { from },
             body: body.clone(),
-        })
-    }
-}
-
-/// Encodes an update. Only the first one contains the map and its members.
-fn body(
-    view: &impl View,
-    map: Option<&MapRecord>,
-    (detail, base): (MapDetail, Option<Zxid>),
-    is_first: bool,
-    partitions: &[Partition<'_>],
-) -> Vec<u8> {
-    let layout = map.map_or(Zxid::ZERO, |record| record.layout);
-    let record = map.filter(|_| is_first);
-    let members = record.map_or_else(Vec::new, |record| members(view, record, base));
-    let partitions = partitions.iter().copied();
-    match detail {
-        MapDetail::Routing => {
-            let body = RoutingBody {
-                layout,
-                members,
-                partitions: partitions.map(|of| routed(of, base.is_none())).collect(),
-            };
-            body.to_compact()
+        }));
+        if let Some(base) = base.filter(|base| *base < self.layout) {
+            removed_after(base).encode(&mut updates[0].body);
         }
-        MapDetail::Full => {
-            let changed = |record: &&MapRecord| base.is_none_or(|base| record.changed > base);
-            let without_members = |record: &MapRecord| MapRecord {
-                members: Vec::new(),
-                ..record.clone()
-            };
-            let body = FullBody {
-                layout,
-                map: record.filter(changed).map(without_members),
-                members,
-                partitions: partitions.map(|(id, of)| (id, of.clone())).collect(),
-            };
-            body.to_compact()
-        }
+        updates
     }
 }
 

@@ -1,8 +1,10 @@
 //! Sends partition maps to the clients of this server.
 //!
-//! Nothing here is replicated, and no history is kept. A client that has a map as of some zxid gets
-//! all newer records, however old that zxid is, and therefore never gets `compacted`. The changes
-//! of an entry are encoded once for all clients.
+//! Nothing here is replicated, and the only history is a list of removed partitions. A client that has
+//! a map as of some zxid gets all newer records, or else the whole map, and therefore never gets
+//! `compacted` (rule R67). The changes of an entry are encoded once for all clients.
+
+mod queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +13,11 @@ use folkmoot_proto::client::{MapRefusal, ServerFrame};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::{GROUPS, check_name};
 use folkmoot_proto::limits::STREAM_MAPS_MAX;
-use folkmoot_proto::partition::{FullBody, MapDetail, MapUpdate};
+use folkmoot_proto::partition::{FullBody, MapDetail, MapUpdate, PartitionId, Removals};
 use folkmoot_proto::{MapId, Zxid};
 
-use super::map_updates::Encoded;
+use self::queue::Queue;
+use super::map_updates::{Encoded, Encoder};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
@@ -23,20 +26,56 @@ use crate::state::{AppliedTxn, Notice, State, View};
 /// If more bytes of updates than this wait to be sent to a client, it gets no further ones until it
 /// has caught up, and then only the latest records.
 const BACKLOG_BYTES_MAX: usize = 1024 * 1024;
+/// Once this many bytes of a map were copied in one step, its other watchers wait for the next one.
+const STEP_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The approximate size of an update without its body.
 const ENVELOPE_BYTES: usize = 64;
 /// Examining a member for an update counts like copying this many bytes.
 const MEMBER_BYTES: usize = 256;
+/// Finding that an update needs several steps counts like copying this many bytes.
+const SEARCH_BYTES: usize = 64 * 1024;
 
 /// The partition maps that streams watch.
 #[derive(Debug, Default)]
 pub(super) struct MapWatches {
-    /// For each group, the streams that watch its map, and the zxid up to which each has received
-    /// it.
-    groups: BTreeMap<String, BTreeMap<(StreamId, MapDetail), Option<Zxid>>>,
+    /// For each group, the streams that watch its map.
+    groups: BTreeMap<String, BTreeMap<(StreamId, MapDetail), Watcher>>,
     streams: BTreeMap<StreamId, Receiver>,
-    /// The groups of maps, to find the group of a map that was removed.
-    names: BTreeMap<MapId, String>,
+    /// All maps, also those without a watcher: a client can come from another server.
+    maps: BTreeMap<MapId, KnownMap>,
+    queue: Queue,
+}
+
+#[derive(Debug)]
+struct KnownMap {
+    /// The state lacks this once the map is removed.
+    group: String,
+    removals: Removals,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Watcher {
+    /// The zxid up to which the client has received the map.
+    sent: Option<Zxid>,
+    crosses_layouts: bool,
+}
+
+impl Watcher {
+    /// Creates a watcher that needs the whole map for each new layout.
+    pub(super) fn within_layout(sent: Option<Zxid>) -> Self {
+        Self {
+            sent,
+            crosses_layouts: false,
+        }
+    }
+
+    /// Creates a watcher that accepts a new layout as a difference.
+    pub(super) fn across_layouts(sent: Option<Zxid>) -> Self {
+        Self {
+            sent,
+            crosses_layouts: true,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +88,14 @@ struct Receiver {
 }
 
 impl MapWatches {
+    pub(super) fn new(state: &State) -> Self {
+        let mut watches = Self::default();
+        for map in state.maps() {
+            watches.track(state, map);
+        }
+        watches
+    }
+
     /// Removes the map watches of a stream.
     pub(super) fn forget(&mut self, stream: StreamId) {
         let Some(receiver) = self.streams.remove(&stream) else {
@@ -66,6 +113,7 @@ impl MapWatches {
     }
 
     fn remove(&mut self, group: &str, key: (StreamId, MapDetail)) {
+        self.queue.leave(group, key);
         if let Some(watchers) = self.groups.get_mut(group) {
             watchers.remove(&key);
             if watchers.is_empty() {
@@ -81,7 +129,7 @@ impl MapWatches {
         stream: StreamId,
         group: String,
         detail: MapDetail,
-        since: Option<Zxid>,
+        watcher: Watcher,
         full: Option<String>,
     ) {
         let receiver = self.streams.entry(stream).or_default();
@@ -108,7 +156,7 @@ impl MapWatches {
         }
         receiver.watched.insert((group.clone(), detail));
         let watchers = self.groups.entry(group.clone()).or_default();
-        watchers.insert((stream, detail), since);
+        watchers.insert((stream, detail), watcher);
         self.send_map(cx, &group, Some((stream, detail)));
     }
 
@@ -163,7 +211,7 @@ impl MapWatches {
 
     /// Sends the changes of partition maps in an entry, before anything that reflects them.
     pub(super) fn publish(&mut self, cx: &mut Context, txns: &[AppliedTxn]) {
-        if cx.state().counters().maps == 0 && self.names.is_empty() {
+        if cx.state().counters().maps == 0 && self.maps.is_empty() {
             return;
         }
         let mut changed = BTreeSet::new();
@@ -173,7 +221,10 @@ impl MapWatches {
                 | Notice::PartitionDescribed { map, .. }
                 | Notice::MapChanged { map } = notice
                 {
-                    changed.extend(self.group_of(cx, *map));
+                    changed.extend(self.track(cx.state(), *map));
+                }
+                if let Notice::PartitionsRemoved { map, partitions } = notice {
+                    self.record_removal(cx.state(), (*map, txn.zxid), partitions);
                 }
             }
             let groups = txn
@@ -190,64 +241,116 @@ impl MapWatches {
         }
     }
 
-    /// Returns the group of a map, even if the map was removed.
-    fn group_of(&mut self, cx: &mut Context, map: MapId) -> Option<String> {
-        match cx.state().map(map).map(|record| record.group.clone()) {
-            Some(group) => {
-                self.names.insert(map, group.clone());
-                Some(group)
-            }
-            None => self.names.remove(&map),
+    /// Adds a new map, or drops a removed one. Returns its group.
+    fn track(&mut self, state: &State, map: MapId) -> Option<String> {
+        let Some(record) = state.map(map) else {
+            return self.maps.remove(&map).map(|known| known.group);
+        };
+        self.maps.entry(map).or_insert_with(|| KnownMap {
+            group: record.group.clone(),
+            // A copy of the group's former map is older than this.
+            removals: Removals::new(record.layout),
+        });
+        Some(record.group.clone())
+    }
+
+    fn record_removal(
+        &mut self,
+        state: &State,
+        (map, zxid): (MapId, Zxid),
+        partitions: &[PartitionId],
+    ) {
+        self.queue.remove_partitions(map, partitions);
+        if let Some((known, record)) = self.maps.get_mut(&map).zip(state.map(map))
+            && !mutation::is_on(Mutation::DifferenceKeepsRemoved)
+        {
+            known
+                .removals
+                .record(zxid, partitions, record.partitions as usize);
         }
     }
 
-    /// Sends the latest changes of a group's map to one watcher, or to all.
+    /// Returns the zxid after which a watcher needs the changes, or `None` if it needs the whole map.
+    fn base(&self, state: &State, map: Option<MapId>, watcher: &Watcher) -> Option<Zxid> {
+        let (map, sent) = map.zip(watcher.sent)?;
+        let suffices = match watcher.crosses_layouts {
+            true => {
+                self.maps.get(&map)?.removals.covers(sent)
+                    || mutation::is_on(Mutation::DifferenceFromAnyCopy)
+            }
+            false => state.map(map)?.layout <= sent,
+        };
+        (suffices && sent <= state.zxid()).then_some(sent)
+    }
+
+    fn is_behind(&self, stream: StreamId) -> bool {
+        self.streams
+            .get(&stream)
+            .is_none_or(|receiver| receiver.behind)
+    }
+
+    /// Sends the latest changes of a group's map to one watcher, or to all. Work beyond one step goes to
+    /// the queue.
     fn send_map(&mut self, cx: &mut Context, group: &str, only: Option<(StreamId, MapDetail)>) {
-        let applied = cx.state().zxid();
-        // The name must be known before the map is removed, also if the map is older than this run.
-        let map = cx.state().map_of(group).map(|(map, _)| map);
-        if let Some(map) = map {
-            self.names.insert(map, group.to_owned());
-        }
         let Some(watchers) = self.groups.get(group) else {
             return;
         };
+        let (map, record) = cx.state().map_of(group).unzip();
+        let members = record.map_or(0, |record| record.members.len());
         let watchers = match only {
             Some(only) => watchers.range(only..=only),
             None => watchers.range(..),
         };
-        let mut watchers: Vec<_> = watchers.map(|(key, sent)| (*key, *sent)).collect();
+        let mut watchers: Vec<_> = watchers
+            .map(|(key, watcher)| (*key, self.base(cx.state(), map, watcher)))
+            .collect();
         // Watchers that are not behind lack the same changes, even if they began at different zxids.
         // All get the bytes of the oldest one.
-        watchers.sort_by_key(|((_, detail), sent)| (*detail, *sent));
-        let mut encoded = BTreeMap::new();
-        for ((stream, detail), sent) in watchers {
-            if self
-                .streams
-                .get(&stream)
-                .is_none_or(|receiver| receiver.behind)
-            {
+        watchers.sort_by_key(|((_, detail), base)| (*detail, *base));
+        let (mut encoded, mut bytes) = (BTreeMap::new(), 0);
+        for ((stream, detail), base) in watchers {
+            if self.is_behind(stream) || self.queue.has(group, (stream, detail)) {
                 continue;
             }
-            if only.is_some() {
-                let members = cx
-                    .state()
-                    .map_of(group)
-                    .map_or(0, |(_, of)| of.members.len());
-                cx.search_bytes += members * MEMBER_BYTES;
-            }
-            let encode = || Encoded::new(cx.state(), group, detail, sent);
-            for update in encoded.entry(detail).or_insert_with(encode).updates(sent) {
-                if only.is_some() {
-                    cx.search_bytes += update.body.len();
+            let encode = || Encoder::new(map, detail, base).at_once(cx.state());
+            match encoded
+                .entry((detail, base.is_none()))
+                .or_insert_with(encode)
+            {
+                Some(encoded) if bytes < STEP_BYTES_MAX => {
+                    bytes += self.deliver(cx, (group, map), stream, encoded)
                 }
-                self.send_update(cx, stream, update);
-            }
-            let watchers = self.groups.get_mut(group);
-            if let Some(sent) = watchers.and_then(|all| all.get_mut(&(stream, detail))) {
-                *sent = Some(applied);
+                _ => self.queue.join(group, (stream, detail), base.is_none()),
             }
         }
+        if only.is_some() && !encoded.is_empty() {
+            let searched = encoded.values().any(Option::is_none);
+            cx.search_bytes += members * MEMBER_BYTES + if searched { SEARCH_BYTES } else { bytes };
+        }
+    }
+
+    /// Brings a watcher up to date, and returns the number of bytes.
+    fn deliver(
+        &mut self,
+        cx: &mut Context,
+        (group, map): (&str, Option<MapId>),
+        stream: StreamId,
+        encoded: &Encoded,
+    ) -> usize {
+        let watchers = self.groups.get_mut(group);
+        let Some(watcher) = watchers.and_then(|all| all.get_mut(&(stream, encoded.detail))) else {
+            return 0;
+        };
+        let since = watcher.sent.replace(encoded.through);
+        let known = map.and_then(|map| self.maps.get(&map));
+        let updates = encoded.updates(group, since, |base| {
+            known.map_or_else(Vec::new, |known| known.removals.after(base))
+        });
+        let bytes = updates.iter().map(|update| update.body.len()).sum();
+        for update in updates {
+            self.send_update(cx, stream, update);
+        }
+        bytes
     }
 
     fn send_update(&mut self, cx: &mut Context, stream: StreamId, update: MapUpdate) {
@@ -280,7 +383,8 @@ impl MapWatches {
             return Some(Zxid::ZERO);
         }
         // Until the client has listed the maps that it resumes, one may be missing.
-        if receiver.behind || is_resuming || cx.state().zxid() < revoked {
+        let lacks_updates = receiver.behind || self.queue.has_stream(stream);
+        if lacks_updates || is_resuming || cx.state().zxid() < revoked {
             return None;
         }
         let is_full = |(_, detail): &&(String, MapDetail)| *detail == MapDetail::Full;
@@ -289,8 +393,8 @@ impl MapWatches {
             .iter()
             .filter(is_full)
             .map(|(group, detail)| {
-                let sent = self.groups.get(group)?.get(&(stream, *detail))?;
-                Some((group.clone(), (*sent)?))
+                let watcher = self.groups.get(group)?.get(&(stream, *detail))?;
+                Some((group.clone(), watcher.sent?))
             });
         // The stream is not behind, so that all of its maps were sent. Without that, there is no
         // position.
@@ -324,8 +428,8 @@ impl MapWatches {
             "changes of the map of {group} after {sent} were not sent to {stream:?}"
         );
         let watchers = self.groups.get_mut(&group);
-        if let Some(sent) = watchers.and_then(|all| all.get_mut(&(stream, MapDetail::Full))) {
-            *sent = Some(through);
+        if let Some(watcher) = watchers.and_then(|all| all.get_mut(&(stream, MapDetail::Full))) {
+            watcher.sent = Some(through);
         }
         let body = FullBody {
             layout,

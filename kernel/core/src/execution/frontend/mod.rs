@@ -52,7 +52,7 @@ use self::ended::Ended;
 use self::heartbeats::Heartbeats;
 use self::listings::Listings;
 use self::loads::LoadsReported;
-use self::maps::MapWatches;
+use self::maps::{MapWatches, Watcher};
 use self::reads::Reads;
 use self::recordings::Recordings;
 use self::streams::{Client, Streams};
@@ -114,7 +114,7 @@ impl Frontend {
             watches: Watches::new(state.limits(), state.zxid())
                 .within(watch_bytes_max)
                 .with_room_for_watchers(watch_bytes_max.saturating_mul(2)),
-            maps: MapWatches::default(),
+            maps: MapWatches::new(state),
             activity: Activity::new(state),
             ended: Ended::default(),
             chronicle: Chronicle::default(),
@@ -192,6 +192,7 @@ impl Frontend {
             ClientEvent::Drained { stream, bytes } => {
                 self.watches.drained(stream, bytes);
                 self.maps.drained(cx, stream, bytes);
+                self.hold_for_maps(cx);
             }
             ClientEvent::Heartbeat {
                 connection,
@@ -279,11 +280,12 @@ impl Frontend {
                 group,
                 detail,
                 since,
-            } => {
-                let full = self.lacks_room_for_watch(cx, stream);
-                self.maps.watch(cx, stream, group, detail, since, full);
-                self.count_watches(stream);
-            }
+            } => self.watch_map(cx, stream, (group, detail), Watcher::within_layout(since)),
+            ClientFrame::FollowMap {
+                group,
+                detail,
+                since,
+            } => self.watch_map(cx, stream, (group, detail), Watcher::across_layouts(since)),
             ClientFrame::UnwatchMap { group, detail } => {
                 self.maps.unwatch(stream, &group, detail);
                 self.count_watches(stream);

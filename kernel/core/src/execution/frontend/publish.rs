@@ -32,6 +32,7 @@ impl Frontend {
         }
         self.activity.applied(cx, &txns);
         self.maps.publish(cx, &txns);
+        self.hold_for_maps(cx);
         for txn in txns {
             let late_events = mutation::is_on(Mutation::ReplyBeforeEvents).then(|| txn.clone());
             if late_events.is_none() {

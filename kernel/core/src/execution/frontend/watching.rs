@@ -1,10 +1,12 @@
 //! Connects the watches of this server's clients with the execution machine.
 
 use folkmoot_proto::client::{ServerFrame, Watch, WatchEnd};
+use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::{SessionId, WatchId};
 
 use super::Frontend;
 use super::activity::Activity;
+use super::maps::Watcher;
 use crate::access::Reader;
 use crate::execution::context::Context;
 use crate::execution::{StreamId, Watches};
@@ -32,6 +34,26 @@ impl Frontend {
         cx.search_bytes += self.watches.work().saturating_sub(before) as usize;
         self.count_watches(stream);
         self.serve_released(cx);
+    }
+
+    pub(super) fn watch_map(
+        &mut self,
+        cx: &mut Context,
+        stream: StreamId,
+        (group, detail): (String, MapDetail),
+        watcher: Watcher,
+    ) {
+        let full = self.lacks_room_for_watch(cx, stream);
+        self.maps.watch(cx, stream, group, detail, watcher, full);
+        self.count_watches(stream);
+        self.hold_for_maps(cx);
+    }
+
+    /// Holds back the streams that wait for a map, so that no reply overtakes it. Releases the others.
+    pub(super) fn hold_for_maps(&mut self, cx: &mut Context) {
+        while let Some((stream, waits)) = self.maps.poll_waiting() {
+            self.with_watches(cx, |watches, _| watches.await_map(stream, waits));
+        }
     }
 
     /// Returns why the roles of a stream permit no further watch (rule R55).
@@ -87,9 +109,11 @@ impl Frontend {
 
     /// Sends more to watches that are behind. Returns true if there is more to send immediately.
     pub(super) fn pump_watches(&mut self, cx: &mut Context) -> bool {
+        let more_maps = self.maps.step(cx);
+        self.hold_for_maps(cx);
         let more = self.with_watches(cx, |watches, state| watches.pump(state, CHUNKS_PER_STEP));
         self.serve_released(cx);
-        more
+        more || more_maps
     }
 
     /// Serves the reads that waited for watches. Reads are delayed instead of held back, so that

@@ -32,6 +32,8 @@ struct Hold {
     is_announced: bool,
     /// Watches that have not caught up.
     behind: BTreeSet<WatchId>,
+    /// Whether an update of a partition map waits for its turn.
+    awaits_map: bool,
     frames: VecDeque<ServerFrame>,
     bytes: usize,
     /// The bytes beyond `owed`, and the team that they are charged to. What is owed is never refused,
@@ -126,6 +128,12 @@ impl HeldFrames {
         self.release(stream)
     }
 
+    /// Records whether a stream waits for a partition map. Returns the frames to send now.
+    pub(super) fn await_map(&mut self, stream: StreamId, waits: bool) -> VecDeque<ServerFrame> {
+        self.streams.entry(stream).or_default().awaits_map = waits;
+        self.release(stream)
+    }
+
     pub(super) fn forget(&mut self, stream: StreamId) {
         self.remove(stream);
     }
@@ -144,7 +152,8 @@ impl HeldFrames {
     }
 
     fn release(&mut self, stream: StreamId) -> VecDeque<ServerFrame> {
-        let is_over = |hold: &Hold| !hold.is_announced && hold.behind.is_empty();
+        let is_over =
+            |hold: &Hold| !hold.is_announced && !hold.awaits_map && hold.behind.is_empty();
         if self.streams.get(&stream).is_some_and(is_over)
             && let Some(hold) = self.remove(stream)
         {

@@ -479,6 +479,12 @@ impl Watches {
         self.release(stream, frames);
     }
 
+    /// Holds back a stream while it waits for a partition map (rule R67).
+    pub(super) fn await_map(&mut self, stream: StreamId, waits: bool) {
+        let frames = self.holds.await_map(stream, waits);
+        self.release(stream, frames);
+    }
+
     /// Returns the frame if it can be sent now. A frame that would overtake events is held back,
     /// and leaves through [`Watches::poll_frame`] after them.
     ///
@@ -509,6 +515,9 @@ impl Watches {
     /// releases the frames that were held back. If the client has not registered all of its watches
     /// yet, these frames are dropped.
     pub(super) fn finish(&mut self, state: &mut State, stream: StreamId) {
+        if self.holds.has(stream) {
+            self.await_map(stream, false);
+        }
         for watch in self.holds.behind(stream) {
             self.end(state, (stream, watch), WatchEnd::SessionEnded);
         }
