@@ -19,6 +19,9 @@ const (
 
 // Handler has the functions of a program that owns partitions. Those of one partition run one after the
 // other, and each partition has its own goroutine. Each can be nil.
+//
+// After a split or a merge, Serve runs at once for a new range. Its other functions, and its release, wait
+// for those of the former ranges.
 type Handler struct {
 	// Prepare brings a replica up to date, if the map requires readiness. After an error, it is called
 	// again. The context ends if the replica is no longer needed.
@@ -36,8 +39,12 @@ type Handler struct {
 	// drops nothing, because its next incarnation can use the data.
 	Drop func(partition PartitionID, keys Keys)
 	// Split runs in place of Drop when a partition was split, and the replica now counts for these
-	// parts. Their functions can run before this one.
+	// parts. Their Serve can run before this. After several changes at once, a part can reach beyond the
+	// partition, and hashes can be in no part: free only the data of those.
 	Split func(partition PartitionID, keys Keys, parts map[PartitionID]Keys)
+	// Merge runs in place of Drop for each partition that was merged. The replica now counts for the whole,
+	// so keep its data. Serve of the whole can run before this.
+	Merge func(partition PartitionID, keys Keys, whole PartitionID, wholeKeys Keys)
 	// TryServe replaces Serve for work that can fail. An error ends the partition's context, and TryServe
 	// runs again after a growing pause. From the third failure in a row, the member asks the cluster to
 	// move the partition, and keeps its data. An error after the end of the context does not count.
@@ -122,6 +129,7 @@ type slot struct {
 	stopPrepare context.CancelFunc
 	retries     retries
 	life
+	succession
 }
 
 // Own runs the handler for the member's partitions, until it leaves or its session ends. It returns once
@@ -242,7 +250,7 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 		duties[listed.Partition] = listed.duty
 		known := o.slots[listed.Partition]
 		if known == nil {
-			known = &slot{id: listed.Partition, wake: newSignal()}
+			known = &slot{id: listed.Partition, wake: newSignal(), succession: succession{gone: make(chan struct{})}}
 			if known.keys = (Keys{IsRange: true, First: uint64(listed.First), Last: uint64(listed.Last)}); listed.Name != nil {
 				known.keys = Keys{Name: *listed.Name}
 			}
@@ -253,9 +261,14 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 	}
 	o.index.sort()
 	for id, slot := range o.slots {
-		if duties[id] == (duty{}) && slot.duty != (duty{}) {
-			slot.life = life{isEnded: true, parts: split(slot, fresh)}
+		if duties[id] == (duty{}) {
+			if slot.duty != (duty{}) {
+				slot.retire(fresh)
+			}
+			slot.precede(fresh)
 		}
+	}
+	for id, slot := range o.slots {
 		slot.assign(duties[id], until)
 	}
 	o.layout, o.isListed = list.Layout, true
@@ -279,7 +292,7 @@ func (s *slot) assign(next duty, until deadlines) {
 	}
 	if next != s.duty {
 		s.retries = retries{}
-		s.isFollowing, s.lags = false, s.lags && next.State == "follow"
+		s.isFollowing, s.hasSentLag, s.lags = false, false, s.lags && next.State == "follow"
 		if next.State == "follow" {
 			// After Unready, the same move can ask for another preparation.
 			s.completed = duty{}
@@ -296,7 +309,10 @@ func (o *Owner) work(slot *slot) {
 	s := o.session
 	for {
 		s.mu.Lock()
+		slot.frees = slot.frees && slot.isEnded
+		obstacle := o.obstacleLocked(slot)
 		switch current := slot.duty; {
+		case o.ctx.Err() == nil && obstacle != nil:
 		case o.ctx.Err() == nil && slot.isEnded:
 			ended := slot.life
 			slot.isEnded, slot.completed = false, duty{}
@@ -305,6 +321,7 @@ func (o *Owner) work(slot *slot) {
 			continue
 		case o.ctx.Err() != nil || current == duty{}:
 			delete(o.slots, slot.id)
+			close(slot.gone)
 			o.declineNow.raise()
 			s.mu.Unlock()
 			return
@@ -337,6 +354,7 @@ func (o *Owner) work(slot *slot) {
 		s.mu.Unlock()
 		select {
 		case <-slot.wake:
+		case <-obstacle:
 		case <-o.ctx.Done():
 		}
 	}
@@ -352,6 +370,9 @@ func (o *Owner) serve(slot *slot) {
 	}
 	if err == nil {
 		<-partition.Done()
+	}
+	if partition.Err() != nil {
+		o.awaitPredecessors(slot, partition)
 	}
 	ctx, cancel := context.WithCancel(o.ctx)
 	defer cancel()

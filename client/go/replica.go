@@ -25,8 +25,8 @@ type retries struct {
 // retryLocked records a failure of TryServe, and returns the pause before the next attempt.
 func (o *Owner) retryLocked(failed *slot) time.Duration {
 	r := &failed.retries
-	// The work on a range that was split can be in the way of its parts, which is not their fault.
-	if whole := failed.whole; whole == nil || o.slots[whole.id] != whole {
+	// The work on a former range can be in the way, which is not this one's fault.
+	if len(o.predecessorsLocked(failed)) == 0 {
 		r.count++
 	}
 	r.isUnserved, r.pause.last = r.count >= unservedAfter, max(r.pause.last, 50*time.Millisecond)
@@ -39,11 +39,11 @@ func (o *Owner) retryLocked(failed *slot) time.Duration {
 // life is what the handler must learn about a replica, and what it has declined.
 type life struct {
 	isFollowing bool
-	// isEnded is set until Drop or Split has run. parts are those of a split.
+	// isEnded is set until Drop, Split or Merge runs. parts are the ranges that have replaced this one.
 	isEnded bool
 	parts   map[PartitionID]Keys
-	// whole is the range from which this one was split, or nil.
-	whole *slot
+	// hasSentLag is set until the list reflects an `unready`. The cluster ignores one for a former range.
+	hasSentLag bool
 	declines
 	givenBack time.Time
 	// mayBeRemoved is whether the cluster may have executed the failure. Another member can then own the
@@ -53,38 +53,13 @@ type life struct {
 
 type declines struct{ hasFailed, lags, isGivenBack bool }
 
-// split returns those of the newly listed partitions that have taken the place of a range. They inherit
-// its declines.
-func split(whole *slot, fresh []*slot) map[PartitionID]Keys {
-	parts := map[PartitionID]Keys{}
-	for _, part := range fresh {
-		if overlap(whole.keys, part.keys) {
-			parts[part.id], part.declines, part.whole = part.keys, whole.declines, whole
-		}
-	}
-	return parts
-}
-
-func overlap(whole, part Keys) bool {
-	return whole.IsRange && part.First <= whole.Last && whole.First <= part.Last
-}
-
-// end reports the end of a replica.
-func (o *Owner) end(id PartitionID, keys Keys, ended life) {
-	if len(ended.parts) > 0 && o.handler.Split != nil {
-		o.handler.Split(id, keys, ended.parts)
-	} else if len(ended.parts) == 0 && o.handler.Drop != nil {
-		o.handler.Drop(id, keys)
-	}
-}
-
 // Fail reports that this member's replica is useless, as after an error of its disk. The partition's
 // context ends. Once Serve has returned, the cluster removes the replica, even if it is the last one, and
 // avoids this member for a while.
 //
 // Fail, GiveBack and Unready return at once. They do nothing if the member has no such replica, or while a
-// server has an earlier release. A failed partition is then served again. For a range that was split, they
-// apply to its parts until Split has returned.
+// server has an earlier release. A failed partition is then served again. For a range that was split or
+// merged, they apply to the new ranges until Split or Merge has returned.
 func (o *Owner) Fail(id PartitionID) { o.decline(id, (*slot).fail) }
 
 // Fail is [Owner.Fail] for this partition, and gives up its data. Do not call it for an error that can pass,
@@ -157,12 +132,6 @@ type decline struct {
 func (o *Owner) dueDeclines() (due []decline) {
 	o.session.mu.Lock()
 	defer o.session.mu.Unlock()
-	var wholes []Keys
-	for _, slot := range o.slots {
-		if len(slot.parts) > 0 {
-			wholes = append(wholes, slot.keys)
-		}
-	}
 	isUnservedDue := time.Since(o.unservedSent) >= unservedEvery
 	for id, slot := range o.slots {
 		if slot.retries.isUnserved && isUnservedDue {
@@ -170,9 +139,8 @@ func (o *Owner) dueDeclines() (due []decline) {
 			slot.retries.isUnserved, o.unservedSent = slot.held == nil, time.Now()
 			due = append(due, decline{id, "unserved", 0})
 		}
-		contains := func(whole Keys) bool { return overlap(whole, slot.keys) }
-		// The token states that the work has ended, also that on a range that was split.
-		if slot.hasFailed && slot.held == nil && !slices.ContainsFunc(wholes, contains) {
+		// The token states that the work has ended, also that on former ranges.
+		if slot.hasFailed && slot.held == nil && len(o.predecessorsLocked(slot)) == 0 {
 			due = append(due, decline{id, "failed", slot.duty.Token})
 		}
 		if slot.lags && slot.duty.State == "follow" {
@@ -236,7 +204,7 @@ func (o *Owner) recordDeclines(sent []decline, isCertain bool) {
 			slot.mayBeRemoved = slot.hasFailed
 		case it.Kind == "unready" && isCertain:
 			// A map without readiness never reflects it.
-			slot.lags = false
+			slot.lags, slot.hasSentLag = false, slot.lags
 		}
 	}
 }

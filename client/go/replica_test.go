@@ -67,7 +67,7 @@ func TestAReplicaThatWasJustSplitPassesDeclinesToItsParts(t *testing.T) {
 	o := newMock(t, 1).idleOwner(duty{}, following, following)
 	whole := o.slots[0]
 	whole.keys.Last = 1
-	whole.parts = split(whole, []*slot{o.slots[1]})
+	whole.retire([]*slot{o.slots[1]})
 	o.Fail(0)
 	o.Unready(0)
 	o.GiveBack(0)

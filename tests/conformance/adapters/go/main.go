@@ -27,6 +27,7 @@ type command struct {
 	ID, Of                              uint64
 	Op, Path, Data                      string
 	Ephemeral, Sequential, Shared, Slow bool
+	Only                                *folkmoot.PartitionID
 	Version, Under                      *uint64
 	Partition                           *folkmoot.PartitionID
 	From                                *folkmoot.Zxid
@@ -417,6 +418,10 @@ func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err er
 		if calls.Add(1) <= c.Failures {
 			return errors.New("the case has asked for a failure")
 		}
+		mayProceed := (<-chan struct{})(mayProceed)
+		if c.Only != nil && *c.Only != partition.ID {
+			mayProceed = partition.Done()
+		}
 		if <-partition.Done(); mayFinish(partition) {
 			c.event("revoked", fields{"partition": partition.ID})
 			select {
@@ -436,6 +441,9 @@ func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err er
 		},
 		Follow: func(id folkmoot.PartitionID, _ folkmoot.Keys) { c.event("follow", fields{"partition": id}) },
 		Drop:   func(id folkmoot.PartitionID, _ folkmoot.Keys) { c.event("dropped", fields{"partition": id}) },
+		Merge: func(id folkmoot.PartitionID, _ folkmoot.Keys, whole folkmoot.PartitionID, _ folkmoot.Keys) {
+			c.event("merged", fields{"partition": id, "whole": whole})
+		},
 		Split: func(id folkmoot.PartitionID, _ folkmoot.Keys, parts map[folkmoot.PartitionID]folkmoot.Keys) {
 			c.event("split", fields{"partition": id, "parts": slices.Sorted(maps.Keys(parts))})
 		},

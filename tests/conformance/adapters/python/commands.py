@@ -51,6 +51,7 @@ class Handler(api.PartitionHandler):
     def __init__(self, session: api.Session, c: Json) -> None:
         self.session = session
         self.of = c["id"]
+        self.only = c.get("only")
         self.busy = c.get("busy")
         self.failures = c.get("failures", 0)
         self.guards: dict[int, folkmoot.Guard] = {}
@@ -72,6 +73,11 @@ class Handler(api.PartitionHandler):
     ) -> None:
         write(event="split", of=self.of, partition=partition.id, parts=[it.id for it in parts])
 
+    async def replica_merged(
+        self, partition: folkmoot.Partition, whole: folkmoot.Partition
+    ) -> None:
+        write(event="merged", of=self.of, partition=partition.id, whole=whole.id)
+
     async def assigned(self, partition: folkmoot.OwnedPartition) -> None:
         if self.busy:
             await self.session.get("/")
@@ -85,11 +91,13 @@ class Handler(api.PartitionHandler):
 
     async def revoked(self, partition: folkmoot.OwnedPartition) -> None:
         write(event="revoked", of=self.of, partition=partition.id)
-        await self.proceed.wait()
+        if self.only in (None, partition.id):
+            await self.proceed.wait()
 
     async def lost(self, partition: folkmoot.OwnedPartition) -> None:
         write(event="lost", of=self.of, partition=partition.id)
-        await self.proceed.wait()
+        if self.only in (None, partition.id):
+            await self.proceed.wait()
 
 
 async def report_stop(of: int, grant: api.Grant) -> None:

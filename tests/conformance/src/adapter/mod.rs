@@ -311,6 +311,7 @@ impl Adapter {
             Command::Own {
                 of,
                 slow,
+                only,
                 busy,
                 failures,
             } => {
@@ -319,6 +320,7 @@ impl Adapter {
                 let handler = Handler {
                     id,
                     may_proceed,
+                    only,
                     busy: busy.unwrap_or_default().then(|| self.session().clone()),
                     failures: failures.unwrap_or_default(),
                     calls: AtomicU32::new(0),
@@ -445,11 +447,21 @@ struct Owner {
 struct Handler {
     id: u64,
     may_proceed: watch::Receiver<bool>,
+    /// The only partition whose work ends slowly.
+    only: Option<u32>,
     /// The session with which a busy `assigned` reads.
     busy: Option<Session>,
     failures: u32,
     calls: AtomicU32,
     guards: Guards,
+}
+
+impl Handler {
+    async fn end_work(&self, partition: PartitionId) {
+        if self.only.is_none_or(|only| only == partition.0) {
+            let _ = self.may_proceed.clone().wait_for(|may| *may).await;
+        }
+    }
 }
 
 impl PartitionHandler for Handler {
@@ -474,6 +486,15 @@ impl PartitionHandler for Handler {
     ) {
         let parts = Vec::from_iter(parts.iter().map(|(part, _)| part));
         emit(&json!({"event": "split", "of": self.id, "partition": partition, "parts": parts}));
+    }
+
+    async fn replica_merged(
+        &self,
+        partition: PartitionId,
+        _: &PartitionKey,
+        (whole, _): &(PartitionId, PartitionKey),
+    ) {
+        emit(&json!({"event": "merged", "of": self.id, "partition": partition, "whole": whole}));
     }
 
     async fn try_assigned(&self, grant: &Grant) -> Result<(), PrepareError> {
@@ -501,11 +522,11 @@ impl PartitionHandler for Handler {
 
     async fn revoked(&self, partition: PartitionId) {
         emit(&json!({"event": "revoked", "of": self.id, "partition": partition}));
-        let _ = self.may_proceed.clone().wait_for(|may| *may).await;
+        self.end_work(partition).await;
     }
 
     async fn lost(&self, partition: PartitionId) {
         emit(&json!({"event": "lost", "of": self.id, "partition": partition}));
-        let _ = self.may_proceed.clone().wait_for(|may| *may).await;
+        self.end_work(partition).await;
     }
 }

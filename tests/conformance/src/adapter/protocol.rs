@@ -49,7 +49,7 @@ pub(super) enum Command {
     Join { group: String, member: String, address: String },
     Leave { of: u64 },
     Members { group: String },
-    Own { of: u64, slow: Option<bool>, busy: Option<bool>, failures: Option<u32> },
+    Own { of: u64, slow: Option<bool>, only: Option<u32>, busy: Option<bool>, failures: Option<u32> },
     Proceed { of: u64 },
     Decline { of: u64, partition: u32, kind: String },
     Owns { of: u64, partition: u32 },

@@ -8,6 +8,7 @@ mod holders;
 mod leases;
 mod nodes;
 mod outages;
+mod ranges;
 mod recipes;
 mod replicas;
 mod scale;
@@ -90,6 +91,9 @@ pub const CASES: &[Case] = cases![
     One replicas::life_of_a_follower,
     One replicas::failed_owner,
     One replicas::partition_given_back,
+    One ranges::split_and_merged_replicas BothPythons,
+    One ranges::release_of_a_merged_range,
+    One ranges::routes_of_changing_ranges,
     One groups::routers,
     One groups::members Balanced,
     One grants::cancelled_wait,

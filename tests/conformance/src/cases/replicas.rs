@@ -16,13 +16,13 @@ impl Owner {
     }
 
     /// Waits until there are more than `before` events of this name.
-    fn gets(&mut self, rule: &str, event: &str, before: usize) -> Verdict {
+    pub(super) fn gets(&mut self, rule: &str, event: &str, before: usize) -> Verdict {
         eventually(rule, || Ok((self.count(event)? > before).then_some(())))
     }
 }
 
 /// Returns the owner of the only partition, and a member that has joined later.
-fn two_members(stage: &Stage, is_first_slow: bool) -> Verdict<(Owner, Owner)> {
+pub(super) fn two_members(stage: &Stage, is_first_slow: bool) -> Verdict<(Owner, Owner)> {
     let mut first = Owner::join(stage, stage.client_with(STEADY)?, "first", is_first_slow)?;
     first.assigned()?;
     Ok((
