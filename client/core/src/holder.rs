@@ -6,6 +6,7 @@
 //! earlier than one session timeout after the leader applied the revoke. By then, the lease has
 //! expired.
 
+mod meter;
 mod succession;
 mod table;
 
@@ -17,7 +18,7 @@ use folkmoot_proto::client::Guard;
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{
     MemberIndex, MovePhase, PartitionId, PartitionKey, PartitionLoad, PartitionRecord,
-    PartitionReport, owner_path,
+    PartitionReport, RangeSamples, owner_path,
 };
 use folkmoot_proto::{Tick, Zxid};
 
@@ -155,6 +156,8 @@ pub struct OwnershipTracker {
     loads_from: Tick,
     /// The last partition whose load was sent, if more loads follow in another frame.
     loads_after: Option<PartitionId>,
+    /// Whether samples are to follow the loads.
+    owes_samples: bool,
     events: Vec<OwnerEvent>,
 }
 
@@ -173,6 +176,7 @@ impl OwnershipTracker {
             next: None,
             loads_from: Tick::ZERO,
             loads_after: None,
+            owes_samples: false,
             events: Vec::new(),
         }
     }
@@ -502,6 +506,8 @@ impl OwnershipTracker {
                 return Vec::new();
             }
             self.loads_from = now.plus_millis(LOADS_MS);
+            self.owes_samples = table.meter.get().is_some();
+            table.measure(now);
         }
         let own = table.member_load.filter(|_| self.loads_after.is_none());
         let mut loads =
@@ -510,6 +516,14 @@ impl OwnershipTracker {
         let is_full = loads.len() == MAP_NAMED_MAX;
         self.loads_after = loads.last().filter(|_| is_full).map(|load| load.partition);
         loads
+    }
+
+    /// Returns the samples, once after each report of loads.
+    pub(super) fn take_samples(&mut self, now: Tick) -> Vec<RangeSamples> {
+        match std::mem::take(&mut self.owes_samples) {
+            true => self.table.read().take_samples(now),
+            false => Vec::new(),
+        }
     }
 
     /// Returns the time at which loads must be sent. `None` if they are already due and only wait

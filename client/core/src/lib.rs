@@ -24,6 +24,7 @@ mod renamed;
 mod replicas;
 mod requests;
 mod revocation;
+mod sampler;
 #[cfg(test)]
 mod tests;
 mod watches;
@@ -58,6 +59,7 @@ pub use requests::Answer;
 use requests::{FirstReply, Requests};
 #[doc(hidden)]
 pub use revocation::remaining_servers;
+pub use sampler::KeySampler;
 pub use watches::{WatchError, WatchEvent};
 use watches::{WatchFrame, WatchOutput, Watches};
 
@@ -597,8 +599,8 @@ impl SessionCore {
         if std::mem::take(&mut self.resuming) {
             return Some(ClientFrame::WatchesResumed);
         }
-        if let Some((group, loads)) = self.maps.take_loads(now) {
-            return Some(ClientFrame::Loads { group, loads });
+        if let Some(frame) = self.maps.take_loads(now) {
+            return Some(frame);
         }
         if let Some(frame) = self.reads.poll(now, self.requests.next_to_send()) {
             return Some(match frame {

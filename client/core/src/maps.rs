@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use folkmoot_mutation::{self as mutation, Mutation};
-use folkmoot_proto::partition::{MapDetail, MapUpdate, PartitionLoad};
+use folkmoot_proto::client::ClientFrame;
+use folkmoot_proto::partition::{MapDetail, MapUpdate};
 use folkmoot_proto::{RequestId, Tick, Zxid};
 
 use super::Violation;
@@ -293,11 +294,19 @@ impl Maps {
         events
     }
 
-    /// Returns the loads for the next frame, with their group.
-    pub(crate) fn take_loads(&mut self, now: Tick) -> Option<(String, Vec<PartitionLoad>)> {
+    /// Returns the next frame with loads or samples.
+    pub(crate) fn take_loads(&mut self, now: Tick) -> Option<ClientFrame> {
         self.trackers.values_mut().find_map(|tracker| {
             let loads = tracker.take_loads(now);
-            (!loads.is_empty()).then(|| (tracker.group.to_string(), loads))
+            if !loads.is_empty() {
+                let group = tracker.group.to_string();
+                return Some(ClientFrame::Loads { group, loads });
+            }
+            let ranges = tracker.take_samples(now);
+            (!ranges.is_empty()).then(|| ClientFrame::Samples {
+                group: tracker.group.to_string(),
+                ranges,
+            })
         })
     }
 

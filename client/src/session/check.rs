@@ -31,6 +31,7 @@ pub(crate) fn query(query: &Query) -> Result<(), ReadRefusal> {
         Query::Get { path } | Query::Exists { path } => (path, None),
         Query::Children { path, after, .. } => (path, after.as_deref()),
         Query::Ttl(query) => (&query.path, query.after.as_deref()),
+        Query::Loads(query) => (&query.group, None),
         Query::Recording(part) => (&part.mount, None),
         Query::ZooKeeper(read) => (&read.path, None),
         Query::Sessions(_) | Query::Access(_) => return Ok(()),

@@ -454,6 +454,9 @@ impl Driver {
 
 /// Adapts a frame to the server that gets it.
 fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
+    if attachment.stream.version() < Version::V4 {
+        frame.replace_samples_and_reads_of_loads();
+    }
     match frame {
         _ if attachment.link.is_local() => frame.name_process(|mut process| {
             process.program = Some(folkmoot_proto::session::ClientProcess::HTTP_API.to_owned());

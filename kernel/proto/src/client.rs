@@ -12,7 +12,7 @@ mod ttl;
 
 use crate::access::AccessQuery;
 use crate::health::ServerHealth;
-use crate::partition::{MapDetail, MapUpdate, PartitionLoad};
+use crate::partition::{LoadsPage, LoadsQuery, MapDetail, MapUpdate, PartitionLoad, RangeSamples};
 use crate::reply::Reply;
 use crate::servers::{ChangeRefused, ServerChange};
 use crate::session::{ClientProcess, SessionInfo, SessionQuery};
@@ -193,9 +193,34 @@ pub enum ClientFrame {
         detail: MapDetail,
         since: Option<Zxid>,
     },
+    /// The places of the load within the ranges of the preceding `Loads`. It can be lost too. Since
+    /// version 4.
+    Samples {
+        group: String,
+        /// See [`RangeSamples::are_valid`].
+        ranges: Vec<RangeSamples>,
+    },
 }
 
 impl ClientFrame {
+    /// Adapts the frame to a server below version 4, which would close the connection. Samples become an
+    /// empty report, and a read of loads becomes that of a node which does not exist.
+    pub fn replace_samples_and_reads_of_loads(&mut self) {
+        match self {
+            Self::Samples { group, .. } => {
+                let (group, loads) = (core::mem::take(group), Vec::new());
+                *self = Self::Loads { group, loads };
+            }
+            Self::Read(read) => {
+                if let Query::Loads(query) = &read.query {
+                    let path = format!("{}/loads", crate::group::group_path(&query.group));
+                    read.query = Query::Get { path };
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Changes the process in a frame that opens a session, which makes it an `OpenFor`. Other
     /// frames stay as they are.
     pub fn name_process(&mut self, name: impl FnOnce(ClientProcess) -> ClientProcess) {
@@ -255,6 +280,8 @@ pub enum Query {
     Access(Box<AccessQuery>),
     /// Times to live. Since version 3.
     Ttl(Box<TtlQuery>),
+    /// The loads of partitions, which only the leader has. Since version 4.
+    Loads(Box<LoadsQuery>),
 }
 
 /// A part of a recording. It is boxed in frames, whose encoding would otherwise change.
@@ -336,6 +363,8 @@ pub enum ReadOutcome {
     EndedSessions(Vec<crate::ended::EndedSession>),
     /// The reply to `Ttl`.
     Ttl(Box<TtlPage>),
+    /// The reply to `Loads`.
+    Loads(Box<LoadsPage>),
 }
 
 /// The nodes whose changes a watch delivers.

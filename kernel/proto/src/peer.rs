@@ -9,7 +9,7 @@ use crate::access::Credential;
 use crate::client::{NotAdmitted, ReadOutcome, ReadRefusal, RecordingPart, Request, ServerStatus};
 use crate::entry::Entry;
 use crate::health::ServerHealth;
-use crate::partition::PartitionLoad;
+use crate::partition::{LoadsQuery, PartitionLoad, RangeSamples};
 use crate::record::StateMeta;
 use crate::session::ClientProcess;
 use crate::{
@@ -334,6 +334,14 @@ pub enum LeaderMessage {
     Announce(Box<crate::intent::Announcement>),
     /// Logs such a request that was refused. Since feature level 3.
     AnnounceRefusal(Box<(crate::intent::Announcement, crate::intent::Refused)>),
+    /// The places of the load within ranges. It is not acknowledged. Since feature level 3.
+    Samples {
+        session: SessionId,
+        group: String,
+        ranges: Vec<RangeSamples>,
+    },
+    /// A client reads loads (`Query::Loads`). Since feature level 3.
+    ReadLoads(Box<(RecordingReader, LoadsQuery)>),
 }
 
 /// The fields of [`LeaderMessage::OpenSession`], and the client.
@@ -357,7 +365,7 @@ impl LeaderMessage {
     };
 }
 
-/// Identifies a read of a recording at the server that forwards it.
+/// Identifies a read of a recording, or of loads, at the server that forwards it.
 #[derive(
     Clone,
     Copy,
@@ -418,7 +426,7 @@ pub enum FrontendMessage {
         /// leader had applied when the round began (rule R35).
         revoked: Zxid,
     },
-    /// The reply to `ReadRecording`.
+    /// The reply to `ReadRecording` and `ReadLoads`.
     Recording(Box<(RecordingReader, Result<ReadOutcome, ReadRefusal>)>),
 }
 

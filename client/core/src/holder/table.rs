@@ -1,16 +1,22 @@
 //! The partitions of a member, which the session's task and the owner's handles share.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{
+    Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+};
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::group_call::{Decline, DeclineKind};
 use folkmoot_proto::limits::MAP_DECLINED_MAX;
-use folkmoot_proto::partition::{PartitionId, PartitionLoad, PartitionReport};
+use folkmoot_proto::partition::{
+    PartitionId, PartitionKey, PartitionLoad, PartitionReport, RangeSamples, SAMPLED_RANGES_MAX,
+};
 use folkmoot_proto::{Tick, Zxid};
 
 use super::Grant;
+use super::meter::Meter;
 use super::succession::Succession;
 use crate::copies::Keys;
 use crate::replicas::{Replicas, Role, Subject};
@@ -76,6 +82,8 @@ pub struct Table {
     /// The latest load of each partition.
     pub(super) loads: BTreeMap<PartitionId, u64>,
     pub member_load: Option<u64>,
+    /// Exists from the first recorded key on. It has its own lock, so that it delays no check of ownership.
+    pub(super) meter: OnceLock<Mutex<Meter>>,
     pub(super) replicas: Replicas,
     pub(super) succession: Succession,
     /// Whether the map promotes only replicas that have reported ready.
@@ -305,6 +313,59 @@ impl Table {
         is_first
     }
 
+    /// Records work for a key, if its partition is owned. Returns whether this is the first call.
+    pub fn record_key(&self, key: &[u8], cost: u64, now: Tick) -> bool {
+        let is_first = self.meter.get().is_none();
+        self.meter.get_or_init(Mutex::default);
+        let held = self.keys.find(key).and_then(|it| self.held.get(&it));
+        if let Some(held) = held.filter(|held| self.is_live(held, now))
+            && let Some(mut meter) = self.meter()
+        {
+            meter.record(held, key, cost, now);
+        }
+        is_first
+    }
+
+    fn meter(&self) -> Option<MutexGuard<'_, Meter>> {
+        let locked = self.meter.get()?.lock();
+        Some(locked.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Turns the recorded keys into loads. A revoked partition gets none, because its work is ending.
+    pub(super) fn measure(&self, now: Tick) {
+        if let Some(mut meter) = self.meter() {
+            let is_served = |held: &&Held| self.is_live(held, now) && held.revoke.is_none();
+            meter.measure(self.held.values().filter(is_served), now);
+        }
+    }
+
+    /// Returns the samples of the hottest ranges, and lets the recorded keys age.
+    pub(super) fn take_samples(&self, now: Tick) -> Vec<RangeSamples> {
+        let mut loads = self.loads(None, now, usize::MAX);
+        loads.retain(|it| it.load > 0);
+        loads.sort_by_key(|it| Reverse(it.load));
+        let Some(mut meter) = self.meter() else {
+            return Vec::new();
+        };
+        let mut ranges = Vec::new();
+        for PartitionLoad {
+            partition, token, ..
+        } in loads.into_iter().take(SAMPLED_RANGES_MAX)
+        {
+            let key = self.held.get(&partition).map(|held| &held.grant.key);
+            if let Some(&PartitionKey::Range { first, last }) = key {
+                let samples = meter.sampler.samples(first..=last);
+                ranges.push(RangeSamples {
+                    partition,
+                    token,
+                    samples,
+                });
+            }
+        }
+        meter.sampler.age();
+        ranges
+    }
+
     /// Returns the loads of at most `count` owned partitions after `after`.
     pub(super) fn loads(
         &self,
@@ -313,20 +374,22 @@ impl Table {
         count: usize,
     ) -> Vec<PartitionLoad> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let known = self.loads.range((from, Bound::Unbounded));
-        let owned = known.filter_map(|(partition, load)| {
-            let token = self.owned(*partition, now)?.token;
+        let (held, meter) = (self.held.range((from, Bound::Unbounded)), self.meter());
+        let owned = held.filter_map(|(&partition, _)| {
+            let reported = self.loads.get(&partition).copied();
+            let load = reported.or_else(|| meter.as_ref()?.rate(partition))?;
+            let token = self.owned(partition, now)?.token;
             Some(PartitionLoad {
-                partition: *partition,
+                partition,
                 token,
-                load: *load,
+                load,
             })
         });
         owned.take(count).collect()
     }
 
     pub(super) fn has_loads(&self) -> bool {
-        !self.loads.is_empty() || self.member_load.is_some()
+        !self.loads.is_empty() || self.member_load.is_some() || self.meter.get().is_some()
     }
 
     pub(super) fn lease_of(&self, held: &Held) -> Option<Tick> {
@@ -364,7 +427,6 @@ fn partition_of(report: &PartitionReport) -> PartitionId {
 #[cfg(test)]
 mod tests {
     use folkmoot_proto::group_call::DeclineKind::{Failed, GiveBack, Unready, Unserved};
-    use folkmoot_proto::partition::PartitionKey;
 
     use super::*;
 

@@ -357,6 +357,25 @@ impl PartitionOwner {
         }
     }
 
+    /// Records work for a key, so that a policy such as `auto-shard` can find where to split a hot range.
+    /// Call it for each request, with a `cost` in a unit that the group chooses: 1, bytes or microseconds.
+    /// A key that this member does not own is ignored.
+    ///
+    /// From the first call on, each owned partition reports its cost per second as its load, unless it has
+    /// one from [`report_load`](Self::report_load). An idle partition reports 0. The call does no I/O,
+    /// and only hashes of keys leave the process.
+    pub fn record_key(&self, key: impl AsRef<[u8]>, cost: u64) {
+        let is_first = self
+            .inner
+            .table
+            .read()
+            .record_key(key.as_ref(), cost, clock::now());
+        if is_first {
+            // This fails only if the session has ended.
+            let _ = self.inner.session.command(Command::Wake);
+        }
+    }
+
     /// Reports the load of this member as a whole, such as its use of the processor, for policies that
     /// need `members.load`. It is sent like [the loads of partitions](Self::report_load).
     pub fn report_member_load(&self, load: u64) {

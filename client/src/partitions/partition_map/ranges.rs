@@ -3,19 +3,47 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::KernelOperation;
+use folkmoot_proto::client::{KernelOperation, Query, ReadOutcome};
 use folkmoot_proto::group_call::{LimitRanges, MergeRanges, SplitRange};
 use folkmoot_proto::partition::{
-    HotKey, Merging, Origin, PartitionId, RangeLimits, hot_keys_path, merging_path, origins_path,
-    range_limits_path,
+    HotKey, LoadsQuery, Merging, Origin, PartitionId, RangeLimits, RangeLoad, hot_keys_path,
+    merging_path, origins_path, range_limits_path,
 };
 use folkmoot_proto::released::ReadRefusal;
 use serde::de::DeserializeOwned;
 
 use super::{ChangedPartitions, PartitionMap};
 use crate::error::{ReadError, WriteError};
+use crate::session::unexpected_reply;
 
 impl PartitionMap {
+    /// Returns the loads that the leader has, ordered by the ids of their partitions. This writes nothing.
+    ///
+    /// A partition without a known load is left out. The list is empty without a map, for some seconds
+    /// after an election, and while a server has an earlier release. A large map takes several reads, so
+    /// the list can contain both a range and its parts.
+    ///
+    /// # Errors
+    ///
+    /// The session may not read the group, has four such reads in progress, or gets no reply.
+    pub async fn loads(&self) -> Result<Vec<RangeLoad>, ReadError> {
+        let (mut loads, mut next) = (Vec::new(), Some(PartitionId(0)));
+        while let Some(from) = next {
+            let group = self.group.name().to_owned();
+            let query = Query::Loads(Box::new(LoadsQuery { group, from }));
+            let page = match self.group.session().read(query).await {
+                Ok((_, ReadOutcome::Loads(page))) => *page,
+                Ok((_, other)) => return Err(unexpected_reply(&other).into()),
+                // Only the replacement of this read for an earlier release is refused in this way.
+                Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => break,
+                Err(error) => return Err(error),
+            };
+            loads.extend(page.loads);
+            next = page.next;
+        }
+        Ok(loads)
+    }
+
     /// Lets the map's policy split and merge ranges within these numbers of partitions. `None` ends
     /// that. The limits do not bind operators.
     ///

@@ -245,6 +245,7 @@ impl<'a, V: View> Reader<'a, V> {
                 } = &**part;
                 self.needs(Right::Manage, Target::Path(mount))
             }
+            Query::Loads(query) => self.check_map(&query.group).map(|()| Sight::All),
             Query::ZooKeeper(read) => self.zookeeper(read),
             Query::Ttl(query) => {
                 let TtlQuery {
@@ -387,7 +388,7 @@ pub(crate) fn frame(
                 return Err(Some(Box::new(ServerFrame::MapRefused { group, detail, reason })));
             }
         }
-        ClientFrame::Loads { group, loads: _ } => {
+        ClientFrame::Loads { group, loads: _ } | ClientFrame::Samples { group, ranges: _ } => {
             reader().needs(Right::Write, Target::Group(group)).or(Err(None))?;
         }
     }

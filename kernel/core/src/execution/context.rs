@@ -477,6 +477,7 @@ pub(super) fn read_bytes(outcome: &ReadOutcome) -> usize {
             sessions.iter().map(bytes).sum()
         }
         ReadOutcome::Access(json) => json.len(),
+        ReadOutcome::Loads(page) => size_of_val(page.loads.as_slice()),
         ReadOutcome::Ttl(page) => {
             let nodes = page.nodes.iter();
             nodes.map(|node| size_of_val(node) + node.path.len()).sum()

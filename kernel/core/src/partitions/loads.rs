@@ -5,17 +5,23 @@
 //! load belongs to the partition and not to its owner: it stays valid until the next report, even
 //! if the owner changes.
 
-use core::ops::RangeInclusive;
+use core::ops::{ControlFlow, RangeInclusive};
 use std::collections::BTreeMap;
 
+use folkmoot_proto::client::ReadOutcome;
 use folkmoot_proto::group::{live_path, member_of_live_path};
-use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, PartitionLoad};
-use folkmoot_proto::{Digest, SessionId, Tick, Zxid};
+use folkmoot_proto::partition::{
+    KeyLoad, LoadsPage, LoadsQuery, MapRecord, MemberIndex, PartitionId, PartitionKey,
+    PartitionLoad, RangeLoad, RangeSamples,
+};
+use folkmoot_proto::peer::{FrontendMessage, RecordingReader};
+use folkmoot_proto::{Digest, MapId, SessionId, Tick, Zxid};
 
 use super::Maps;
 use super::plan_input::Rows;
+use super::range_loads::{Load, RangeLoads, Sample};
 use crate::policy::{Cells, Table};
-use crate::state::View;
+use crate::state::{Key, Value, View};
 
 /// Minimum interval between two questions about one map because of loads, in milliseconds. Owners
 /// report every 5 s, so each has reported again by then.
@@ -24,12 +30,21 @@ const ASK_MS: u64 = 10_000;
 const AGAIN_MS: RangeInclusive<u64> = 1_000..=600_000;
 
 /// The columns that a policy declares if it plans by loads.
-const LOADS: [&str; 2] = ["partitions.load", "members.load"];
+const LOADS: [&str; 3] = ["partitions.load", "members.load", "samples.load"];
+
+/// The number of ranges whose samples the leader keeps. The maps have equal parts of it.
+const SAMPLED_MAX: usize = 32 * 1024;
+/// The same for one map, which bounds the input of its policy.
+const MAP_SAMPLED_MAX: usize = 2048;
+/// The number of partitions that one read examines (rule R19).
+const PAGE_MAX: usize = 1024;
 
 /// The loads of one map.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loads {
+    /// The loads of named partitions.
     known: BTreeMap<PartitionId, Load>,
+    ranges: RangeLoads,
     /// The loads of members as a whole, by their names, with the incarnations that have reported them.
     members: BTreeMap<String, (Zxid, Load)>,
     /// Whether there are loads that no question has included.
@@ -42,21 +57,26 @@ pub(super) struct Loads {
     needed_by: Option<(Digest, bool)>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Load {
-    load: u64,
-    /// When it arrived, on the leader's active clock.
-    at: Tick,
-}
-
 impl Loads {
-    fn take(&mut self, reported: Vec<PartitionLoad>, at: Tick) {
-        self.new |= !reported.is_empty();
-        let known = reported.into_iter().map(|report| {
-            let load = report.load;
-            (report.partition, Load { load, at })
+    /// Returns the load of a partition, for a client.
+    fn read(&self, partition: PartitionId, key: &PartitionKey, active: Tick) -> Option<RangeLoad> {
+        let (load, samples) = match *key {
+            PartitionKey::Name(_) => (*self.known.get(&partition)?, Vec::new()),
+            PartitionKey::Range { first, last } => {
+                let span = self.ranges.get((first, last))?;
+                (span.load, span.samples)
+            }
+        };
+        let keys = samples.iter().map(|it| KeyLoad {
+            hash: it.hash,
+            load: it.load.round() as u64,
         });
-        self.known.extend(known);
+        Some(RangeLoad {
+            partition,
+            load: load.load.round() as u64,
+            age_ms: active.millis_since(load.at),
+            hottest: keys.filter(|it| it.load > 0).max_by_key(|it| it.load),
+        })
     }
 
     pub(super) fn retain(&mut self, exists: impl Fn(PartitionId) -> bool) {
@@ -122,10 +142,22 @@ impl Loads {
         self.again_at = after.map(|after| now.plus_millis(clamped(after)));
     }
 
-    /// Adds the loads to the tables `partitions` and `members`, as far as there are any.
+    /// Adds the loads to the tables `partitions` and `members`, as far as there are any, and fills the
+    /// table `samples`.
     pub(super) fn add_to(&self, tables: &mut [Table], rows: &Rows, active: Tick) {
+        let mut samples = Vec::new();
         for table in tables {
-            if table.name == "partitions" && !self.known.is_empty() {
+            if table.name == "partitions" && !self.ranges.is_empty() {
+                let loads = (0..).zip(&rows.hashes).map(|(row, hashes)| {
+                    let span = self.ranges.get(*hashes)?;
+                    samples.extend(span.samples.iter().map(|it| (row, *it)));
+                    Some(span.load)
+                });
+                add_columns(table, loads.collect(), active);
+            } else if table.name == "samples" {
+                // It follows the table of partitions.
+                *table = sample_table(&samples);
+            } else if table.name == "partitions" && !self.known.is_empty() {
                 // Both are in ascending order of ids.
                 let mut known = self.known.iter().peekable();
                 let loads = rows.partitions.iter().map(|(partition, _)| {
@@ -149,16 +181,19 @@ impl Loads {
     }
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "53 bits are more than any measurement has"
-)]
+/// Returns the table of these samples, each with the row of its partition.
+pub(super) fn sample_table(samples: &[(u32, Sample)]) -> Table {
+    let all = || samples.iter();
+    Table::new("samples", samples.len())
+        .with("partition", Cells::U32s(all().map(|it| it.0).collect()))
+        .with("hash", Cells::U64s(all().map(|it| it.1.hash).collect()))
+        .with("load", Cells::F64s(all().map(|it| it.1.load).collect()))
+        .with("before", Cells::F64s(all().map(|it| it.1.before).collect()))
+}
+
 fn add_columns(table: &mut Table, loads: Vec<Option<Load>>, active: Tick) {
-    let cells = |it: Option<Load>| {
-        it.map_or((0.0, u64::MAX), |it| {
-            (it.load as f64, active.millis_since(it.at))
-        })
-    };
+    let cells =
+        |it: Option<Load>| it.map_or((0.0, u64::MAX), |it| (it.load, active.millis_since(it.at)));
     let (loads, ages) = loads.into_iter().map(cells).unzip();
     table.add("load", Cells::F64s(loads));
     table.add("load-age", Cells::U64s(ages));
@@ -173,12 +208,14 @@ impl Maps {
         active: Tick,
         session: SessionId,
         group: &str,
-        mut loads: Vec<PartitionLoad>,
+        loads: Vec<PartitionLoad>,
     ) {
         let Some((map, record)) = view.map_of(group) else {
             return;
         };
-        let own = loads.iter().find_map(|it| Some((it.member()?, it.load)));
+        let own = loads
+            .iter()
+            .find_map(|it| Some((it.member()?, it.load as f64)));
         if let Some((incarnation, load)) = own
             && let Some(controller) = self.controllers.get_mut(&map)
         {
@@ -194,23 +231,120 @@ impl Maps {
                 }
             }
         }
-        let mut lives_as = BTreeMap::new();
-        loads.retain(|load| {
-            let partition = view.partition(map, load.partition);
-            let owner = partition.and_then(|record| record.assignment.owner);
-            owner.is_some_and(|owner| {
-                let incarnation = lives_as
-                    .entry(owner.member)
-                    .or_insert_with(|| incarnation_of(view, record, owner.member, session));
-                owner.token == load.token && *incarnation == Some(owner.incarnation)
-            })
+        let mut owned = owned_by(view, (map, record), session);
+        self.take_hints((map, record), loads, |known, report| {
+            let load = Load {
+                load: report.load as f64,
+                at: active,
+            };
+            match owned(report.partition, report.token) {
+                Some(&PartitionKey::Range { first, last }) => {
+                    known.ranges.report((first, last), load)
+                }
+                Some(PartitionKey::Name(_)) => {
+                    known.known.insert(report.partition, load);
+                }
+                None => return false,
+            }
+            true
         });
-        if let Some(controller) = self.controllers.get_mut(&map)
-            && !loads.is_empty()
-        {
-            controller.loads.take(loads, active);
+    }
+
+    /// Receives samples, under the same conditions as loads.
+    pub(crate) fn samples_reported(
+        &mut self,
+        view: &impl View,
+        active: Tick,
+        session: SessionId,
+        group: &str,
+        ranges: &[RangeSamples],
+    ) {
+        let Some(map) = view
+            .map_of(group)
+            .filter(|_| RangeSamples::are_valid(ranges))
+        else {
+            return;
+        };
+        let mut owned = owned_by(view, map, session);
+        self.take_hints(map, ranges, |known, range| {
+            match owned(range.partition, range.token) {
+                Some(&PartitionKey::Range { first, last }) => {
+                    known.ranges.sample((first, last), &range.samples, active)
+                }
+                _ => false,
+            }
+        });
+    }
+
+    /// Records hints with `take`, which returns whether it has accepted one.
+    fn take_hints<T>(
+        &mut self,
+        (map, record): (MapId, &MapRecord),
+        hints: impl IntoIterator<Item = T>,
+        mut take: impl FnMut(&mut Loads, T) -> bool,
+    ) {
+        let maps = self.controllers.len();
+        let Some(controller) = self.controllers.get_mut(&map) else {
+            return;
+        };
+        let mut has_any = false;
+        for hint in hints {
+            has_any |= take(&mut controller.loads, hint);
+        }
+        if has_any {
+            let spans = 4 * record.partitions as usize + 256;
+            controller
+                .loads
+                .ranges
+                .limit(spans, (SAMPLED_MAX / maps).clamp(1, MAP_SAMPLED_MAX));
+            controller.loads.new = true;
             controller.planner.measured();
         }
+    }
+
+    /// Returns the reply to a read of loads. The reader's server has checked its right.
+    pub(crate) fn read_loads(
+        &self,
+        view: &impl View,
+        active: Tick,
+        (reader, query): &(RecordingReader, LoadsQuery),
+    ) -> FrontendMessage {
+        let (mut page, mut left) = (Box::<LoadsPage>::default(), PAGE_MAX);
+        if let Some((map, _)) = view.map_of(&query.group)
+            && let Some(loads) = self.controllers.get(&map).map(|it| &it.loads)
+            && !(loads.known.is_empty() && loads.ranges.is_empty())
+        {
+            view.scan(&Key::Partition(map, query.from), &mut |key, value| {
+                let (&Key::Partition(other, id), Value::Partition(record)) = (key, value) else {
+                    return ControlFlow::Break(());
+                };
+                if other != map || left == 0 {
+                    page.next = (other == map).then_some(id);
+                    return ControlFlow::Break(());
+                }
+                left -= 1;
+                page.loads.extend(loads.read(id, &record.key, active));
+                ControlFlow::Continue(())
+            });
+        }
+        FrontendMessage::Recording(Box::new((*reader, Ok(ReadOutcome::Loads(page)))))
+    }
+}
+
+/// Returns a function that finds the key of a partition, if the session owns it with a token.
+fn owned_by<'a>(
+    view: &'a impl View,
+    (map, record): (MapId, &'a MapRecord),
+    session: SessionId,
+) -> impl FnMut(PartitionId, Zxid) -> Option<&'a PartitionKey> {
+    let mut lives_as = BTreeMap::new();
+    move |partition, token| {
+        let partition = view.partition(map, partition)?;
+        let owner = partition.assignment.owner?;
+        let incarnation = lives_as
+            .entry(owner.member)
+            .or_insert_with(|| incarnation_of(view, record, owner.member, session));
+        (owner.token == token && *incarnation == Some(owner.incarnation)).then_some(&partition.key)
     }
 }
 

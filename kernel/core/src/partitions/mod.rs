@@ -8,7 +8,8 @@
 //! - `plan`: the questions to a policy, and what happens to its answers.
 //! - `preview`: a plan that an operator asks for, and that is not carried out. `comparison`: two plans
 //!   for the same question.
-//! - `loads`: the measurements that owners report.
+//! - `loads`: the measurements that owners report. `range_loads`: how new ranges inherit them.
+//!   `births`: the ages of partitions.
 //! - `plan_input` and `plan_check`: a policy's input and its answer.
 //! - [`invariants`]: what every plan must keep. `standing`: which of its moves may begin, and how urgent
 //!   each is.
@@ -23,6 +24,7 @@
 //! Assignments, moves, budgets and permits are replicated.
 
 mod assignment;
+mod births;
 mod comparison;
 pub(crate) mod creation;
 mod decliners;
@@ -39,6 +41,7 @@ mod plan;
 mod plan_check;
 mod plan_input;
 mod preview;
+mod range_loads;
 mod retention;
 mod roster;
 mod run;
@@ -56,6 +59,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 
+use self::births::Births;
 pub(crate) use self::comparison::PlanQuestion;
 use self::loads::Loads;
 pub(crate) use self::operations::{execute, remove_group};
@@ -117,6 +121,7 @@ struct Controller {
     poll_at: Option<Tick>,
     planner: Planner,
     loads: Loads,
+    births: Births,
 }
 
 impl Controller {
@@ -141,6 +146,7 @@ impl Controller {
             poll_at: None,
             planner: Planner::starting(view.zxid()),
             loads: Loads::default(),
+            births: Births::default(),
         }
     }
 

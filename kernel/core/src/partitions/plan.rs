@@ -278,6 +278,8 @@ impl Controller {
         }
         let policy = record.config.policy.as_ref().map(|choice| choice.digest);
         self.loads.planned_by(turn.view(), policy);
+        self.births
+            .note(self.record.next_partition, turn.log_time());
         let asks = record.config.policy.is_some() && record.breaker.is_none();
         // A frozen map still repairs and drains, which a policy can do a little at a time.
         let due = match record.frozen {
@@ -389,6 +391,7 @@ impl Controller {
             return true;
         }
         self.loads.add_to(&mut tables, &rows, turn.active());
+        self.births.add_to(&mut tables, &rows, turn.log_time());
         self.planner.trigger = Some(gathering.trigger);
         let verifies = gathering.verifies && !self.loads.are_new();
         self.loads.asked(turn.tick());

@@ -2,16 +2,20 @@
 //! partitions, so that a large map does not delay other work (rule R19).
 
 use core::ops::ControlFlow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::{MemberSpec, live_path};
 use folkmoot_proto::partition::{
-    MapRecord, MemberIndex, Owner, PartitionId, PartitionKey, PartitionRecord, Replica, key_hash,
+    MapRecord, MemberIndex, Owner, PartitionId, PartitionKey, PartitionRecord, RangeLimits,
+    Replica, key_hash,
 };
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::assignment::replica_on;
+use super::loads::sample_table;
 use super::outcomes::{FAILED_MOVE_MS, FailedMoves, UnderWay};
+use super::range_loads::Hashes;
+use super::range_notes;
 use super::roster::{MemberCache, MemberView};
 use crate::policy::{Cells, Table};
 use crate::state::{Key, Value, View};
@@ -30,6 +34,8 @@ pub(super) struct Rows {
     /// The members that accepted no partitions.
     pub(super) refusing: Vec<MemberIndex>,
     pub(super) partitions: Vec<(PartitionId, Option<Owner>)>,
+    /// The range of each partition. Empty in a map of names.
+    pub(super) hashes: Vec<Hashes>,
 }
 
 /// The tables for a rebalancer, while they are gathered. Members are as they were at the beginning,
@@ -46,6 +52,9 @@ pub(super) struct PlanInput {
     roster: MemberCache,
     meta: Table,
     failed: FailedMoves,
+    limits: Option<RangeLimits>,
+    /// Both ranges of each merge that waits.
+    merging: BTreeSet<PartitionId>,
     row_of: BTreeMap<MemberIndex, u32>,
     partitions: Partitions,
     replicas: Replicas,
@@ -64,6 +73,8 @@ struct Partitions {
     label: Vec<String>,
     name: Vec<String>,
     since: Vec<u64>,
+    hashes: Vec<Hashes>,
+    merging: Vec<u32>,
     weights: [Vec<u64>; DIMENSIONS],
 }
 
@@ -103,6 +114,7 @@ impl PlanInput {
     ) -> Self {
         let roster = MemberCache::for_plan(view, (map, record), now);
         let row_of = roster.known().keys().copied().zip(0..).collect();
+        let merges = range_notes::merging(view, &record.group);
         Self {
             map,
             group: record.group.clone(),
@@ -112,6 +124,11 @@ impl PlanInput {
             meta: meta_table(view, &record.group, roster.known()),
             roster,
             failed: failed.clone(),
+            limits: range_notes::limits(view, &record.group),
+            merging: merges
+                .iter()
+                .flat_map(|it| [it.partition, it.into])
+                .collect(),
             row_of,
             partitions: Partitions::default(),
             replicas: Replicas::default(),
@@ -152,6 +169,8 @@ impl PlanInput {
         self.partitions.add(&self.group, id, record, &self.row_of);
         let is_frozen = self.roster.is_frozen((id, record), self.copies, self.now);
         self.partitions.flags.push(u32::from(is_frozen));
+        let is_merging = self.merging.contains(&id);
+        self.partitions.merging.push(u32::from(is_merging));
         for member in self.allowed_members(id, record) {
             self.allowed.partition.push(row);
             self.allowed.member.push(member);
@@ -201,6 +220,7 @@ impl PlanInput {
                 .collect(),
             refusing: refusing(known),
             partitions: self.partitions.rows.clone(),
+            hashes: self.partitions.hashes.clone(),
         };
         let tables = vec![
             self.partitions.table(self.copies),
@@ -208,8 +228,9 @@ impl PlanInput {
             member_table(known, now),
             self.allowed.table(),
             self.moves.table(),
-            request_table(self.map, trigger, now),
+            request_table(self.map, trigger, now, self.limits),
             self.meta,
+            sample_table(&[]),
         ];
         (tables, rows)
     }
@@ -231,8 +252,9 @@ impl Partitions {
         self.pin.push(pin.unwrap_or(NONE));
         self.label.push(spec.label.clone());
         self.since.push(record.assignment.since.0);
-        if let PartitionKey::Name(name) = &record.key {
-            self.name.push(name.clone());
+        match &record.key {
+            PartitionKey::Name(name) => self.name.push(name.clone()),
+            PartitionKey::Range { first, last } => self.hashes.push((*first, *last)),
         }
         for (dimension, weights) in self.weights.iter_mut().enumerate() {
             weights.push(spec.weights.get(dimension).copied().unwrap_or_default());
@@ -250,6 +272,12 @@ impl Partitions {
             .with("since", Cells::U64s(self.since))
             .with("flags", Cells::U32s(self.flags));
         // A map has only names, or only ranges.
+        if !self.hashes.is_empty() {
+            let (first, last) = self.hashes.into_iter().unzip();
+            table.add("first", Cells::U64s(first));
+            table.add("last", Cells::U64s(last));
+            table.add("merging", Cells::U32s(self.merging));
+        }
         if !self.name.is_empty() {
             table = table.with("name", Cells::Strings(self.name));
         }
@@ -417,11 +445,14 @@ pub(super) fn capacity(member: &MemberView, dimension: usize) -> u64 {
     member.capacity.get(dimension).copied().unwrap_or(u64::MAX)
 }
 
-fn request_table(map: MapId, trigger: &str, now: LogTime) -> Table {
+fn request_table(map: MapId, trigger: &str, now: LogTime, limits: Option<RangeLimits>) -> Table {
+    let (min, max) = limits.map_or((0, 0), |it| (it.min, it.max));
     Table::new("request", 1)
         .with("trigger", Cells::Strings(vec![trigger.to_owned()]))
         .with("mode", Cells::U32s(vec![0]))
         .with("budget", Cells::U32s(vec![NONE]))
         .with("seed", Cells::U64s(vec![map.0]))
         .with("now", Cells::U64s(vec![now.0]))
+        .with("partitions-min", Cells::U32s(vec![min]))
+        .with("partitions-max", Cells::U32s(vec![max]))
 }

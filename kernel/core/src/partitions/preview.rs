@@ -46,6 +46,9 @@ impl Maps {
         let (mut tables, rows) = question.finish(trigger);
         if let Some(controller) = controller {
             controller.loads.add_to(&mut tables, &rows, turn.active());
+            controller
+                .births
+                .add_to(&mut tables, &rows, turn.log_time());
         }
         Some((Preview { map, rows }, tables))
     }

@@ -63,7 +63,28 @@ pub struct Schema {
 
 use Kind::{F64, Text, U32, U64};
 
-const REBALANCER_INPUT: [Schema; 7] = [
+/// The columns that a rebalancer gets only if it needs them, so that they cost the others no fuel.
+const ON_REQUEST: [(&str, &str); 6] = [
+    ("partitions", "first"),
+    ("partitions", "last"),
+    ("partitions", "created"),
+    ("partitions", "merging"),
+    ("request", "partitions-min"),
+    ("request", "partitions-max"),
+];
+
+/// A rebalancer gets this table only if it needs one of its columns.
+const SAMPLES: Schema = Schema {
+    table: "samples",
+    columns: &[
+        ("partition", U32),
+        ("hash", U64),
+        ("load", F64),
+        ("before", F64),
+    ],
+};
+
+const REBALANCER_INPUT: [Schema; 8] = [
     Schema {
         table: "partitions",
         columns: &[
@@ -82,6 +103,10 @@ const REBALANCER_INPUT: [Schema; 7] = [
             ("flags", U32),
             ("label", Text),
             ("name", Text),
+            ("first", U64),
+            ("last", U64),
+            ("created", U64),
+            ("merging", U32),
         ],
     },
     Schema {
@@ -138,8 +163,11 @@ const REBALANCER_INPUT: [Schema; 7] = [
             ("budget", U32),
             ("seed", U64),
             ("now", U64),
+            ("partitions-min", U32),
+            ("partitions-max", U32),
         ],
     },
+    SAMPLES,
 ];
 
 const REBALANCER_OUTPUT: [Schema; 5] = [
@@ -236,9 +264,23 @@ const DETECTOR_OUTPUT: [Schema; 1] = [Schema {
 
 impl PolicyCall {
     /// Adds the columns that a rebalancer `needs` and that were left out for lack of data, with their
-    /// defaults.
+    /// defaults. Removes the input about ranges that it does not need.
     pub fn add_needed(&mut self, needs: impl Fn(&str) -> bool) {
-        for table in self.tables.iter_mut().flatten() {
+        let (PolicyWorld::Rebalancer, Some(tables)) = (self.world, &mut self.tables) else {
+            return;
+        };
+        if !SAMPLES
+            .columns
+            .iter()
+            .any(|(name, _)| needs(&format!("samples.{name}")))
+        {
+            tables.retain(|table| table.name != SAMPLES.table);
+        }
+        for table in tables {
+            table.columns.retain(|it| {
+                !ON_REQUEST.contains(&(table.name.as_str(), it.name.as_str()))
+                    || needs(&format!("{}.{}", table.name, it.name))
+            });
             let schema = REBALANCER_INPUT.iter().find(|it| it.table == table.name);
             for (name, kind) in schema.map(|it| it.columns).unwrap_or_default() {
                 // Only its age shows that a load was not reported.

@@ -36,6 +36,8 @@ pub(crate) const LEVEL_OF_FAILURES: u32 = 3;
 /// The feature level from which servers share the attachment of a session. An earlier one would keep its
 /// stream, and miss the replies to writes through the others.
 pub(crate) const LEVEL_OF_SHARING: u32 = 3;
+/// The feature level from which the leader receives samples of keys, and reads of loads.
+pub(crate) const LEVEL_OF_SAMPLES: u32 = 3;
 /// The feature level from which certificates and SASL users have their own identities at the gateway. An
 /// earlier server would give them the roles of `zookeeper:*`.
 pub(crate) const LEVEL_OF_GATEWAY_NAMES: u32 = 3;

@@ -11,6 +11,7 @@
 //! ends with the partition's removal (rule R59).
 
 mod config;
+mod loads;
 mod notes;
 mod operation;
 mod ranges;
@@ -23,11 +24,12 @@ use crate::group::GROUPS;
 pub use self::config::{
     Layout, MapConfig, PartitionKey, PartitionSpec, PolicyConfig, WEIGHT_MAX, key_hash,
 };
+pub use self::loads::{KeyLoad, LoadsPage, LoadsQuery, RangeLoad};
 pub use self::notes::{Declined, Waiting, declined_path, waiting_path};
 pub use self::operation::{MapOperation, PartitionChange, PartitionLoad, PartitionReport};
 pub use self::ranges::{
-    HotKey, KeySample, Merging, Origin, RangeLimits, RangeSamples, SAMPLES_MAX, SPLIT_POINTS_MAX,
-    hot_keys_path, merging_path, origins_path, range_limits_path,
+    HotKey, KeySample, Merging, Origin, RangeLimits, RangeSamples, SAMPLED_RANGES_MAX, SAMPLES_MAX,
+    SPLIT_POINTS_MAX, hot_keys_path, merging_path, origins_path, range_limits_path,
 };
 pub use self::record::{
     Assignment, Breaker, Bucket, HiddenMap, MapLedger, MapRecord, Move, MovePhase, MoveReason,

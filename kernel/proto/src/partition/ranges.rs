@@ -11,6 +11,8 @@ use crate::group::group_path;
 
 /// The maximum number of samples of one range.
 pub const SAMPLES_MAX: usize = 64;
+/// The maximum number of ranges in one report of samples. An owner sends those of its hottest ranges.
+pub const SAMPLED_RANGES_MAX: usize = 32;
 /// The maximum number of points of one split.
 pub const SPLIT_POINTS_MAX: usize = 15;
 
@@ -91,6 +93,17 @@ pub struct RangeSamples {
     pub token: Zxid,
     /// At most [`SAMPLES_MAX`], in ascending order of their hashes.
     pub samples: Vec<KeySample>,
+}
+
+impl RangeSamples {
+    /// Returns whether a report keeps the limits, and has its samples in order.
+    #[must_use]
+    pub fn are_valid(ranges: &[Self]) -> bool {
+        let is_valid = |it: &Self| {
+            it.samples.len() <= SAMPLES_MAX && it.samples.is_sorted_by(|a, b| a.hash < b.hash)
+        };
+        ranges.len() <= SAMPLED_RANGES_MAX && ranges.iter().all(is_valid)
+    }
 }
 
 /// A step in the distribution of a range's load. Weights count relative to their sum in the range.

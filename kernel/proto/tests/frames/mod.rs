@@ -20,8 +20,9 @@ use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::{Problem, ServerHealth};
 use folkmoot_proto::partition::{
-    Layout, MapConfig, MapDetail, MapOperation, MapUpdate, PartitionChange, PartitionId,
-    PartitionLoad, PartitionReport, PolicyConfig,
+    KeyLoad, KeySample, Layout, LoadsPage, LoadsQuery, MapConfig, MapDetail, MapOperation,
+    MapUpdate, PartitionChange, PartitionId, PartitionLoad, PartitionReport, PolicyConfig,
+    RangeLoad, RangeSamples,
 };
 use folkmoot_proto::peer::{
     AppendConflict, AttachAttempt, ConsensusMessage, ExecutionMessage, FrontendMessage,
@@ -82,10 +83,79 @@ fn golden_frames() {
                 is_well: false,
                 is_loading: true,
             })]);
+            add_frames_of_samples(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
     }
+}
+
+fn sampled_ranges() -> Vec<RangeSamples> {
+    let samples = vec![KeySample {
+        hash: 2,
+        weight: 3,
+        before: 4,
+    }];
+    vec![RangeSamples {
+        partition: PARTITION,
+        token: Zxid(1),
+        samples,
+    }]
+}
+
+fn loads_query() -> LoadsQuery {
+    LoadsQuery {
+        group: text(),
+        from: PARTITION,
+    }
+}
+
+fn samples_and_read_of_loads() -> [ClientFrame; 2] {
+    let (group, ranges) = (text(), sampled_ranges());
+    let read = Read {
+        id: ReadId(6),
+        after: RequestId(7),
+        linearizable: false,
+        query: Query::Loads(Box::new(loads_query())),
+    };
+    [
+        ClientFrame::Samples { group, ranges },
+        ClientFrame::Read(read),
+    ]
+}
+
+fn add_frames_of_samples(lines: &mut Lines) {
+    lines.extend(samples_and_read_of_loads());
+    let messages = [
+        LeaderMessage::Samples {
+            session: SESSION,
+            group: text(),
+            ranges: sampled_ranges(),
+        },
+        LeaderMessage::ReadLoads(Box::new((READER, loads_query()))),
+    ];
+    lines.extend(messages.map(|it| PeerMessage::Execution(ExecutionMessage::ToLeader(it))));
+    let loads = vec![RangeLoad {
+        partition: PARTITION,
+        load: 1,
+        age_ms: 2,
+        hottest: Some(KeyLoad { hash: 3, load: 4 }),
+    }];
+    let next = Some(PARTITION);
+    lines.extend([ServerFrame::ReadReply {
+        id: ReadId(6),
+        zxid: Zxid(7),
+        result: Ok(ReadOutcome::Loads(Box::new(LoadsPage { loads, next }))),
+    }]);
+}
+
+#[test]
+fn an_earlier_server_gets_no_samples_and_no_read_of_loads() {
+    let [mut samples, mut read] = samples_and_read_of_loads();
+    samples.replace_samples_and_reads_of_loads();
+    read.replace_samples_and_reads_of_loads();
+    assert!(matches!(samples, ClientFrame::Loads { loads, .. } if loads.is_empty()));
+    assert!(matches!(read, ClientFrame::Read(it) if matches!(it.query, Query::Get { .. })));
 }
 
 fn add_frames_of_joins(lines: &mut Lines) {

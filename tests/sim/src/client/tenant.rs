@@ -11,7 +11,7 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{
     ClientFrame, Guard, NodeKind, Operation, Query, TreeOperation, WatchScope,
 };
-use folkmoot_proto::partition::{MapDetail, PartitionLoad};
+use folkmoot_proto::partition::{KeySample, MapDetail, PartitionLoad, RangeSamples};
 
 use super::session::{Purpose, Session};
 use super::watcher::Watcher;
@@ -111,7 +111,7 @@ impl Tenant {
             }
             FrameKind::WatchMap => drop(session.core.submit_map(self.map())),
             FrameKind::UnwatchMap => session.core.end_map(&self.map()),
-            FrameKind::Loads => self.send_loads(ctx, session),
+            FrameKind::Loads | FrameKind::Samples => self.send_loads(ctx, session, kind),
         }
         None
     }
@@ -174,8 +174,8 @@ impl Tenant {
         }
     }
 
-    /// Sends the load of a partition that the session does not own by this token.
-    fn send_loads(&mut self, ctx: &mut Ctx, session: &Session) {
+    /// Sends the load or a sample of a partition that the session does not own by this token.
+    fn send_loads(&mut self, ctx: &mut Ctx, session: &Session, kind: FrameKind) {
         let Some(at) = session.attachment.filter(|at| at.epoch.is_some()) else {
             return;
         };
@@ -185,7 +185,22 @@ impl Tenant {
             load: self.dice.bits(),
         }];
         let group = groups::group(&mut self.dice);
-        let frame = ClientFrame::Loads { group, loads };
+        let sampled = |it: &PartitionLoad| RangeSamples {
+            partition: it.partition,
+            token: it.token,
+            samples: vec![KeySample {
+                hash: it.load,
+                weight: 1,
+                before: u32::MAX,
+            }],
+        };
+        let frame = match kind {
+            FrameKind::Samples => ClientFrame::Samples {
+                group,
+                ranges: loads.iter().map(sampled).collect(),
+            },
+            _ => ClientFrame::Loads { group, loads },
+        };
         ctx.send_up(at.connection, Up::Frame(at.stream, frame));
     }
 }

@@ -42,7 +42,11 @@ pub(crate) fn check(
         }
         // The check of frames decides whether this is due.
         (
-            Query::Recording(_) | Query::ZooKeeper(_) | Query::Access(_) | Query::Ttl(_),
+            Query::Recording(_)
+            | Query::ZooKeeper(_)
+            | Query::Access(_)
+            | Query::Ttl(_)
+            | Query::Loads(_),
             Err(refusal),
         ) if refusal.is_access_denied() => true,
         (Query::ZooKeeper(read), _) => inquiry.zookeeper(read, result),
@@ -55,6 +59,15 @@ pub(crate) fn check(
         }
         (Query::Access(query), Ok(ReadOutcome::Access(reply))) => {
             inquiry.access(query, reply) == Some(true)
+        }
+        // Loads are not in the log.
+        (Query::Loads(query), Ok(ReadOutcome::Loads(page))) => {
+            let ids = page.loads.iter().map(|it| it.partition);
+            [query.from]
+                .into_iter()
+                .chain(ids)
+                .chain(page.next)
+                .is_sorted()
         }
         // A recording reflects the leader's overlay, which has no zxid in the log yet.
         (Query::Recording(part), Ok(ReadOutcome::Recording { .. })) => part.from == 0,
@@ -103,7 +116,7 @@ fn path_of(query: &Query) -> Option<&String> {
         Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => Some(path),
         Query::ZooKeeper(read) => Some(&read.path),
         Query::Ttl(query) => Some(&query.path),
-        Query::Recording(_) | Query::Sessions(_) | Query::Access(_) => None,
+        Query::Recording(_) | Query::Sessions(_) | Query::Access(_) | Query::Loads(_) => None,
     }
 }
 

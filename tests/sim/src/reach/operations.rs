@@ -26,6 +26,7 @@ kinds!(FrameKind of ClientFrame {
     WatchMap = ClientFrame::WatchMap { .. } | ClientFrame::FollowMap { .. },
     UnwatchMap = ClientFrame::UnwatchMap { .. },
     Loads = ClientFrame::Loads { .. },
+    Samples = ClientFrame::Samples { .. },
 });
 
 kinds!(WriteKind of Operation {
@@ -147,6 +148,7 @@ kinds!(QueryKind of Query {
     Sessions = Query::Sessions(_),
     Access = Query::Access(_),
     Ttl = Query::Ttl(_),
+    Loads = Query::Loads(_),
 });
 
 kinds!(ZooKeeperReadKind of ReadKind {

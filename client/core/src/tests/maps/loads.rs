@@ -1,5 +1,7 @@
 //! The loads that an owner reports.
 
+use folkmoot_proto::partition::key_hash;
+
 use super::*;
 
 impl Owning {
@@ -112,4 +114,78 @@ fn many_loads_are_split_into_frames() {
         assert_eq!(owning.script.sent(), []);
         owning.script.pass(5000);
     }
+}
+
+impl Owning {
+    /// Makes `P` a range of all hashes, with this token.
+    fn gain_all_hashes(&mut self, base: u64, token: u64) {
+        let key = PartitionKey::Range {
+            first: 0,
+            last: u64::MAX,
+        };
+        self.change(base, token, &[(P, PartitionRecord { key, ..mine(token) })]);
+    }
+
+    fn record_key(&mut self, key: &str, cost: u64) -> bool {
+        self.table
+            .read()
+            .record_key(key.as_bytes(), cost, self.script.now)
+    }
+
+    /// Lets time pass under a lease, and returns the frames that are then due.
+    fn sent_after(&mut self, millis: u64) -> Vec<ClientFrame> {
+        self.script.pass(millis);
+        self.acknowledge(self.script.now.millis_since(at(0)), 20);
+        self.script.sent()
+    }
+}
+
+#[test]
+fn recorded_keys_become_a_rate_and_samples_and_an_idle_partition_reports_0() {
+    let mut owning = Owning::begin();
+    owning.acknowledge(0, 20);
+    owning.gain_all_hashes(20, 25);
+    assert!(owning.record_key("k", 20) && !owning.record_key("k", 30));
+    assert_eq!(owning.script.sent(), [], "no time has passed");
+    let sent = owning.sent_after(5000);
+    let [rate, ClientFrame::Samples { ranges, .. }] = &sent[..] else {
+        panic!("{sent:?}");
+    };
+    assert_eq!(*rate, loads(&[(P, 25, 10)]));
+    assert_eq!(
+        (ranges[0].token, ranges[0].samples[0].hash),
+        (Zxid(25), key_hash(b"k"))
+    );
+    assert_eq!(owning.sent_after(5000), [loads(&[(P, 25, 0)])]);
+    owning.record_key("k", 1);
+    assert_eq!(owning.sent_after(5000)[0], loads(&[(P, 25, 1)]));
+    owning.measure(P, 77);
+    assert_eq!(owning.sent_after(5000)[0], loads(&[(P, 25, 77)]));
+}
+
+#[test]
+fn a_new_partition_reports_no_rate_from_a_short_time() {
+    let mut owning = Owning::begin();
+    owning.acknowledge(0, 20);
+    owning.record_key("not owned", 9000);
+    assert_eq!(owning.script.sent(), []);
+    assert_eq!(owning.sent_after(4000), []);
+    owning.gain_all_hashes(20, 25);
+    owning.record_key("k", 60);
+    assert_eq!(owning.sent_after(1000), []);
+    assert_eq!(owning.sent_after(5000)[0], loads(&[(P, 25, 10)]));
+    owning.gain_all_hashes(25, 30);
+    assert_eq!(
+        owning.sent_after(5000),
+        [],
+        "its requests may not have arrived yet"
+    );
+    assert_eq!(owning.sent_after(5000), [loads(&[(P, 30, 0)])]);
+}
+
+#[test]
+fn a_named_partition_has_a_rate_and_no_samples() {
+    let mut owning = Owning::with_partition();
+    owning.record_key("p", 50);
+    assert_eq!(owning.sent_after(5000), [loads(&[(P, 25, 10)])]);
 }

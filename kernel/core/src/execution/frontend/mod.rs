@@ -291,6 +291,9 @@ impl Frontend {
                 self.count_watches(stream);
             }
             ClientFrame::WatchesResumed => self.watches_resumed(cx, stream),
+            ClientFrame::Samples { group, ranges } => {
+                self.report_samples(cx, (stream, session), group, ranges);
+            }
             ClientFrame::Loads { group, loads } => {
                 self.report_loads(cx, (stream, session), group, loads);
             }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::access::{AccessQuery, Credential, Pool, Team};
 use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal, Stat};
+use folkmoot_proto::group::check_name;
 use folkmoot_proto::intent::Refused;
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::session::SessionQuery;
@@ -17,7 +18,7 @@ use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::execution::rotation::Rotation;
 use crate::mutation::planted::{self, Site};
-use crate::state::View;
+use crate::state::{LEVEL_OF_SAMPLES, View};
 
 /// Reads that can wait on one server.
 const WAITING_MAX: u64 = 16 * 1024;
@@ -310,6 +311,16 @@ impl Frontend {
         let intent = rights::intent(&read.query);
         let result = match read.query {
             _ if is_full => Err(ReadRefusal::TooManyReads),
+            Query::Loads(query)
+                if cx.state().feature_level() >= LEVEL_OF_SAMPLES
+                    && check_name("group", &query.group).is_ok() =>
+            {
+                let (leader, reader) = (self.known_leader, (stream, read.id));
+                match (self.recordings).read_loads(cx, leader, reader, (session, *query)) {
+                    Ok(()) => return,
+                    Err(refusal) => Err(refusal),
+                }
+            }
             query => cx.contain_read(|cx| {
                 planted::trip(Site::Read, &query);
                 let work = search_bytes(cx, &query);
@@ -428,6 +439,8 @@ impl Frontend {
                 Ok(ReadOutcome::Ttl(Box::new(ttl::page(cx, &path, &query))))
             }
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
+            // The group cannot exist, or the leader may have an earlier release.
+            Query::Loads(_) => Ok(ReadOutcome::Loads(Box::default())),
         }
     }
 }
@@ -458,6 +471,7 @@ fn query_bytes(query: &Query) -> usize {
         Query::Children { path, after, .. } => path.len() + optional(after),
         Query::Ttl(query) => query.path.len() + optional(&query.after),
         Query::Recording(part) => part.mount.len(),
+        Query::Loads(query) => query.group.len(),
         Query::ZooKeeper(read) => {
             let identities = read.identities.iter();
             let sizes = identities.map(|one| size_of_val(one) + one.scheme.len() + one.id.len());

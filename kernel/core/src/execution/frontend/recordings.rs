@@ -1,10 +1,12 @@
-//! Forwards reads of recordings to the leader, which alone has them, and its replies to the clients.
+//! Forwards reads of recordings and of loads to the leader, which alone has them, and its replies to
+//! the clients.
 
 use std::collections::BTreeMap;
 
 use folkmoot_proto::access::{CLIENT, Credential};
-use folkmoot_proto::client::{ReadOutcome, ReadRefusal, RecordingPart};
+use folkmoot_proto::client::{Query, ReadOutcome, ReadRefusal, RecordingPart};
 use folkmoot_proto::intent::{Intent, Refused};
+use folkmoot_proto::partition::LoadsQuery;
 use folkmoot_proto::peer::{LeaderMessage, RecordingReader};
 use folkmoot_proto::{ReadId, ServerId, SessionId, Tick};
 
@@ -16,6 +18,9 @@ use crate::state::View;
 
 /// Reads of a stream that can wait. A client needs two: it can give up one and send the next.
 const OF_STREAM_MAX: usize = 4;
+
+/// The leader's work for a page of loads, as bytes of reads. It counts at the reader's server (rule R55).
+const LOADS_PAGE_BYTES: usize = 256 * 1024;
 
 /// The time after which an announcement counts as lost, in milliseconds. A leader whose queue is
 /// full drops it without an answer.
@@ -62,18 +67,10 @@ impl Recordings {
             announcements.refuse(cx, leader, client, (intent(), Refused::denied(&denial)));
             return cx.send_read(stream, read, Err(denial.into()));
         }
-        let Some(leader) = leader else {
-            return cx.send_read(stream, read, Err(ReadRefusal::NoLeader));
+        let (leader, reader) = match self.admit(leader, (stream, read), session) {
+            Ok(admitted) => admitted,
+            Err(refusal) => return cx.send_read(stream, read, Err(refusal)),
         };
-        let reader = RecordingReader {
-            session,
-            stream: stream.0,
-            read,
-        };
-        let of_stream = |other: &&RecordingReader| other.stream == stream.0;
-        if self.0.keys().filter(of_stream).count() >= OF_STREAM_MAX {
-            return cx.send_read(stream, read, Err(ReadRefusal::TooManyReads));
-        }
         if part.from == 0 && cx.state().access().is_some() {
             let client = client(cx);
             let number = announcements.send(cx, leader, client, intent());
@@ -91,6 +88,42 @@ impl Recordings {
         self.0.insert(reader, None);
         let read = Box::new((reader, part));
         cx.send_to_leader(leader, LeaderMessage::ReadRecording(read));
+    }
+
+    /// Checks a read of loads, and forwards it to the leader.
+    pub(super) fn read_loads(
+        &mut self,
+        cx: &mut Context,
+        leader: Option<ServerId>,
+        read: (StreamId, ReadId),
+        (session, query): (SessionId, LoadsQuery),
+    ) -> Result<(), ReadRefusal> {
+        access::read(cx.state(), session, Query::Loads(Box::new(query.clone())))?;
+        let (leader, reader) = self.admit(leader, read, session)?;
+        self.0.insert(reader, None);
+        cx.search_bytes += LOADS_PAGE_BYTES;
+        cx.send_to_leader(leader, LeaderMessage::ReadLoads(Box::new((reader, query))));
+        Ok(())
+    }
+
+    fn admit(
+        &self,
+        leader: Option<ServerId>,
+        (stream, read): (StreamId, ReadId),
+        session: SessionId,
+    ) -> Result<(ServerId, RecordingReader), ReadRefusal> {
+        let (leader, stream) = (leader.ok_or(ReadRefusal::NoLeader)?, stream.0);
+        if self.0.keys().filter(|it| it.stream == stream).count() >= OF_STREAM_MAX {
+            return Err(ReadRefusal::TooManyReads);
+        }
+        Ok((
+            leader,
+            RecordingReader {
+                session,
+                stream,
+                read,
+            },
+        ))
     }
 
     /// Returns the read that has waited for this announcement, to be forwarded.

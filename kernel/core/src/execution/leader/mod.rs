@@ -324,6 +324,21 @@ impl Leader {
                 self.maps
                     .loads_reported(cx.overlay(), active, session, &group, loads);
             }
+            LeaderMessage::Samples {
+                session,
+                group,
+                ranges,
+            } => {
+                let active = self.executor.active();
+                self.maps
+                    .samples_reported(cx.overlay(), active, session, &group, &ranges);
+            }
+            LeaderMessage::ReadLoads(read) => {
+                let reply = self
+                    .maps
+                    .read_loads(cx.state(), self.executor.active(), &read);
+                cx.send_to_frontend(from, reply);
+            }
             LeaderMessage::ReadRecording(read) => {
                 let recorder = &mut self.executor.recorder;
                 if let Some(refusal) = recorder.queue_read(cx.overlay(), from, *read) {

@@ -107,6 +107,15 @@ impl Plugins for TestPlugins {
         let version: u64 = version.unwrap_or(1);
         if bytes.starts_with(b"bad") || Digest::sha256(bytes) != digest {
             Err("it is bad".to_owned())
+        } else if name.starts_with("rebalancer-by-samples") {
+            let needs = [
+                "partitions.load",
+                "partitions.first",
+                "partitions.created",
+                "request.partitions-max",
+                "samples.hash",
+            ];
+            Ok(format!("{{\"world\":\"rebalancer\",\"needs\":{needs:?}}}"))
         } else if name.starts_with("rebalancer-by-load") {
             let needs = "[\"members.key\",\"partitions.load\"]";
             Ok(format!("{{\"world\":\"rebalancer\",\"needs\":{needs}}}"))

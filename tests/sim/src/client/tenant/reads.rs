@@ -2,12 +2,13 @@
 
 use folkmoot_proto::access::{AccessQuery, Right};
 use folkmoot_proto::client::{Query, RecordingPart, TtlQuery};
+use folkmoot_proto::partition::LoadsQuery;
 use folkmoot_proto::session::SessionQuery;
 use folkmoot_proto::zookeeper::{self, ReadKind};
 use folkmoot_proto::{SessionId, Zxid};
 
 use super::writes::same_document;
-use super::{Tenant, nodes};
+use super::{Tenant, groups, nodes};
 use crate::client::identity::name_of;
 use crate::client::session::{AskedRead, Session};
 use crate::ctx::Ctx;
@@ -54,6 +55,10 @@ impl Tenant {
             })),
             QueryKind::Sessions => Query::Sessions(Box::new(of_sessions(dice, oracle))),
             QueryKind::Access => Query::Access(Box::new(of_access(dice, oracle, path))),
+            QueryKind::Loads => Query::Loads(Box::new(LoadsQuery {
+                group: groups::group(dice),
+                from: groups::partition(dice),
+            })),
             QueryKind::Ttl => Query::Ttl(Box::new(TtlQuery {
                 path,
                 recursive: dice.chance(700),

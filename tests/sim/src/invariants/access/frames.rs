@@ -53,6 +53,8 @@ enum Asked {
     Node(String),
     /// The calls of this mount, with the server's zxid at the arrival of the read.
     Recording(String, Zxid),
+    /// The same for the loads of a group.
+    Loads(String, Zxid),
     Sessions,
     /// A relay asks only about the session of the stream.
     OwnSession,
@@ -71,6 +73,7 @@ impl Asked {
             Query::ZooKeeper(read) => Self::Node(read.path.clone()),
             Query::Ttl(query) => Self::Node(query.path.clone()),
             Query::Recording(part) => Self::Recording(part.mount.clone(), arrival.applied),
+            Query::Loads(query) => Self::Loads(format!("group:{}", query.group), arrival.applied),
             Query::Sessions(_) if arrival.is_from_relay => Self::OwnSession,
             Query::Sessions(_) => Self::Sessions,
             Query::Access(query) => match &**query {
@@ -302,6 +305,12 @@ impl Reader<'_> {
                     self.may_record(rules, mount, (*arrived, zxid))
                         .any(|may| may)
                 })
+            }
+            (Asked::Loads(group, _), Err(refusal)) if refusal.is_access_denied() => {
+                !rules.permits(identity, Right::Read, group)
+            }
+            (Asked::Loads(group, arrived), Ok(_)) => {
+                self.since(*arrived, |rules| self.has(rules, Right::Read, group))
             }
             (Asked::Document, Err(refusal)) if refusal.is_access_denied() => !sees_all,
             (_, Err(refusal)) => !refusal.is_access_denied(),

@@ -1,6 +1,8 @@
 //! Measured loads: which reports count, how a policy sees them, and when it is asked because of
 //! them.
 
+mod samples;
+
 use folkmoot_proto::client::ClientFrame;
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::limits::MAP_NAMED_MAX;
@@ -302,7 +304,7 @@ fn loads_of_a_frozen_map_are_shown_once_it_is_unfrozen() {
 }
 
 #[test]
-fn a_split_drops_the_load_of_the_former_partition() {
+fn both_halves_of_a_split_inherit_half_of_the_load() {
     let mut shards = settled(1, 1);
     shards.measure(0, 6);
     let split = MapOperation::Split {
@@ -310,7 +312,8 @@ fn a_split_drops_the_load_of_the_former_partition() {
     };
     assert!(shards.ask(split).is_ok());
     let (_, call) = shards.next_question(1_000).expect("a question");
-    assert_eq!(shown(&call), None);
+    let loads = shown(&call).expect("loads");
+    assert_eq!((loads[0].0, loads[1].0), (3.0, 3.0));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::partition::{
-    Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId,
+    Layout, LoadsQuery, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId,
 };
 use folkmoot_proto::session::{KERNEL, SessionQuery};
 use folkmoot_proto::zookeeper::{self, Identity, Life, NewNode, ReadKind, SUPER, WriteOperation};
@@ -432,6 +432,11 @@ impl Names<'_> {
                     Some((Right::Read, "cluster:access".to_owned())),
                 ),
             },
+            13 if self.dice.bool() => {
+                let needed = Some((Right::Read, format!("group:{group}")));
+                let from = PartitionId(0);
+                (Query::Loads(Box::new(LoadsQuery { group, from })), needed)
+            }
             13 => (
                 Query::Recording(Box::new(RecordingPart {
                     mount: path,
