@@ -42,6 +42,12 @@ pub(crate) trait Turn {
         body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
     ) -> Option<Stamp>;
 
+    /// Same as [`Turn::transact`], for a transaction that must fit into the memory and the quotas.
+    fn grow(
+        &mut self,
+        body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
+    ) -> Option<Stamp>;
+
     /// Calls a policy. `asker` gets the answer, or a failure if there is none in time.
     fn ask(&mut self, asker: Asker, call: PolicyCall) -> PolicyCallId;
 

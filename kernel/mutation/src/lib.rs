@@ -100,6 +100,16 @@ mutations! {
     ImportLowersNumbers = "R65",
     /// Two imports write to one subtree at the same time.
     ImportIgnoresRival = "R65",
+    /// A merged range keeps the token of one of its parts.
+    MergeKeepsToken = "R66",
+    /// Ranges are merged without a move, whoever owns them.
+    MergeAcrossOwners = "R66",
+    /// Ranges with the same owner are merged, although their followers differ.
+    MergeHalfReady = "R66",
+    /// A policy splits and merges beyond the limits of its map.
+    RangesBeyondLimits = "R66",
+    /// A policy splits and merges in a map without limits.
+    RangesWithoutOptIn = "R66",
     /// After an export, ZooKeeper continues below the zxids of the cluster.
     ExportBelowCluster = "R13",
     /// An export replaces newer nodes of ZooKeeper without a report.

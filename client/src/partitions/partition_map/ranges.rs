@@ -16,6 +16,8 @@ use super::{ChangedPartitions, PartitionMap};
 use crate::error::{ReadError, WriteError};
 use crate::session::unexpected_reply;
 
+const READS_AT_ONCE: usize = 64;
+
 impl PartitionMap {
     /// Returns the loads that the leader has, ordered by the ids of their partitions. This writes nothing.
     ///
@@ -128,7 +130,7 @@ impl PartitionMap {
         Ok(note.unwrap_or_default())
     }
 
-    /// Returns the split or merge that has created a range. A map keeps this for 1,024 of its ranges,
+    /// Returns the split or merge that has created a range. A map keeps this for up to 1,024 of its ranges,
     /// the newest ones.
     ///
     /// # Errors
@@ -145,7 +147,32 @@ impl PartitionMap {
     ///
     /// See [`Session::get`](crate::Session::get).
     pub async fn origins(&self) -> Result<BTreeMap<PartitionId, Origin>, ReadError> {
-        Ok(BTreeMap::new())
+        let names = match self
+            .group
+            .session()
+            .children(&origins_path(self.group.name()))
+            .await
+        {
+            Ok(children) => children.names,
+            Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        let mut origins = BTreeMap::new();
+        for some in names.chunks(READS_AT_ONCE) {
+            let mut reads = tokio::task::JoinSet::new();
+            for id in some
+                .iter()
+                .filter_map(|name| name.parse().ok())
+                .map(PartitionId)
+            {
+                let map = self.clone();
+                reads.spawn(async move { (id, map.origin(id).await) });
+            }
+            for (id, origin) in reads.join_all().await {
+                origins.extend(origin?.map(|origin| (id, origin)));
+            }
+        }
+        Ok(origins)
     }
 
     async fn note<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ReadError> {

@@ -47,6 +47,7 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
             KernelOperation::ImportCopy(_)
             | KernelOperation::ImportApply(_)
             | KernelOperation::AddPartitions(_)
+            | KernelOperation::SplitRange(_)
             | KernelOperation::ConfigureGroup(_) => true,
             KernelOperation::Revoke(_)
             | KernelOperation::Expire(_)
@@ -57,7 +58,6 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
             | KernelOperation::DeclinePartitions(_)
             | KernelOperation::CordonMember(_)
             | KernelOperation::LimitRanges(_)
-            | KernelOperation::SplitRange(_)
             | KernelOperation::MergeRanges(_)
             | KernelOperation::RemoveGroup(_)
             | KernelOperation::ImportAdvance(_)
@@ -77,7 +77,7 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
     }
 }
 
-/// Returns the group to whose map an operation adds partitions, or from whose map it drops some.
+/// Returns the group in whose map an operation changes the set of partitions, or its limits.
 pub(in crate::execution) fn changed_layout(operation: &Operation) -> Option<&str> {
     let Operation::Kernel(operation) = operation else {
         return None;
@@ -85,6 +85,9 @@ pub(in crate::execution) fn changed_layout(operation: &Operation) -> Option<&str
     match &**operation {
         KernelOperation::AddPartitions(call) => Some(&call.group),
         KernelOperation::DropPartitions(call) => Some(&call.group),
+        KernelOperation::LimitRanges(call) => Some(&call.group),
+        KernelOperation::SplitRange(call) => Some(&call.group),
+        KernelOperation::MergeRanges(call) => Some(&call.group),
         _ => None,
     }
 }

@@ -14,9 +14,10 @@ use super::plan::{Plan, Planned};
 use super::plan_check::same_members;
 use super::plan_input::Rows;
 use super::preview::{Preview, scores};
+use super::range_notes::RangeNotes;
 use super::roster::MemberCache;
 use super::standing::Members;
-use super::{Maps, fallback, plan_check};
+use super::{Maps, fallback, plan_check, proposals};
 use crate::policy::{PolicyAnswer, Table};
 use crate::state::{State, View};
 use crate::turn::Turn;
@@ -31,6 +32,7 @@ pub(crate) struct PlanQuestion {
     trigger: &'static str,
     rows: Rows,
     state: State,
+    notes: RangeNotes,
     /// All members of the map.
     roster: MemberCache,
     now: LogTime,
@@ -39,6 +41,8 @@ pub(crate) struct PlanQuestion {
 /// A plan that the kernel would accept.
 struct Accepted {
     plan: BTreeMap<PartitionId, Planned>,
+    /// The splits and merges in words, with their reasons.
+    changes: BTreeMap<PartitionId, (String, String)>,
     unplaced: u32,
     scores: Vec<Value>,
 }
@@ -65,6 +69,7 @@ impl Maps {
             trigger,
             rows,
             state: State::with_map_of(turn.view(), map),
+            notes: RangeNotes::read(turn.view(), group),
             roster,
             now: turn.log_time(),
         };
@@ -137,8 +142,19 @@ impl PlanQuestion {
             roster: &mut self.roster,
         };
         let read = plan_check::read(&answer, &self.rows, self.map, members, self.now);
+        let members = Members {
+            view: &self.state,
+            record: &record,
+            roster: &mut self.roster,
+        };
+        let read = read.and_then(|it| {
+            proposals::read(it, (&answer, &self.rows), (self.map, &self.notes), members)
+        });
         let read = read.map_err(|reason| format!("the kernel refuses the plan: {reason}"))?;
-        Ok(Accepted::new(read.plan, &answer))
+        Ok(Accepted {
+            changes: read.proposals.changes(),
+            ..Accepted::new(read.plan, &answer)
+        })
     }
 
     fn kernel_plan(&mut self) -> Result<Accepted, String> {
@@ -148,16 +164,20 @@ impl PlanQuestion {
         Ok(Accepted::new(plan, &[]))
     }
 
-    /// Returns the partitions that have another owner or other members after one of the plans.
+    /// Returns the partitions that have another owner, other members or another range after one of the plans.
     fn elsewhere(&self, active: &Accepted, candidate: &Accepted) -> Vec<PartitionId> {
-        let planned = active.plan.keys().chain(candidate.plan.keys());
+        let planned = [active, candidate]
+            .into_iter()
+            .flat_map(|it| it.plan.keys().chain(it.changes.keys()));
         let planned: BTreeSet<PartitionId> = planned.copied().collect();
         let differs = |partition: &PartitionId| {
             let (one, other) = (
                 self.members(*partition, active),
                 self.members(*partition, candidate),
             );
-            !same_members(&one, &other)
+            let [first, second] =
+                [active, candidate].map(|it| it.changes.get(partition).map(|(change, _)| change));
+            !same_members(&one, &other) || first != second
         };
         planned.into_iter().filter(differs).collect()
     }
@@ -185,6 +205,10 @@ impl PlanQuestion {
             names.map(String::as_str).collect()
         };
         let after = |accepted: &Accepted| {
+            if let Some((change, says)) = accepted.changes.get(&partition) {
+                let members = names(self.present(partition));
+                return json!({ "members": members, "change": change, "says": says });
+            }
             let says = accepted
                 .plan
                 .get(&partition)
@@ -205,6 +229,7 @@ impl Accepted {
         let unplaced = answer.iter().find(|table| table.name == "unplaced");
         Self {
             plan: plan.into_iter().map(|it| (it.partition, it)).collect(),
+            changes: BTreeMap::new(),
             unplaced: unplaced.map_or(0, |table| table.rows),
             scores: scores(answer),
         }

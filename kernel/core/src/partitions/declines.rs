@@ -166,6 +166,30 @@ fn remember(note: &mut Vec<Declined>, completed: &mut Vec<Declined>, entry: Decl
     true
 }
 
+/// Lets the entries of replaced ranges hold for their successors, as far as the note has room.
+pub(super) fn pass_on(
+    draft: &mut TransactionBuilder,
+    group: &str,
+    from: &[PartitionId],
+    to: &[PartitionId],
+) -> Result<(), Refusal> {
+    let path = declined_path(group);
+    let mut note: Vec<Declined> = read_note(draft.view(), &path);
+    for entry in Vec::from_iter(note.extract_if(.., |it| from.contains(&it.partition))) {
+        for &partition in to {
+            remember(
+                &mut note,
+                &mut Vec::new(),
+                Declined {
+                    partition,
+                    ..entry.clone()
+                },
+            );
+        }
+    }
+    put_note(draft, &path, &note)
+}
+
 /// Removes the entries that have ended.
 pub(super) fn end(draft: &mut TransactionBuilder, group: &str) -> Result<(), Refusal> {
     let (path, now) = (declined_path(group), draft.stamp().log_time);

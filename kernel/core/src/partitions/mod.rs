@@ -18,6 +18,7 @@
 //!   permission to stop members; [`names`]: named partitions that are added and dropped.
 //! - [`creation`]: new maps, of which large ones take several transactions.
 //! - `declines`: members that fail at a replica, give it back, or lag. `decliners`: what plans make of that.
+//! - `ranges`: splits. `merges`: their opposite. `proposals`: those of a policy. `range_notes`: their nodes.
 //! - `retention`: the removal of members that are gone, and of unused groups.
 //!
 //! All of it is in the memory of one leader, and only determines when something is done.
@@ -32,6 +33,7 @@ pub(crate) mod declines;
 mod fallback;
 pub mod invariants;
 mod loads;
+pub(crate) mod merges;
 pub(crate) mod names;
 mod operations;
 mod outcomes;
@@ -41,7 +43,10 @@ mod plan;
 mod plan_check;
 mod plan_input;
 mod preview;
+mod proposals;
 mod range_loads;
+mod range_notes;
+pub(crate) mod ranges;
 mod retention;
 mod roster;
 mod run;
@@ -119,6 +124,8 @@ struct Controller {
     planned: bool,
     /// When to check again what waits for the budget or for a lease.
     poll_at: Option<Tick>,
+    /// The planner's generation when the waiting merges were last examined.
+    merges_examined: Option<u64>,
     planner: Planner,
     loads: Loads,
     births: Births,
@@ -144,6 +151,7 @@ impl Controller {
             short: BTreeMap::new(),
             planned: false,
             poll_at: None,
+            merges_examined: None,
             planner: Planner::starting(view.zxid()),
             loads: Loads::default(),
             births: Births::default(),
@@ -223,6 +231,7 @@ impl Maps {
     pub(crate) fn replan(&mut self, map: MapId) {
         if let Some(controller) = self.controllers.get_mut(&map) {
             controller.planner.changed("request");
+            controller.planner.unmeasured.clear();
         }
     }
 

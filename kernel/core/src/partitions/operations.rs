@@ -3,11 +3,11 @@
 use folkmoot_proto::access::Target;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{check_name, live_path};
-use folkmoot_proto::limits::{MAP_NAMED_MAX, MAP_PARTITIONS_MAX, MAP_REPLICAS_MAX, PARTITIONS_MAX};
+use folkmoot_proto::limits::{MAP_NAMED_MAX, MAP_REPLICAS_MAX, PARTITIONS_MAX};
 use folkmoot_proto::partition::{
     Assignment, Breaker, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason,
-    Owner, PartitionId, PartitionKey, PartitionRecord, PartitionReport, PolicyConfig,
-    declined_path, waiting_path,
+    Owner, PartitionId, PartitionRecord, PartitionReport, PolicyConfig, declined_path,
+    waiting_path,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
@@ -19,7 +19,7 @@ use super::places::Places;
 use super::preview;
 use super::roster::{MemberCache, MemberView};
 use super::run::Run;
-use super::settings;
+use super::{merges, range_notes, ranges, settings};
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
 use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
@@ -72,7 +72,7 @@ pub(crate) fn execute(
             };
             put_map(draft, map, record)?;
         }
-        MapOperation::Split { partition } => split(draft, (map, &record), partition)?,
+        MapOperation::Split { partition } => ranges::halve(draft, (map, &record), partition)?,
         MapOperation::Plan { policy } => {
             return preview(draft, (session, request), (map, &record), policy);
         }
@@ -154,6 +154,9 @@ fn configure(
 ) -> Result<(), Refusal> {
     check_config(draft, &config)?;
     let swapped = config.policy != record.config.policy;
+    if swapped {
+        range_notes::forget_hot_keys(draft, &record.group)?;
+    }
     let applies_to_waits = draft.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
     let before = record.config.clone();
     // A plan that waits for approval is made again, and compared with the new percentage.
@@ -236,6 +239,7 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
             facts.name
         )));
     }
+    range_notes::remove(draft, &record.group)?;
     for path in [declined_path(&record.group), waiting_path(&record.group)] {
         put_note::<()>(draft, &path, &[])?;
     }
@@ -332,6 +336,7 @@ fn move_partition(
         return Err(busy(record, partition, "it is frozen"));
     }
     Places::check_request(draft.view(), map)?;
+    merges::forget(draft, &record.group, partition)?;
     let after = run
         .steps(draft, partition)
         .begin(&before.assignment, target, MoveReason::Request);
@@ -360,60 +365,6 @@ fn cancel(
     let after = run.steps(draft, partition).cancelled(&before);
     run.assign(draft, partition, &before, after)?;
     run.finish(draft)
-}
-
-/// Splits a range in two. The former token becomes invalid, and the owner keeps both parts (rule
-/// R39).
-fn split(
-    draft: &mut TransactionBuilder,
-    (map, record): (MapId, &MapRecord),
-    partition: PartitionId,
-) -> Result<(), Refusal> {
-    let whole = known_partition(draft, (map, record), partition)?;
-    let PartitionKey::Range { first, last } = whole.key else {
-        return Err(bad("only a range can be split".to_owned()));
-    };
-    if first == last {
-        return Err(bad("the range has only one hash".to_owned()));
-    }
-    if whole.assignment.movement.is_some() {
-        return Err(busy(record, partition, "it is moving"));
-    }
-    let (partitions, limit) = (record.partitions as usize + 1, MAP_PARTITIONS_MAX);
-    check_count("partitions of a map", partitions, limit)?;
-    check_partitions(draft, &record.group, 1)?;
-    let zxid = draft.stamp().zxid;
-    let owner = whole.assignment.owner.filter(|owner| {
-        let name = record.members.get(owner.member.0 as usize);
-        let lives = name.and_then(|name| draft.view().incarnation(&record.group, name));
-        lives == Some(owner.incarnation)
-    });
-    let Some(owner) = owner else {
-        return Err(busy(record, partition, "it has no owner"));
-    };
-    let token = match mutation::is_on(Mutation::SplitKeepsToken) {
-        true => owner.token,
-        false => zxid,
-    };
-    let middle = first + (last - first) / 2;
-    let part = |first: u64, last: u64| PartitionRecord {
-        key: PartitionKey::Range { first, last },
-        spec: whole.spec.clone(),
-        assignment: Assignment {
-            owner: Some(Owner { token, ..owner }),
-            since: draft.stamp().log_time,
-            why: MoveReason::Split,
-            ..whole.assignment.clone()
-        },
-        created: zxid,
-        changed: zxid,
-    };
-    let parts = vec![part(first, middle), part(middle + 1, last)];
-    draft.effect(Effect::SplitPartition {
-        map,
-        partition,
-        parts,
-    })
 }
 
 /// Returns the plan that a policy would make. Without a policy, returns the kernel's own plan.

@@ -5,7 +5,7 @@
 //! that keeps failing, or never stops moving partitions, is not asked again until an operator
 //! approves it. Meanwhile, the kernel's own plan finds owners for partitions that have none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::access;
 use folkmoot_proto::partition::{
@@ -16,6 +16,8 @@ use folkmoot_proto::{MapId, Tick, Zxid};
 use super::outcomes::FAILED_MOVE_MS;
 use super::plan_check::CheckedPlan;
 use super::plan_input::{PlanInput, Rows};
+use super::proposals::{self, Proposals};
+use super::range_notes::{self, RangeNotes};
 use super::roster::MemberCache;
 use super::standing::{Class, Members};
 use super::targets::Targets;
@@ -94,6 +96,8 @@ pub(super) struct Planner {
     /// Partitions that plans moved on without a new reason: the token of the former owner, and the
     /// time of the question.
     moved_on: BTreeMap<PartitionId, (Zxid, Tick)>,
+    /// The parts of the policy's splits since the last loads, or the last request of an operator.
+    pub(super) unmeasured: BTreeSet<PartitionId>,
     /// No question is asked before this time.
     pause_until: Tick,
     back_off: BackOff,
@@ -229,6 +233,7 @@ impl Planner {
     /// Records new loads. They are a reason for further moves, so the final question is dropped,
     /// unless a part of the plan was left out.
     pub(super) fn measured(&mut self) {
+        self.unmeasured.clear();
         self.final_replan = self.final_replan.filter(|replan| !replan.is_whole);
     }
 
@@ -445,12 +450,21 @@ impl Controller {
             roster,
         };
         let plan = plan_check::read(&tables, &asked.rows, map, members, now);
+        let notes = RangeNotes::read(view, &record.group);
+        let members = Members {
+            view,
+            record,
+            roster,
+        };
+        let plan =
+            plan.and_then(|it| proposals::read(it, (&tables, &asked.rows), (map, &notes), members));
         let is_current = asked.generation == self.planner.generation;
         let CheckedPlan {
             plan,
             left_out,
             is_partial,
             is_overruled,
+            mut proposals,
         } = match plan {
             Ok(read) => read,
             // The state that it was asked about has changed: it is asked again.
@@ -483,8 +497,9 @@ impl Controller {
         }
         let plan = match record.approved {
             true => plan,
-            false => approve_first(turn, (map, record), plan),
+            false => approve_first(turn, (map, record), plan, &mut proposals),
         };
+        proposals.carry_out(turn, (map, &record.group), &mut self.planner.unmeasured);
         let plan = held_back(record, plan);
         // While moves are held back, the target is not reached, however often it is planned. New
         // loads are a reason for further moves.
@@ -562,12 +577,18 @@ impl Controller {
 }
 
 /// Handles the first plan of a policy. If it moves many partitions, it waits for an operator's
-/// approval. Only moves for balance count, and wait.
-fn approve_first(turn: &mut impl Turn, (map, record): (MapId, &MapRecord), mut plan: Plan) -> Plan {
+/// approval. Only moves for balance, splits and merges count, and wait.
+fn approve_first(
+    turn: &mut impl Turn,
+    (map, record): (MapId, &MapRecord),
+    mut plan: Plan,
+    proposals: &mut Proposals,
+) -> Plan {
     let moved = plan.iter().filter(|it| it.target.class == Class::Balance);
-    let moved = u64::try_from(moved.count()).unwrap_or(u64::MAX);
+    let moved = u64::try_from(moved.count() + proposals.count()).unwrap_or(u64::MAX);
     let most = u64::from(record.partitions) * u64::from(record.config.approval_percent);
     if moved * 100 > most {
+        *proposals = Proposals::default();
         plan.retain(|it| it.target.class != Class::Balance);
         open_breaker(turn, map, Breaker::for_approval(moved, record.partitions));
     } else {
@@ -587,6 +608,9 @@ fn change_map(turn: &mut impl Turn, map: MapId, change: impl FnOnce(&mut MapReco
             return Ok(());
         };
         change(&mut record);
+        if record.breaker.is_some() {
+            range_notes::forget_hot_keys(draft, &record.group)?;
+        }
         put_map(draft, map, record)
     });
 }

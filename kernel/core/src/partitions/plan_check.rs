@@ -11,6 +11,7 @@ use folkmoot_proto::{LogTime, MapId, Zxid};
 use super::invariants::{Invariants, MemberFacts, PartitionFacts, Placement};
 use super::plan::{Plan, Planned, Target};
 use super::plan_input::{Rows, refusing};
+use super::proposals::Proposals;
 use super::roster::{MemberCache, MemberView};
 use super::standing::{Class, Members};
 use crate::mutation::{self, Mutation};
@@ -31,6 +32,8 @@ pub(super) struct CheckedPlan {
     pub(super) is_partial: bool,
     /// Whether a row cannot come true, so that the policy may plan differently after its other moves.
     pub(super) is_overruled: bool,
+    /// Empty until [`proposals::read`](super::proposals::read) adds them.
+    pub(super) proposals: Proposals,
 }
 
 /// Reads and checks the plan in a rebalancer's answer. An error names the broken invariant or the
@@ -100,6 +103,7 @@ fn read_rows(
         left_out: checks.left_out,
         is_partial: checks.is_partial,
         is_overruled: checks.is_overruled,
+        proposals: Proposals::default(),
     })
 }
 
@@ -150,7 +154,7 @@ fn read_assign(table: &Table, answer: &[Table]) -> Result<Vec<Assigned>, String>
     Ok(assigned)
 }
 
-fn u32s<'a>(table: &'a Table, name: &str) -> Result<Option<&'a [u32]>, String> {
+pub(super) fn u32s<'a>(table: &'a Table, name: &str) -> Result<Option<&'a [u32]>, String> {
     match table.column(name) {
         None => Ok(None),
         Some(Cells::U32s(cells)) => Ok(Some(cells)),
@@ -368,7 +372,7 @@ pub(super) fn unplaced(answer: &[Table]) -> Vec<(String, u64)> {
 }
 
 /// Returns the beginning of a row of `reasons`.
-fn reason_text(answer: &[Table], row: Option<u32>) -> String {
+pub(super) fn reason_text(answer: &[Table], row: Option<u32>) -> String {
     let reasons = answer.iter().find(|table| table.name == "reasons");
     let text = match (reasons.and_then(|table| table.column("text")), row) {
         (Some(Cells::Strings(texts)), Some(row)) => texts.get(row as usize),

@@ -8,9 +8,10 @@ use folkmoot_proto::{LogTime, MapId};
 use super::outcomes::FailedMoves;
 use super::plan::Plan;
 use super::plan_input::{PlanInput, Rows};
+use super::range_notes::RangeNotes;
 use super::roster::MemberCache;
 use super::standing::Members;
-use super::{Maps, fallback, plan, plan_check};
+use super::{Maps, fallback, plan, plan_check, proposals};
 use crate::policy::{Cells, PolicyAnswer, Table};
 use crate::state::View;
 use crate::turn::Turn;
@@ -75,18 +76,23 @@ impl Preview {
                     },
                     now,
                 );
+                let notes = RangeNotes::read(view, &record.group);
+                let members = Members {
+                    view,
+                    record,
+                    roster,
+                };
+                let read = read.and_then(|it| {
+                    proposals::read(it, (&answer, &self.rows), (map, &notes), members)
+                });
+                let members = Members {
+                    view,
+                    record,
+                    roster,
+                };
                 read.map(|read| {
-                    describe(
-                        &read.plan,
-                        &answer,
-                        map,
-                        Members {
-                            view,
-                            record,
-                            roster,
-                        },
-                        now,
-                    )
+                    read.proposals
+                        .describe_in(describe(&read.plan, &answer, map, members, now))
                 })
             }
         };

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::partition::{
-    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, waiting_path,
+    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, merging_path,
+    waiting_path,
 };
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, Tick};
@@ -15,9 +16,9 @@ use super::assignment::{replica_on, revoking};
 use super::outcomes::UnderWay;
 use super::places::Places;
 use super::roster::MemberCache;
-use super::standing::{Class, InFlight};
+use super::standing::{Class, InFlight, Members};
 use super::steps::{Next, Steps};
-use super::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN, declines};
+use super::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN, declines, merges};
 use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_MOVE_REASONS, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::failures::Failure;
@@ -40,6 +41,7 @@ impl Controller {
         self.wake(turn.log_time());
         self.end_pauses(turn);
         self.note_waits(turn);
+        self.advance_merges(turn, map);
         if !turn.may_execute() {
             return;
         }
@@ -73,6 +75,23 @@ impl Controller {
             self.poll_at = Some(turn.tick().plus_millis(POLL_INTERVAL_MS));
         }
         self.waits_changed(turn);
+    }
+
+    /// Examines the waiting merges, if partitions, members or the map have changed (rule R66).
+    fn advance_merges(&mut self, turn: &mut impl Turn, map: MapId) {
+        let generation = Some(self.planner.generation());
+        if !turn.may_execute() || (self.examine.is_empty() && self.merges_examined == generation) {
+            return;
+        }
+        self.merges_examined = generation;
+        let group = &self.record.group;
+        if turn.view().node(&merging_path(group)).is_some()
+            && turn
+                .transact(|draft| merges::advance(draft, map, group))
+                .is_some()
+        {
+            self.planner.target_outdated();
+        }
     }
 
     /// Lets members whose pauses are over get partitions again (rule R41).
@@ -417,6 +436,19 @@ impl Run {
     ) -> Option<Assignment> {
         let record = draft.view().partition(self.map, partition)?;
         (!self.removed.contains(&partition)).then(|| record.assignment.clone())
+    }
+
+    /// Records the explanation of a move that begins.
+    pub(super) fn explain(&mut self, partition: PartitionId, reason: String) {
+        self.reasons.entry(reason).or_default().push(partition);
+    }
+
+    pub(super) fn members<'a, V: View>(&'a mut self, view: &'a V) -> Members<'a, V> {
+        Members {
+            view,
+            record: &self.record,
+            roster: &mut self.roster,
+        }
     }
 
     pub(super) fn roster(&mut self) -> &mut MemberCache {

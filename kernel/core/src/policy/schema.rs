@@ -170,7 +170,7 @@ const REBALANCER_INPUT: [Schema; 8] = [
     SAMPLES,
 ];
 
-const REBALANCER_OUTPUT: [Schema; 5] = [
+const REBALANCER_OUTPUT: [Schema; 8] = [
     Schema {
         table: "assign",
         columns: &[
@@ -196,6 +196,23 @@ const REBALANCER_OUTPUT: [Schema; 5] = [
     Schema {
         table: "again",
         columns: &[("after", U64)],
+    },
+    Schema {
+        table: "split",
+        columns: &[
+            ("partition", U32),
+            ("points", U64),
+            ("points.offsets", U32),
+            ("reason", U32),
+        ],
+    },
+    Schema {
+        table: "merge",
+        columns: &[("partition", U32), ("into", U32), ("reason", U32)],
+    },
+    Schema {
+        table: "hot",
+        columns: &[("hash", U64), ("load", F64), ("reason", U32)],
     },
 ];
 

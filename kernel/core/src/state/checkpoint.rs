@@ -43,6 +43,8 @@ pub(crate) const LEVEL_OF_SAMPLES: u32 = 3;
 pub(crate) const LEVEL_OF_GATEWAY_NAMES: u32 = 3;
 /// The feature level from which groups are removed, and components are abandoned.
 pub(crate) const LEVEL_OF_REMOVALS: u32 = 3;
+/// The level that adds merges of ranges, splits at points, and the notes on both.
+pub(crate) const LEVEL_OF_RANGES: u32 = 3;
 /// The level from which large maps are created and deleted in steps.
 pub(crate) const LEVEL_OF_HIDDEN_MAPS: u32 = 3;
 /// The level from which imports leave records, and can put their own zxid into a stat.

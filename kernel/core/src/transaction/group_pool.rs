@@ -135,7 +135,7 @@ pub(crate) fn check_removable(draft: &TransactionBuilder, group: &str) -> Result
 /// into the transaction, which needs a lowered `txn_bytes_max`.
 pub(crate) fn remove_nodes(draft: &mut TransactionBuilder, group: &str) -> Result<bool, Refusal> {
     let (root, members) = (group_path(group), members_path(group));
-    let most = draft.bounds.txn_bytes / REMOVAL_BYTES;
+    let most = draft.bounds.txn_bytes.saturating_sub(draft.written_bytes()) / REMOVAL_BYTES;
     for id in draft.view().children(&members, None, most) {
         remove_record(draft, group, &id)?;
     }

@@ -130,11 +130,13 @@ pub(crate) fn visit_partitions<'a>(
 
 /// Returns the entries of one of a map's notes.
 pub(crate) fn read_note<T: serde::de::DeserializeOwned>(view: &impl View, path: &str) -> Vec<T> {
-    let entries = view
-        .node(path)
-        .map(|node| serde_json::from_slice(node.data));
-    match entries.transpose() {
-        Ok(entries) => entries.unwrap_or_default(),
+    read_json(view, path).unwrap_or_default()
+}
+
+/// Returns the value of a node that [`put_json`] has written.
+pub(crate) fn read_json<T: serde::de::DeserializeOwned>(view: &impl View, path: &str) -> Option<T> {
+    match serde_json::from_slice(view.node(path)?.data) {
+        Ok(value) => Some(value),
         Err(error) => panic!("cannot decode {path}, which only the kernel writes: {error}"),
     }
 }
@@ -145,11 +147,19 @@ pub(crate) fn put_note<T: serde::Serialize>(
     path: &str,
     entries: &[T],
 ) -> Result<(), Refusal> {
-    let bytes = super::groups::json(&entries);
-    match draft.view().node(path) {
-        None if entries.is_empty() => Ok(()),
-        Some(_) if entries.is_empty() => super::tree::delete_unchecked(draft, path),
-        Some(node) if *node.data == *bytes => Ok(()),
-        _ => super::tree::put(draft, path, bytes, None),
+    put_json(draft, path, (!entries.is_empty()).then_some(&entries))
+}
+
+/// Replaces the value of a node of the kernel, if it differs. Without a value, the node is deleted.
+pub(crate) fn put_json<T: serde::Serialize>(
+    draft: &mut TransactionBuilder,
+    path: &str,
+    value: Option<&T>,
+) -> Result<(), Refusal> {
+    match (draft.view().node(path), value.map(super::groups::json)) {
+        (None, None) => Ok(()),
+        (Some(_), None) => super::tree::delete_unchecked(draft, path),
+        (Some(node), Some(bytes)) if *node.data == *bytes => Ok(()),
+        (_, Some(bytes)) => super::tree::put(draft, path, bytes, None),
     }
 }

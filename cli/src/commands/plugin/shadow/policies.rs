@@ -74,7 +74,9 @@ fn partition(partition: &Value) -> String {
     let now = names(part(partition, "now"));
     let goes = |by: &str| {
         let members = names(part(part(partition, by), "members"));
-        let place = if members == now {
+        let place = if let Some(change) = part(part(partition, by), "change").as_str() {
+            change.to_owned()
+        } else if members == now {
             "stays".to_owned()
         } else {
             format!("to {members}")

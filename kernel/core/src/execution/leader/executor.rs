@@ -306,6 +306,24 @@ impl<'a> LeaderTurn<'a> {
     pub(super) fn suspended(&self) -> usize {
         self.executor.suspensions.len()
     }
+
+    fn transact_with(
+        &mut self,
+        body: impl FnOnce(&mut TransactionBuilder, &mut Context) -> Result<(), Refusal>,
+    ) -> Option<Stamp> {
+        let mut draft = self.begin();
+        let mark = draft.mark();
+        if body(&mut draft, self.cx).is_err() {
+            draft.roll_back(mark);
+        }
+        let stamp = draft.stamp();
+        if draft.len() == 0 {
+            self.abandon(draft);
+            return None;
+        }
+        self.commit(draft, None);
+        Some(stamp)
+    }
 }
 
 impl Turn for LeaderTurn<'_> {
@@ -341,18 +359,19 @@ impl Turn for LeaderTurn<'_> {
         &mut self,
         body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
     ) -> Option<Stamp> {
-        let mut draft = self.begin();
-        let mark = draft.mark();
-        if body(&mut draft).is_err() {
-            draft.roll_back(mark);
-        }
-        let stamp = draft.stamp();
-        if draft.len() == 0 {
-            self.abandon(draft);
-            return None;
-        }
-        self.commit(draft, None);
-        Some(stamp)
+        self.transact_with(|draft, _| body(draft))
+    }
+
+    fn grow(
+        &mut self,
+        body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
+    ) -> Option<Stamp> {
+        self.transact_with(|draft, cx| {
+            body(draft)?;
+            cx.quotas.check(draft, None, false)?;
+            let (before, after) = draft.state_bytes();
+            cx.room.check_growth(before, after)
+        })
     }
 
     fn ask(&mut self, asker: Asker, mut call: PolicyCall) -> PolicyCallId {

@@ -11,7 +11,9 @@ use folkmoot_proto::{MountId, RequestId, SessionId, Ticket};
 use crate::access::Permitted;
 use crate::mutation::{self, Mutation};
 use crate::partitions;
-use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_REMOVALS, View};
+use crate::state::{
+    LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_RANGES, LEVEL_OF_REMOVALS, View,
+};
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
@@ -128,10 +130,19 @@ fn kernel_operation(
         KernelOperation::ImportCopy(nodes) => import::copy_nodes(draft, nodes),
         KernelOperation::ImportRemove(paths) => import::remove_nodes(draft, &paths),
         KernelOperation::ImportCompare(nodes) => import::compare(draft, &nodes),
-        KernelOperation::LimitRanges(_)
-        | KernelOperation::SplitRange(_)
-        | KernelOperation::MergeRanges(_)
-        | KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
+        KernelOperation::LimitRanges(call) => change_group(draft, &call.group, |draft| {
+            revocations::check_level(draft.view(), LEVEL_OF_RANGES)?;
+            partitions::ranges::limit(draft, &call)
+        }),
+        KernelOperation::SplitRange(call) => change_group(draft, &call.group, |draft| {
+            revocations::check_level(draft.view(), LEVEL_OF_RANGES)?;
+            partitions::ranges::request_split(draft, &call)
+        }),
+        KernelOperation::MergeRanges(call) => change_group(draft, &call.group, |draft| {
+            revocations::check_level(draft.view(), LEVEL_OF_RANGES)?;
+            partitions::merges::request(draft, &call)
+        }),
+        KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
         KernelOperation::Malformed { operation, payload } => {
             Err(malformed_call(&operation, &payload).into())
         }

@@ -4,9 +4,11 @@ use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::{Assignment, Bucket, MemberIndex, MovePhase, PartitionId};
 use folkmoot_proto::reply::Refusal;
 
-use super::super::assignment::replica_on;
+use super::super::assignment::{owner_first, replica_on};
+use super::super::merges::Pair;
 use super::super::plan::Target;
-use super::super::standing::{Class, Members};
+use super::super::range_notes::{self, is_merging};
+use super::super::standing::Class;
 use super::super::targets::Blocker;
 use super::super::{Controller, STEPS_PER_TXN};
 use super::{Pending, Run};
@@ -37,20 +39,24 @@ impl Run {
         controller
             .targets
             .wake(now, |class, member| self.room_at(member, class));
+        let merging = range_notes::merging(draft.view(), &self.record.group);
         let mut steps = 0..STEPS_PER_TXN;
         for class in Class::ALL {
             while steps.next().is_some()
                 && let Some(mut planned) = controller.targets.pop(class)
             {
                 let partition = planned.partition;
+                if class == Class::Balance && is_merging(&merging, partition) {
+                    // The plan is older than the merge, whose end brings another plan.
+                    continue;
+                }
                 if class == Class::Recovery && self.is_full_of_repairs(&planned.target.members) {
                     // Its followers would add to those repairs, so a later plan brings them.
                     planned.target.members.truncate(1);
                 }
                 match self.begin_target(draft, partition, &planned.target)? {
                     Begun::Yes => {
-                        let reason = self.reasons.entry(planned.explanation).or_default();
-                        reason.push(partition);
+                        self.explain(partition, planned.explanation);
                         let after = self.assignment(draft, partition).unwrap_or_default();
                         controller.began((partition, &after), planned.target);
                     }
@@ -87,17 +93,14 @@ impl Run {
             return Ok(Begun::Stale);
         }
         let (class, now) = (target.class, draft.stamp().log_time);
-        let (view, record, roster) = (draft.view(), &self.record, &mut self.roster);
-        let mut all = Members {
-            view,
-            record,
-            roster,
-        };
+        let mut all = self.members(draft.view());
         let waits = all.standing((partition, &before), now).waits && target.stalled.is_none();
         if waits || (class == Class::Balance && self.record.frozen) {
             return Ok(Begun::Stale);
         }
-        if let Some(blocker) = self.blocker(&before, target, now) {
+        // A stalled move has its place already.
+        let is_new = target.stalled.is_none();
+        if let Some(blocker) = self.blocker(&before, (class, &target.members), is_new, now) {
             return Ok(Begun::Later(blocker));
         }
         let (members, mut steps) = (target.members.clone(), self.steps(draft, partition));
@@ -109,9 +112,34 @@ impl Run {
         Ok(Begun::Yes)
     }
 
+    /// Takes a split or a merge from the budget. Returns false if that is used up.
+    pub(in crate::partitions) fn take_for_balance(&mut self, now: LogTime) -> bool {
+        mutation::is_on(Mutation::NoBudget) || self.take(Class::Balance, now)
+    }
+
+    /// Takes a merge from the budget. Returns false if its move could not begin as one for balance.
+    pub(in crate::partitions) fn take_for_merge(&mut self, pair: &Pair<'_>, now: LogTime) -> bool {
+        if pair.is_aligned() {
+            return self.take_for_balance(now);
+        }
+        let members = owner_first(&pair.kept.assignment);
+        self.blocker(
+            &pair.moved.assignment,
+            (Class::Balance, &members),
+            true,
+            now,
+        )
+        .is_none()
+    }
+
     /// Returns what keeps a move from beginning. If nothing does, it takes the move from its budget.
-    fn blocker(&mut self, before: &Assignment, target: &Target, now: LogTime) -> Option<Blocker> {
-        let class = target.class;
+    fn blocker(
+        &mut self,
+        before: &Assignment,
+        (class, members): (Class, &[MemberIndex]),
+        is_new: bool,
+        now: LogTime,
+    ) -> Option<Blocker> {
         let settled = before
             .since
             .plus_millis(self.record.config.min_residence_ms);
@@ -121,14 +149,12 @@ impl Run {
         if mutation::is_on(Mutation::NoBudget) {
             return None;
         }
-        // A stalled move has its place already.
-        let is_new = target.stalled.is_none();
         if is_new && !self.has_room(class) {
             return Some(Blocker::Places);
         }
         let owner = before.owner.map(|owner| owner.member).filter(|_| is_new);
         let gains = |member: &MemberIndex| replica_on(before, *member).is_none();
-        let mut concerned = target.members.iter().copied().filter(gains).chain(owner);
+        let mut concerned = members.iter().copied().filter(gains).chain(owner);
         if let Some(member) = concerned.find(|member| self.room_at(*member, class) == 0) {
             return Some(Blocker::Member(member));
         }

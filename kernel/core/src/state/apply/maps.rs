@@ -9,6 +9,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::{MapId, Zxid};
 
 use super::{ApplyError, Stamp};
+use crate::mutation::{self, Mutation};
 use crate::state::key::Key;
 use crate::state::progress;
 use crate::state::store::{Store, write};
@@ -303,6 +304,15 @@ fn check_merged(
     parts: &[PartitionRecord],
     whole: &Assignment,
 ) -> Result<(), ApplyError> {
+    // These reach the invariants of the simulator.
+    let mutants = [
+        Mutation::MergeKeepsToken,
+        Mutation::MergeAcrossOwners,
+        Mutation::MergeHalfReady,
+    ];
+    if mutants.into_iter().any(mutation::is_on) {
+        return Ok(());
+    }
     check_assignment(zxid, &Assignment::default(), whole)?;
     let process = |it: &Assignment| it.owner.map(|owner| (owner.member, owner.incarnation));
     for part in parts.iter().map(|part| &part.assignment) {

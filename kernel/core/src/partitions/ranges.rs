@@ -1,0 +1,245 @@
+//! Splits of ranges (rule R39), and the limits within which a policy changes ranges (rule R66).
+
+use core::ops::ControlFlow;
+
+use folkmoot_proto::MapId;
+use folkmoot_proto::effect::Effect;
+use folkmoot_proto::group_call::{LimitRanges, Partitions, SplitRange};
+use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
+use folkmoot_proto::partition::{
+    MapRecord, MoveReason, Origin, Owner, PartitionId, PartitionKey, PartitionRecord, RangeLimits,
+    SPLIT_POINTS_MAX, WEIGHT_MAX, range_limits_path,
+};
+use folkmoot_proto::reply::Refusal;
+
+use super::operations::{bad, busy, check_partitions, known_map, known_partition};
+use super::{declines, range_notes};
+use crate::mutation::{self, Mutation};
+use crate::state::{Key, Value, View};
+use crate::transaction::TransactionBuilder;
+use crate::transaction::maps::{put_json, put_map};
+use crate::transaction::tree::{check_count, check_limit};
+
+/// Sets or removes the limits of a map.
+pub(crate) fn limit(
+    draft: &mut TransactionBuilder,
+    LimitRanges { group, limits }: &LimitRanges,
+) -> Result<(), Refusal> {
+    let (map, record) = known_map(draft, group)?;
+    if let Some(RangeLimits { min, max }) = *limits {
+        if !has_ranges(draft.view(), map) {
+            return Err(bad(format!(
+                "the map of {group} consists of names: only ranges can be split and merged"
+            )));
+        }
+        if !(1..=max).contains(&min) {
+            return Err(bad(format!(
+                "the smallest number of partitions is {min}: choose one from 1 to the largest, {max}"
+            )));
+        }
+        check_count("partitions of a map", max as usize, MAP_PARTITIONS_MAX)?;
+    } else {
+        range_notes::forget_hot_keys(draft, group)?;
+    }
+    put_json(draft, &range_limits_path(group), limits.as_ref())?;
+    // New limits are a reason for another plan.
+    put_map(draft, map, record)
+}
+
+fn has_ranges(view: &impl View, map: MapId) -> bool {
+    let mut found = false;
+    view.scan(&Key::Partition(map, PartitionId(0)), &mut |key, value| {
+        if let (Key::Partition(within, _), Value::Partition(first)) = (key, value) {
+            found = *within == map && matches!(first.key, PartitionKey::Range { .. });
+        }
+        ControlFlow::Break(())
+    });
+    found
+}
+
+/// Splits a range at an operator's points.
+pub(crate) fn request_split(
+    draft: &mut TransactionBuilder,
+    call: &SplitRange,
+) -> Result<Partitions, Refusal> {
+    let partitions = split(draft, &call.group, (call.partition, &call.points), None)?;
+    Ok(Partitions { partitions })
+}
+
+/// Splits a range into parts that share its weights, and continue its residence.
+pub(super) fn split(
+    draft: &mut TransactionBuilder,
+    group: &str,
+    (partition, points): (PartitionId, &[u64]),
+    reason: Option<String>,
+) -> Result<Vec<PartitionId>, Refusal> {
+    let (map, record) = known_map(draft, group)?;
+    let whole = known_partition(draft, (map, &record), partition)?;
+    let parts = parts(&whole, points).map_err(bad)?;
+    replace(draft, (map, &record), partition, parts, reason)
+}
+
+/// Splits a range into halves, each with all its weights and a new residence.
+pub(super) fn halve(
+    draft: &mut TransactionBuilder,
+    (map, record): (MapId, &MapRecord),
+    partition: PartitionId,
+) -> Result<(), Refusal> {
+    let whole = known_partition(draft, (map, record), partition)?;
+    let (first, last) = divisible(&whole.key).map_err(bad)?;
+    let mut halves = parts(&whole, &[first.midpoint(last) + 1]).map_err(bad)?;
+    for half in &mut halves {
+        half.spec.clone_from(&whole.spec);
+        half.assignment.since = draft.stamp().log_time;
+    }
+    replace(draft, (map, record), partition, halves, None).map(drop)
+}
+
+/// The reason why points do not split a partition.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BadSplit {
+    #[error("only a range can be split")]
+    Named,
+    #[error("the range has only one hash")]
+    OneHash,
+    #[error("a split needs 1 to {SPLIT_POINTS_MAX} points, not {0}")]
+    Count(usize),
+    #[error("the points must ascend, from above {first:016x} up to {last:016x}")]
+    Outside { first: u64, last: u64 },
+}
+
+fn divisible(key: &PartitionKey) -> Result<(u64, u64), BadSplit> {
+    match *key {
+        PartitionKey::Range { first, last } if first < last => Ok((first, last)),
+        PartitionKey::Range { .. } => Err(BadSplit::OneHash),
+        PartitionKey::Name(_) => Err(BadSplit::Named),
+    }
+}
+
+/// Returns the parts of a range, still with its assignment and its zxids.
+pub(super) fn parts(
+    whole: &PartitionRecord,
+    points: &[u64],
+) -> Result<Vec<PartitionRecord>, BadSplit> {
+    let (first, last) = divisible(&whole.key)?;
+    if !(1..=SPLIT_POINTS_MAX).contains(&points.len()) {
+        return Err(BadSplit::Count(points.len()));
+    }
+    let is_inside = |point: &u64| (first + 1..=last).contains(point);
+    if !points.is_sorted_by(|a, b| a < b) || !points.iter().all(is_inside) {
+        return Err(BadSplit::Outside { first, last });
+    }
+    let firsts = [first].into_iter().chain(points.iter().copied());
+    let lasts = points.iter().map(|point| point - 1).chain([last]);
+    let part = |(from, to)| {
+        let mut part = whole.clone();
+        part.key = PartitionKey::Range {
+            first: from,
+            last: to,
+        };
+        for weight in part
+            .spec
+            .weights
+            .iter_mut()
+            .chain([&mut part.spec.move_cost])
+        {
+            *weight = weight_of_part(*weight, (from - first, to - first), last - first);
+        }
+        part
+    };
+    Ok(firsts.zip(lasts).map(part).collect())
+}
+
+/// Returns the weight of `from..=to` within `0..=last`. Each part gets 1, so that the default weight
+/// keeps counting partitions. The parts share the rest by their widths, without a remainder.
+fn weight_of_part(weight: u64, (from, to): (u64, u64), last: u64) -> u64 {
+    let below = |end: u128| u128::from(weight.saturating_sub(1)) * end / (u128::from(last) + 1);
+    weight.min(1) + (below(u128::from(to) + 1) - below(from.into())) as u64
+}
+
+/// Returns the weight of a merged range. This undoes [`weight_of_part`].
+pub(super) fn merged_weight(one: u64, other: u64) -> u64 {
+    (one + other - one.min(other).min(1)).min(WEIGHT_MAX)
+}
+
+/// Replaces a range by its parts. Its token becomes invalid, and its owner keeps all parts.
+fn replace(
+    draft: &mut TransactionBuilder,
+    (map, record): (MapId, &MapRecord),
+    partition: PartitionId,
+    mut parts: Vec<PartitionRecord>,
+    reason: Option<String>,
+) -> Result<Vec<PartitionId>, Refusal> {
+    let before = known_partition(draft, (map, record), partition)?.assignment;
+    if before.movement.is_some() {
+        return Err(busy(record, partition, "it is moving"));
+    }
+    let more = parts.len() - 1;
+    check_count(
+        "partitions of a map",
+        record.partitions as usize + more,
+        MAP_PARTITIONS_MAX,
+    )?;
+    check_partitions(draft, &record.group, more)?;
+    let owner = before.owner.filter(|owner| {
+        let name = record.members.get(owner.member.0 as usize);
+        let lives = name.and_then(|name| draft.view().incarnation(&record.group, name));
+        lives == Some(owner.incarnation)
+    });
+    let Some(owner) = owner else {
+        return Err(busy(record, partition, "it has no owner"));
+    };
+    let zxid = draft.stamp().zxid;
+    let token = match mutation::is_on(Mutation::SplitKeepsToken) {
+        true => owner.token,
+        false => zxid,
+    };
+    for part in &mut parts {
+        part.assignment.owner = Some(Owner { token, ..owner });
+        part.assignment.why = MoveReason::Split;
+        (part.created, part.changed) = (zxid, zxid);
+    }
+    let (count, from) = (parts.len(), vec![partition]);
+    let effect = Effect::SplitPartition {
+        map,
+        partition,
+        parts,
+    };
+    succeed(draft, record, (effect, count), &Origin { from, reason })
+}
+
+/// Writes the effect that creates `count` ranges, and the notes on them. Returns their ids.
+pub(super) fn succeed(
+    draft: &mut TransactionBuilder,
+    record: &MapRecord,
+    (effect, count): (Effect, usize),
+    origin: &Origin,
+) -> Result<Vec<PartitionId>, Refusal> {
+    let first = record.next_partition.0;
+    check_limit(
+        "ids of a map's partitions",
+        u64::from(first) + count as u64,
+        u32::MAX.into(),
+    )?;
+    let new = Vec::from_iter((first..).take(count).map(PartitionId));
+    draft.effect(effect)?;
+    range_notes::put_origin(draft, &record.group, &new, origin)?;
+    declines::pass_on(draft, &record.group, &origin.from, &new)?;
+    Ok(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merges_restore_the_weight_that_a_split_has_shared() {
+        let (third, last) = (u64::MAX / 3, u64::MAX);
+        for weight in [0, 1, 2, 100, WEIGHT_MAX] {
+            let parts = [(0, 0), (1, third), (third + 1, last)];
+            let parts = parts.map(|part| weight_of_part(weight, part, last));
+            assert_eq!(parts[0], weight.min(1));
+            assert_eq!(parts.into_iter().reduce(merged_weight), Some(weight));
+        }
+    }
+}
