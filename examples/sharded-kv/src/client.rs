@@ -18,6 +18,8 @@ const AGAIN_AFTER: Duration = Duration::from_millis(20);
 pub(crate) struct KvClient {
     router: Router,
     connections: HashMap<String, Lines>,
+    /// The worker that has sent the last answer.
+    pub(crate) answered_by: String,
 }
 
 impl KvClient {
@@ -29,15 +31,15 @@ impl KvClient {
         Ok(Self {
             router,
             connections: HashMap::new(),
+            answered_by: String::new(),
         })
     }
 
     /// Returns the value of a key.
     pub(crate) async fn get(&mut self, key: &str) -> Result<Option<Versioned>> {
         loop {
-            let request = |layout| Request::Get {
+            let request = Request::Get {
                 key: key.to_owned(),
-                layout,
             };
             match self.ask(key, request).await? {
                 Some(Answer::Value(value)) => return Ok(value),
@@ -61,11 +63,10 @@ impl KvClient {
     ) -> Result<u64> {
         let mut sent_again = false;
         loop {
-            let request = |layout| Request::Put {
+            let request = Request::Put {
                 key: key.to_owned(),
                 value: value.to_owned(),
                 expected,
-                layout,
             };
             match self.ask(key, request).await? {
                 Some(Answer::Written { version }) => return Ok(version),
@@ -87,19 +88,18 @@ impl KvClient {
 
     /// Sends a request to the owner of a key. Returns `None` if the request was sent but not
     /// answered.
-    async fn ask(
-        &mut self,
-        key: &str,
-        request: impl Fn(Zxid) -> Request,
-    ) -> Result<Option<Answer>> {
+    async fn ask(&mut self, key: &str, request: Request) -> Result<Option<Answer>> {
         loop {
             let route = self.router.route(key);
             if let Some(route) = route
                 && let Some(owner) = route.owner
             {
-                match self.exchange(&owner.address, &request(route.layout)).await {
+                match self.exchange(&owner.address, &request).await {
                     Ok(Answer::Moved) => {}
-                    Ok(answer) => return Ok(Some(answer)),
+                    Ok(answer) => {
+                        self.answered_by = owner.id;
+                        return Ok(Some(answer));
+                    }
                     Err(Lost::BeforeSending) => {}
                     Err(Lost::Sent) => return Ok(None),
                 }

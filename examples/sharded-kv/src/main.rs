@@ -10,15 +10,16 @@
 //! cargo run --bin sharded-kv -- get colour
 //! ```
 //!
-//! The store stays correct while partitions move:
+//! The store stays correct while partitions move, split and merge:
 //!
 //! - A write is one transaction with the owner's guard. A late write of a former owner is refused.
 //!   Values are stored in nodes of the cluster, and the memory of a worker is only a cache.
 //! - A read is answered from memory only if the worker still owns the partition *after* it has
-//!   looked up the value, by the same promotion for which the value was loaded.
+//!   looked up the value, by the same promotion for which the value was cached.
 //! - A write names the version that it replaces, so that a repeated write takes effect only once.
 
 mod client;
+mod load;
 mod wire;
 mod worker;
 
@@ -70,6 +71,8 @@ enum ClientCommand {
         #[arg(long, default_value_t = 24)]
         keys: u32,
     },
+    /// Send a skewed load whose hot keys change, and check each answer.
+    Load(load::LoadOptions),
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -108,6 +111,7 @@ async fn ask(client: &Client, group: &str, command: ClientCommand) -> Result<()>
             println!("version {version}");
         }
         ClientCommand::Count { keys } => count(KvClient::new(&session, group).await?, keys).await?,
+        ClientCommand::Load(options) => load::run(&session, group, options).await?,
     }
     session.close().await?;
     Ok(())

@@ -1,17 +1,14 @@
 //! The protocol between clients and workers: one JSON document per line over TCP.
 
-use folkmoot_client::Zxid;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// A request. `layout` is the layout of the client's map. A worker with another layout answers that
-/// the key has moved.
+/// A request. It names only a key, so a split or a merge of another range does not delay it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     Get {
         key: String,
-        layout: Zxid,
     },
     /// Sets the value if the key has the version `expected`. `None` requires that the key does not
     /// exist.
@@ -19,7 +16,6 @@ pub(crate) enum Request {
         key: String,
         value: String,
         expected: Option<u64>,
-        layout: Zxid,
     },
 }
 
@@ -32,8 +28,7 @@ pub(crate) enum Answer {
     },
     /// The key does not have the expected version. Nothing was written.
     Conflict,
-    /// This worker does not own the key's partition, has not loaded it yet, or has another layout
-    /// of the map. Nothing was done.
+    /// This worker does not own the key's partition, or does not serve it yet. Nothing was done.
     Moved,
 }
 
