@@ -20,6 +20,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
 
   demo [--workers N]     Run three servers on loopback, workers that compete for a lock, and faults
   demo partitions        Show only partitions, in detail, while workers fail and policies change
+  demo hot-keys          Show for two minutes how ranges split and merge under a skewed load
   test [ARGUMENTS]       Build everything and run all tests, with nextest if it is installed.
                          An argument selects the tests whose names contain it, and only their targets are built
   dev [ARGUMENTS]        Run `folkmoot dev` with the standard plugins
@@ -72,7 +73,7 @@ fn execute(arguments: &[String]) -> Result<()> {
     };
     let mut last = match command.as_str() {
         "demo" => {
-            run(&mut build(&["folkmoot", "demo"]))?;
+            run(&mut build(&["folkmoot", "demo", "sharded-kv"]))?;
             program("demo")
         }
         "test" => test::prepare(arguments)?,

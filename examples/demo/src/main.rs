@@ -7,6 +7,7 @@
     reason = "failures end the demo"
 )]
 
+mod hot_keys;
 mod lock;
 mod lock_worker;
 mod map;
@@ -38,6 +39,9 @@ enum Command {
     /// Show only partitions, in detail: twelve workers in three zones own 96 of them, which move
     /// after faults and changes.
     Partitions,
+    /// Show two stores under the same skewed load: one with fixed ranges, and one whose ranges split and
+    /// merge. This takes about two minutes.
+    HotKeys,
     /// Run a worker that competes for the lock.
     #[command(hide = true)]
     LockWorker(lock_worker::Arguments),
@@ -51,6 +55,7 @@ fn main() -> ExitCode {
     let worker = match arguments.command {
         None => return demonstrate(|cluster| run_all(cluster, arguments.workers)),
         Some(Command::Partitions) => return demonstrate(partitions::run),
+        Some(Command::HotKeys) => return demonstrate(hot_keys::run),
         Some(Command::LockWorker(arguments)) => lock_worker::run(&arguments),
         Some(Command::PartitionWorker(arguments)) => partition_worker::run(&arguments),
     };
