@@ -5,7 +5,7 @@ use std::sync::Arc;
 use folkmoot_client::{
     Client, Grant, Group, MemberSpec, PartitionHandler, PartitionId, PartitionKey, PrepareError,
 };
-use folkmoot_e2e::{Cli, Cluster, wait_until};
+use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::{Value, json};
 
 use crate::support::{client_config, runtime, words};
@@ -28,6 +28,106 @@ impl PartitionHandler for NeverReady {
 fn wait_for_text(cli: &Cli, command: &str, part: &str) {
     let text = || cli.text(&words(command));
     wait_until(part, || text().contains(part).then_some(()), text);
+}
+
+#[test]
+fn partitions_split_and_merge_by_command() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let text = |command: &str| cli.text(&words(command));
+    let map = || cli.ask(&words("partition map g"));
+    let refused = |command: &str, part: &str| {
+        let ran = cli.run(&words(command));
+        assert!(
+            ran.code != Some(0) && ran.error().to_string().contains(part),
+            "{ran}"
+        );
+    };
+    for (options, part) in [
+        ("--ranges 2 --policy auto-shard", "add --min-partitions and"),
+        ("--ranges 2 --min-partitions 1", "add --max-partitions"),
+        (
+            "--ranges 2 --min-partitions 0 --max-partitions 2",
+            "are invalid",
+        ),
+        (
+            "--ranges 2 --min-partitions 3 --max-partitions 2",
+            "are invalid",
+        ),
+        (
+            "--name a --min-partitions 1 --max-partitions 2",
+            "use --ranges",
+        ),
+    ] {
+        refused(&format!("partition create g {options}"), part);
+    }
+    let [_a, mut b] = ["a", "b"].map(|id| {
+        let arguments = [
+            "worker",
+            "--group",
+            "g",
+            "--id",
+            id,
+            "--session-timeout",
+            "60",
+        ];
+        let worker = Process::start(&mut cli.command_of("sharded-kv", &arguments));
+        worker.line("a worker that serves", |line| line.ends_with(" serves"));
+        worker
+    });
+    // This also shows that no refused command has created the map.
+    text("partition create g --ranges 2 --min-partitions 2 --max-partitions 2");
+    text("partition configure g --max-partitions 9");
+    refused(
+        "partition configure g --max-partitions 5 --replicas 0",
+        "bad-map",
+    );
+    assert_eq!(map()["range_limits"], json!({"min": 2, "max": 9}));
+    text("partition configure g --fixed-ranges");
+    assert_eq!(map()["range_limits"], Value::Null);
+
+    let mut counter =
+        Process::start_waiting(&mut cli.command_of("sharded-kv", &["count", "--group", "g"]));
+    let count_all_keys = || {
+        let wanted = format!("counted {}", counter.stdout().lines().count() + 25);
+        counter.line(&wanted, |line| line == wanted);
+    };
+    count_all_keys();
+    let split = text("partition split g 0 --at 4000000000000001,4000000000000000");
+    assert!(split.contains("into 2, 3, 4"), "{split}");
+    let ranges = map()["ranges"].take();
+    let ids = [0, 1, 2, 3].map(|place: usize| ranges[place]["partition"].clone());
+    assert_eq!(json!(ids), json!([2, 3, 4, 1]));
+    assert_eq!(ranges[1]["last"], "4000000000000000");
+    let drawn = text("partition map g");
+    for part in ["BY HASH", "1 hash", "split from 0 by an operator"] {
+        assert!(drawn.contains(part), "{drawn}");
+    }
+    count_all_keys();
+
+    // The paused worker cannot prepare a replica, so the merge waits.
+    let (from, into) = if ranges[3]["owner"] == "b" {
+        (4, 1)
+    } else {
+        (1, 4)
+    };
+    let merge = format!("partition merge g {from} {into}");
+    b.signal(Signal::STOP);
+    let waiting = cli.start(&words(&merge));
+    waiting.note("progress", |line| line.contains("waiting for b"));
+    assert!(text("partition explain g 1").contains("is being merged"));
+    text(&format!("partition cancel g {from}"));
+    let abandoned = waiting.end();
+    assert!(
+        abandoned.error().to_string().contains("abandoned"),
+        "{abandoned}"
+    );
+    b.signal(Signal::CONT);
+    assert_eq!(cli.ask(&words(&merge))["partitions"], json!([5]));
+    assert!(text("partition explain g 5").contains("merged from 4 and 1"));
+    count_all_keys();
+    counter.type_in("");
+    let _ = counter.end().succeeded();
 }
 
 #[test]

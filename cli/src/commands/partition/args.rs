@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use folkmoot_admin::inspect::ranges::KeyHash;
 
 use super::choice::{Choice, one, several};
 use crate::args::{duration, plugin_text};
@@ -29,7 +30,7 @@ pub(crate) enum Partition {
     /// Show a map: members by zone, their partitions, and moves in progress.
     #[command(after_help = "Example: folkmoot partition map shards --watch --svg shards.svg")]
     Map(Map),
-    /// Show the moves that a policy would make, with reasons and cost, without making them.
+    /// Show the moves, splits and merges that a policy would make, with reasons and cost, without making them.
     #[command(after_help = "Example: folkmoot partition plan shards --policy sticky-balanced")]
     Plan {
         /// Name of the group.
@@ -81,9 +82,15 @@ pub(crate) enum Partition {
         /// Name of the group.
         group: String,
     },
-    /// Split a range in half. The owner keeps both parts, with new tokens.
+    /// Split a range in half, or at given hashes. The owner keeps the parts, with new tokens.
     #[command(after_help = "Example: folkmoot partition split shards 17")]
-    Split(OnePartition),
+    Split(Split),
+    /// Merge two neighbouring ranges into a new one.
+    ///
+    /// The first range moves to the members of the second one. The command waits until the merge is
+    /// done, and fails if it is abandoned.
+    #[command(after_help = "Example: folkmoot partition merge shards 17 18")]
+    Merge(Merge),
     /// Pin partitions to a member, the only one that can own them, or unpin them.
     #[command(after_help = "Example: folkmoot partition pin shards 0-3 --to w1")]
     Pin {
@@ -216,6 +223,37 @@ pub(crate) struct Options {
     /// 0 to 100. [new maps: 30]
     #[arg(long, value_name = "PERCENT")]
     pub(crate) approval_percent: Option<u32>,
+    /// Let the policy merge ranges, down to this many partitions. [new maps: fixed ranges]
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) min_partitions: Option<u32>,
+    /// Let the policy split ranges, up to this many partitions. [new maps: fixed ranges]
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) max_partitions: Option<u32>,
+    /// Remove both limits, so that the policy neither splits nor merges.
+    #[arg(long, conflicts_with_all = ["min_partitions", "max_partitions"])]
+    pub(crate) fixed_ranges: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Split {
+    #[command(flatten)]
+    pub(crate) chosen: OnePartition,
+    /// First hash of a new part, in 16 hexadecimal digits. Up to 15, separated by commas.
+    #[arg(long, value_name = "HASH", value_delimiter = ',')]
+    pub(crate) at: Vec<KeyHash>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Merge {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Id of the range that moves.
+    pub(crate) partition: u32,
+    /// Id of its neighbour, whose members get the merged range.
+    pub(crate) into: u32,
+    /// Return when the merge has begun.
+    #[arg(long)]
+    pub(crate) no_wait: bool,
 }
 
 #[derive(Debug, Args)]

@@ -5,6 +5,8 @@ mod backlog;
 mod choice;
 mod names;
 mod picture;
+mod range_text;
+mod ranges;
 mod show;
 mod simulate;
 mod svg;
@@ -14,6 +16,7 @@ mod waits;
 use std::time::Duration;
 
 use folkmoot_admin::inspect::maps::{FullMap, Routed, key};
+use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges, hashes};
 use folkmoot_client::{
     Explanation, Group, Layout, MapConfig, MapError, PartitionChange, PartitionMap, PartitionView,
     PolicyConfig, Session, Zxid,
@@ -26,7 +29,7 @@ use crate::components;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
 use crate::renamed::with_former_key;
-use crate::ui::{Changed, Output};
+use crate::ui::{Changed, Output, note};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
 use backlog::Backlog;
 use choice::Choice;
@@ -91,11 +94,8 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
             let zxid = map(&group).approve().await?;
             print_change(&group, "approved the plans of the policy", zxid, out)
         }
-        Partition::Split(OnePartition { group, partition }) => {
-            let partition = id(&group, partition).await?;
-            let zxid = map(&group).split(partition).await?;
-            print_change(&group, &format!("split partition {partition}"), zxid, out)
-        }
+        Partition::Split(arguments) => ranges::split(session, arguments, out).await,
+        Partition::Merge(arguments) => ranges::merge(session, arguments, out).await,
         Partition::Pin {
             group,
             partitions,
@@ -129,6 +129,12 @@ fn print_change(group: &str, text: &str, zxid: Zxid, out: Output) -> Result<(), 
 }
 
 async fn create(session: &Session, arguments: Create, out: Output) -> Result<(), Failure> {
+    let limits = ranges::limits(None, &arguments.options)?;
+    if limits.is_some() && arguments.ranges.is_none() {
+        return Err(Failure::configuration(
+            "names cannot be split or merged: use --ranges, or omit the limits",
+        ));
+    }
     let layout = match arguments.ranges {
         Some(count) => Layout::Ranges(count),
         None => Layout::Names(arguments.name),
@@ -138,6 +144,14 @@ async fn create(session: &Session, arguments: Create, out: Output) -> Result<(),
     let group = &arguments.group;
     let map = PartitionMap::new(session, group);
     let zxid = map.create(config, layout).await?;
+    if limits.is_some()
+        && let Err(error) = map.limit_ranges(limits).await
+    {
+        note(format!(
+            "created the map, but setting its limits failed: use `folkmoot partition configure {group}`"
+        ));
+        return Err(error.into());
+    }
     let text = format!("{group}: created a map of {partitions} partitions");
     out.print_at(&text, zxid, Changed::Map { group, partitions })
 }
@@ -158,6 +172,8 @@ async fn configure(
     let map = PartitionMap::new(session, group);
     let mut changes = map.watch().await?;
     let before = changes.read(|full| Some(full.map.as_ref()?.config.clone()))?;
+    let limits_before = map.range_limits().await?;
+    let limits = ranges::limits(limits_before, &options)?;
     let config = configured(session, before.clone(), options).await?;
     if let Some(choice) = &config.policy
         && config.policy != before.policy
@@ -166,6 +182,11 @@ async fn configure(
     }
     let plans_again =
         config.policy != before.policy || config.approval_percent != before.approval_percent;
+    // The first plan of a new policy needs the limits. An invalid configuration is refused below, and must
+    // not change them.
+    if limits != limits_before && config.validate().is_ok() {
+        map.limit_ranges(limits).await?;
+    }
     let zxid = map.configure(config).await?;
     let awaits_plan = |full: &FullMap| {
         let record = full.map.as_ref()?;
@@ -324,7 +345,7 @@ async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Re
     out.print_lines(plan_text(&plan), &plan)
 }
 
-/// Formats a plan: each move with its reason, the scores, and the total cost.
+/// Formats a plan: each move, split and merge with its reason, the scores, and the total cost.
 fn plan_text(plan: &Value) -> Vec<String> {
     let text = |object: &Value, field: &str| match object.get(field) {
         None | Some(Value::Null) => "none".to_owned(),
@@ -352,6 +373,24 @@ fn plan_text(plan: &Value) -> Vec<String> {
         lines.push(format!("partition {partition} from {from} to {to} ({why})"));
     }
     let (moves, cost, unplaced) = (lines.len(), text(plan, "cost"), text(plan, "unplaced"));
+    let why = |step: &Value| match step.get("says").and_then(Value::as_str) {
+        None | Some("") => String::new(),
+        Some(comment) => format!(" ({comment})"),
+    };
+    for (kind, verb, subject, link, object) in [
+        ("splits", "split partition", "partition", "at", "points"),
+        ("merges", "merge partition", "partition", "with", "into"),
+        ("hot", "hot key: hash", "hash", "with load", "load"),
+    ] {
+        lines.extend(list(kind).map(|step| {
+            let (subject, object) = (text(step, subject), text(step, object));
+            format!("{verb} {subject} {link} {object}{}", why(step))
+        }));
+    }
+    let ranges = match (list("splits").count(), list("merges").count()) {
+        (0, 0) => String::new(),
+        (splits, merges) => format!("; {splits} would be split, and {} merged", 2 * merges),
+    };
     let reasons = list("unplaced_because").filter_map(Value::as_str);
     lines.extend(
         reasons
@@ -370,7 +409,7 @@ fn plan_text(plan: &Value) -> Vec<String> {
         lines.push(format!("{name}: {before} before, {after} after"));
     }
     lines.push(format!(
-        "{moves} partitions would change, at a cost of {cost}; {unplaced} would have too few replicas"
+        "{moves} partitions would change, at a cost of {cost}; {unplaced} would have too few replicas{ranges}"
     ));
     lines
 }
@@ -381,6 +420,8 @@ struct Explained {
     explanation: Explanation,
     /// What the partition waits for, and the options that limit the wait.
     waits: Vec<String>,
+    #[serde(flatten)]
+    ranges: Ranges,
 }
 
 async fn explain(
@@ -389,7 +430,9 @@ async fn explain(
     chosen: Choice,
     out: Output,
 ) -> Result<(), Failure> {
-    let view = PartitionMap::new(session, group).view().await?;
+    let map = PartitionMap::new(session, group);
+    let changes = map.watch().await?;
+    let view = changes.view()?;
     let partition = choice::id(&view, chosen)?;
     let members = Group::new(session, group).members().await?;
     let backlog = Backlog::read(session, group).await?;
@@ -423,12 +466,22 @@ async fn explain(
                 )]
             }),
     };
-    let explained = Explained { explanation, waits };
+    let mut ranges = Ranges::default();
+    if let Some(hashes) = hashes(&explanation.partition.key) {
+        let notes = RangeNotes::read(&map).await?;
+        ranges = changes.read(|full| Some(notes.ranges(full, hashes, 1)))?;
+    }
+    let explained = Explained {
+        explanation,
+        waits,
+        ranges,
+    };
     let document = with_former_key(&explained, "reasons_against", "not");
     out.print_lines(explanation_text(group, &explained), &document)
 }
 
-fn explanation_text(group: &str, Explained { explanation, waits }: &Explained) -> Vec<String> {
+fn explanation_text(group: &str, explained: &Explained) -> Vec<String> {
+    let (explanation, waits) = (&explained.explanation, &explained.waits);
     let (partition, members) = (&explanation.partition, &explanation.members);
     let (id, key) = (partition.partition, key(&partition.key));
     let mut lines = vec![format!("partition {id} of {group}: {key}")];
@@ -457,6 +510,7 @@ fn explanation_text(group: &str, Explained { explanation, waits }: &Explained) -
     let weights: Vec<String> = partition.weights.iter().map(u64::to_string).collect();
     let (weights, cost) = (weights.join(","), partition.move_cost);
     lines.push(format!("weight    {weights}, move cost {cost}"));
+    lines.extend(range_text::explanation(&explained.ranges));
     if !partition.label.is_empty() {
         lines.push(format!("label     {}", partition.label));
     }
@@ -521,6 +575,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_plan_lists_splits_merges_and_hot_keys() {
+        let plan = json!({
+            "splits": [{ "partition": 3, "points": ["0a", "0b"], "says": "hot" }],
+            "merges": [{ "partition": 4, "into": 5, "says": "" }],
+            "hot": [{ "hash": "0a", "load": 9, "says": "too hot" }],
+            "cost": 0,
+            "unplaced": 0,
+        });
+        let expected = "\
+split partition 3 at 0a, 0b (hot)
+merge partition 4 with 5
+hot key: hash 0a with load 9 (too hot)
+0 partitions would change, at a cost of 0; 0 would have too few replicas; 1 would be split, and 2 merged";
+        assert_eq!(plan_text(&plan).join("\n"), expected);
+    }
 
     #[test]
     fn a_plan_lists_reasons_and_cost() {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use folkmoot_admin::inspect::ranges::hashes;
 use folkmoot_client::{MapView, MemberInfo, MovePhase, MoveView, PartitionId, PartitionView};
 
 use super::waits::{self, Wait};
@@ -18,6 +19,10 @@ pub(super) struct Picture {
     pub(super) rows: Vec<Row>,
     /// The first and the last partition of each column.
     pub(super) columns: Vec<(PartitionId, PartitionId)>,
+    /// The number of partitions in each column but the last.
+    pub(super) per_column: usize,
+    /// Whether splits or merges have made the order of hashes differ from that of ids.
+    pub(super) is_reordered: bool,
     /// The ids and names of the partitions, several in a line.
     pub(super) names: Vec<String>,
     /// The partitions with each label.
@@ -81,12 +86,6 @@ impl Moving {
     }
 }
 
-/// Divides the partitions into at most `most` columns.
-fn columns(partitions: &[PartitionView], most: usize) -> Vec<&[PartitionView]> {
-    let each = partitions.len().div_ceil(most.max(1)).max(1);
-    partitions.chunks(each).collect()
-}
-
 impl Picture {
     /// Lays out `view` in at most `width` columns. `age` is the time for which the view may have
     /// been out of date.
@@ -97,7 +96,10 @@ impl Picture {
         age: Duration,
         width: usize,
     ) -> Self {
-        let columns = columns(&view.partitions, width);
+        let mut ordered = Vec::from_iter(&view.partitions);
+        ordered.sort_by_key(|it| hashes(&it.key).map(|hashes| *hashes.start()));
+        let per_column = ordered.len().div_ceil(width.max(1)).max(1);
+        let columns = Vec::from_iter(ordered.chunks(per_column));
         let mut rows: BTreeMap<(String, String), Row> = BTreeMap::new();
         let mut known: BTreeMap<&str, (&str, String)> = BTreeMap::new();
         for member in members {
@@ -135,22 +137,24 @@ impl Picture {
             labels: labels(view),
             moves: moves(&rows, &columns),
             columns: columns.iter().filter_map(|column| ends(column)).collect(),
+            per_column,
+            is_reordered: !ordered.is_sorted_by_key(|it| it.partition),
             rows,
         }
     }
 
     /// Returns whether each column is a single partition.
     pub(super) fn is_exact(&self) -> bool {
-        self.columns.iter().all(|(first, last)| first == last)
+        self.per_column == 1
     }
 }
 
-fn ends(partitions: &[PartitionView]) -> Option<(PartitionId, PartitionId)> {
+fn ends(partitions: &[&PartitionView]) -> Option<(PartitionId, PartitionId)> {
     Some((partitions.first()?.partition, partitions.last()?.partition))
 }
 
 impl Row {
-    fn fill(&mut self, columns: &[&[PartitionView]]) {
+    fn fill(&mut self, columns: &[&[&PartitionView]]) {
         for (cell, partitions) in self.cells.iter_mut().zip(columns) {
             let each = partitions.iter().map(|view| has(view, &self.member));
             let each: Vec<Cell> = each.collect();
@@ -301,7 +305,7 @@ pub(super) fn status(movement: &MoveView) -> String {
     format!("{phase}, {}, move {}", movement.reason.name(), movement.id)
 }
 
-fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
+fn moves(rows: &[Row], columns: &[&[&PartitionView]]) -> Vec<Moving> {
     let row_of = |member: &str| rows.iter().position(|row| row.member == member);
     let mut moves = Vec::new();
     for (column, partitions) in columns.iter().enumerate() {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use folkmoot_admin::files;
 use folkmoot_admin::inspect::maps::{policy_name, summary};
+use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges};
 use folkmoot_client::{
     Group, MapChanges, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap,
     PluginInfo, ReadError, ReadRefusal, Session,
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use super::args::Map;
 use super::backlog::Backlog;
 use super::picture::Picture;
-use super::{svg, terminal};
+use super::{range_text, svg, terminal};
 use crate::args::Format;
 use crate::components::with_digest;
 use crate::failure::Failure;
@@ -79,22 +80,33 @@ pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> 
 
 /// Shows a map, and with `--watch` shows it again after each change.
 pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Result<(), Failure> {
-    let mut changes = PartitionMap::new(session, &arguments.group).watch().await?;
+    let map = PartitionMap::new(session, &arguments.group);
+    let mut changes = map.watch().await?;
     // Fail here if the group has no map, before requesting anything else.
     changes.view()?;
     let mut members = Group::new(session, &arguments.group).discover().await?;
     let mut seen = 0;
     let mut again = false;
     let (mut plugins, mut backlog) = (Vec::new(), Backlog::default());
+    let mut notes = RangeNotes::default();
+    let rows = if out.format == Format::Json {
+        usize::MAX
+    } else {
+        range_text::ROWS
+    };
     loop {
-        let view = changes.view()?;
         // While the cluster is unreachable, the last answers stay.
         if !again || changes.age().is_zero() {
             backlog = Backlog::read(session, &arguments.group).await?;
-            if view.config.policy.is_some() {
+            notes = RangeNotes::read(&map).await?;
+            if changes.read(|full| Some(full.map.as_ref()?.config.policy.is_some()))? {
                 plugins = session.plugins().await?;
             }
         }
+        let (view, ranges) = changes.read(|full| {
+            let view = MapView::with_partitions(full, full.partitions.iter())?;
+            Some((view, notes.ranges(full, 0..=u64::MAX, rows)))
+        })?;
         let choice = view.config.policy.as_ref();
         let plugin = choice.and_then(|choice| with_digest(&plugins, choice.digest));
         let known = members.view().members;
@@ -105,6 +117,7 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
             backlog: &backlog,
             age: changes.age(),
             view,
+            ranges,
         };
         drawing.show(arguments, again, out)?;
         if !arguments.watch || arguments.count.is_some_and(|count| seen >= count) {
@@ -129,6 +142,7 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
 
 struct Drawing<'a> {
     view: MapView,
+    ranges: Ranges,
     members: &'a [MemberInfo],
     policy: String,
     version: Option<String>,
@@ -145,6 +159,7 @@ impl Drawing<'_> {
             return out.print("", &self.document());
         }
         let mut lines = terminal::draw(&self.picture(terminal::COLUMNS));
+        lines.extend(range_text::below_map(&self.ranges));
         let is_cleared = arguments.watch && out.clear()?;
         if again && !is_cleared {
             lines.insert(0, String::new());
@@ -175,6 +190,7 @@ impl Drawing<'_> {
             policy_name: &self.policy,
             policy_version: self.version.as_deref(),
             backlog: self.backlog,
+            ranges: &self.ranges,
         };
         with_former_key(&map, "min_residence_ms", "residence_ms")
     }
@@ -191,6 +207,8 @@ struct ShownMap<'a> {
     policy_version: Option<&'a str>,
     #[serde(flatten)]
     backlog: &'a Backlog,
+    #[serde(flatten)]
+    ranges: &'a Ranges,
 }
 
 #[derive(Serialize)]

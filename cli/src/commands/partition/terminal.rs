@@ -58,13 +58,16 @@ fn list(lines: &mut Vec<String>, items: &[String]) {
 
 fn heading(picture: &Picture) -> String {
     let ends = picture.columns.first().zip(picture.columns.last());
-    let Some(((first, first_last), (_, last))) = ends else {
+    let Some(((first, _), (_, last))) = ends else {
         return "PARTITIONS".to_owned();
     };
-    let each = first_last.0 - first.0 + 1;
-    match each {
-        1 => format!("PARTITIONS {first} TO {last}"),
-        each => format!("PARTITIONS {first} TO {last}, ABOUT {each} PER COLUMN"),
+    let all = match picture.is_reordered {
+        true => "PARTITIONS BY HASH".to_owned(),
+        false => format!("PARTITIONS {first} TO {last}"),
+    };
+    match picture.per_column {
+        1 => all,
+        each => format!("{all}, ABOUT {each} PER COLUMN"),
     }
 }
 

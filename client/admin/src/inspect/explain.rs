@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use folkmoot_client::{
     Explanation, MapChanges, MapError, MapView, MemberInfo, MovePhase, MoveReason, PartitionId,
-    PartitionView, Session,
+    PartitionMap, PartitionView, Session,
 };
 use serde::Serialize;
 
 use super::groups;
 use super::maps::{key, named_members};
+use super::ranges::{merging_text, origin_text};
 use crate::Failure;
 
 /// The number of members that are examined, beside those that the partition names.
@@ -42,12 +43,23 @@ pub async fn explain(
     ids.extend(first);
     let members = groups::members(session, group, Vec::from_iter(ids)).await?;
     let size = groups::size(session, group).await?;
+    let mut why_here = why_here(&view, partition, &members);
+    let mut why_moving = why_moving(&view, partition);
+    let notes = PartitionMap::new(session, group);
+    if let Some(origin) = notes.origin(id).await? {
+        why_here.push(format!("It was {}.", origin_text(&origin)));
+    }
+    for merge in notes.merging().await? {
+        if merge.partition == id || merge.into == id {
+            why_moving.push(format!("The range of {}.", merging_text(&merge)));
+        }
+    }
     Ok(Explained {
         explanation: view.explain(id, &members).ok_or_else(missing)?,
         members_total: size.map_or(0, |size| size.members_total),
         keys: key(&partition.key),
-        why_here: why_here(&view, partition, &members),
-        why_moving: why_moving(&view, partition),
+        why_here,
+        why_moving,
     })
 }
 
@@ -58,7 +70,7 @@ fn because(reason: MoveReason) -> &'static str {
         MoveReason::Drain => "its owner was drained",
         MoveReason::Balance => "that was planned for balance, or to replace a replica",
         MoveReason::Request => "an operator requested it",
-        MoveReason::Split => "the partition was created by a split",
+        MoveReason::Split => "the partition was created by a split or a merge",
     }
 }
 
