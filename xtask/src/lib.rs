@@ -30,6 +30,7 @@ const GUESTS: &[(&str, &str, &str)] = &[
     ("folkmoot-rendezvous", LIB, "policies/rendezvous"),
     ("folkmoot-bounded-load", LIB, "policies/bounded-load"),
     ("folkmoot-load-aware", LIB, "policies/load-aware"),
+    ("folkmoot-auto-shard", LIB, "policies/auto-shard"),
     (
         "example-custom-rebalancer",
         LIB,

@@ -232,6 +232,7 @@ fn the_standard_policies_describe_themselves() {
         ("rendezvous", World::Rebalancer),
         ("bounded-load", World::Rebalancer),
         ("load-aware", World::Rebalancer),
+        ("auto-shard", World::Rebalancer),
         ("fixed-timeout", World::FailureDetector),
         ("phi-accrual", World::FailureDetector),
     ] {

@@ -59,6 +59,7 @@ fn dev_needs_no_options_and_keeps_its_data() {
         ("rendezvous", "rebalancer"),
         ("bounded-load", "rebalancer"),
         ("load-aware", "rebalancer"),
+        ("auto-shard", "rebalancer"),
         ("fixed-timeout", "failure-detector"),
         ("phi-accrual", "failure-detector"),
     ] {

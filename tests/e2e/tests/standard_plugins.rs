@@ -211,7 +211,7 @@ fn existing_plugins_mounts_and_nodes_do_not_change() {
         let row = find(&first, "name", name);
         assert_eq!((&row["plugin"], &row["mount"]), (&json!(plugin), &mount));
     }
-    assert_eq!(names(&cli).len(), 14);
+    assert_eq!(names(&cli).len(), 15);
     assert_eq!(state(), before);
 
     // An operator's removal lasts.
@@ -247,7 +247,7 @@ fn dev_can_start_with_all_standard_plugins() {
     let mut server = dev(&cli, &["--standard"]);
     // The program contains the components of the present sources.
     let plugins = cli.ask(&["plugin", "list"]);
-    assert_eq!(plugins.as_array().unwrap().len(), 14);
+    assert_eq!(plugins.as_array().unwrap().len(), 15);
     for plugin in plugins.as_array().unwrap() {
         let name = plugin["name"].as_str().unwrap();
         let file = match plugin["world"] == "recipe" {
