@@ -229,6 +229,37 @@ test('two clicks show why a partition is where it is, and why it moves', async (
   await shows(region(page, 'Last moves'), /Move began.*Request.*New owner.*Recovery/);
 });
 
+test('ranges show their widths, loads and origins, and one hash stays visible among many', async () => {
+  cluster.spawn('member', 'join', 'split', '--id', 'w1', '--', 'sleep', '600');
+  await cluster.shell('folkmoot partition create split --ranges 256 --readiness false');
+  await until('owners', async () =>
+    (await cluster.ask('partition', 'map', 'split')).ranges.every(({ owner }) => owner),
+  );
+  await cluster.run('partition', 'split', 'split', '0', '--at', '0080000000000000,0080000000000001');
+  await cluster.run('partition', 'merge', 'split', '1', '2');
+  // This member reports no loads.
+  await page.route('**/map/ranges*', async (route) => {
+    const json = await (await route.fetch()).json();
+    for (const span of json.ranges) span.load = span.partition === 257 ? 900 : 10;
+    json.hot_keys = [{ hash: '0080000000000000', partition: 257, load: 900, reason: MARKUP }];
+    await route.fulfill({ json });
+  });
+  await visit(page, '#/groups/split');
+  const ranges = region(page, 'Ranges');
+  for (const text of ['Split from 0 by an operator', 'Merged from 1 and 2', MARKUP]) await shows(ranges, text);
+  const bar = (id) => ranges.getByRole('link', { name: `Range ${id} (` });
+  const [single, merged] = await Promise.all([257, 259].map((id) => bar(id).locator('.load').boundingBox()));
+  assert.ok(single.width >= 3 && single.width < merged.width && single.height > 10 * merged.height);
+  assert.ok(single.x < merged.x);
+  await page.unrouteAll({ behavior: 'wait' });
+
+  await ranges.locator('.several').first().click();
+  await bar(4).waitFor();
+  await link(ranges, 'All hashes').click();
+  await bar(257).click();
+  await shows(region(page, 'Why it is here'), 'It was split from 0 by an operator');
+});
+
 test('one click shows which plugin is slow', async () => {
   await Promise.all(
     ['/locks', '/pay/locks'].map((mount) => cluster.run('call', mount, 'acquire', '{"name": "brief"}')),

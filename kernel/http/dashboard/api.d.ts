@@ -249,6 +249,24 @@ export interface Overview {
   cells: { first: number; last: number; count: number; moving: number; unowned: number }[];
 }
 
+export interface Span {
+  first: string;
+  last: string;
+  share: number;
+  count: number;
+  partition: number;
+  owner: string | null;
+  load: number | null;
+  origin: { from: number[]; reason: string | null } | null;
+}
+
+export interface Ranges {
+  range_limits: { min: number; max: number } | null;
+  ranges: Span[];
+  merging: { partition: number; into: number; reason: string | null }[];
+  hot_keys: { hash: string; partition: number; load: number; reason: string }[];
+}
+
 export interface Explanation {
   partition: Partition;
   members: { member: string; has: string | null; reasons_against: string[] }[];

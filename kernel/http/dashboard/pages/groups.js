@@ -30,6 +30,7 @@ import { strip } from '../pictures/strip.js';
 import { here, page } from '../route.js';
 import { folkmoot } from '../shell.js';
 import { partition } from './partition.js';
+import { ranges } from './ranges.js';
 
 /** @import { Group, GroupDetail, MapPage, MapSummary, Member } from '../api.js' */
 /** @import { Child } from '../dom.js' */
@@ -183,6 +184,7 @@ function one(detail, trail, query) {
           ['No owner', map.unowned],
         ]),
     ),
+    map && ranges(detail, query),
     map && picture(detail, map, query),
     member &&
       section(`Member ${member.id}`, link(here({ member: null, after: null }), 'All members'), memberFacts(member)),

@@ -193,6 +193,8 @@ fn a_map_shows_where_each_partition_is_and_why_it_moves() {
     assert_eq!(partitions, Value::from_iter(printed.map(with_texts)));
     let moving = http.get("/v1/groups/g/map?moving=true&member=w2").ok();
     assert_eq!(moving["partitions"], json!([partitions[3]]));
+    let all = &http.get("/v1/groups/g/map/ranges?spans=1").ok()["ranges"][0];
+    assert_eq!(all["last"], "ffffffffffffffff");
     let cells = &http.get("/v1/groups/g/map/overview?cells=2").ok()["cells"];
     assert_eq!(column(cells, "/owned"), json!([3, 2]));
     assert_eq!(column(cells, "/target"), json!([null, "w2"]));
@@ -269,7 +271,8 @@ fn a_team_sees_its_own_part() {
     team.get("/v1/mounts/shop").refused(403, "access-denied");
 
     let is_denied = |group: &str| {
-        let routes = "/map /map/overview /map/events /route?key=a /explain?partition=0 ";
+        let routes =
+            "/map /map/overview /map/ranges /map/events /route?key=a /explain?partition=0 ";
         for route in routes.split(' ') {
             let path = format!("/v1/groups/{group}{route}");
             team.get(&path).refused(403, "access-denied");

@@ -4,7 +4,8 @@ use axum::response::{IntoResponse as _, Response};
 use folkmoot_admin::inspect::explain::{self, Explained};
 use folkmoot_admin::inspect::maps::{self, Filter, FullMap, Page, Routed};
 use folkmoot_admin::inspect::overview::{self, Overview};
-use folkmoot_client::{PartitionId, PluginInfo};
+use folkmoot_admin::inspect::ranges::{KeyHash, RangeNotes, Ranges};
+use folkmoot_client::{PartitionId, PartitionMap, PluginInfo};
 use folkmoot_server::MoveStep;
 use serde::{Deserialize, Serialize};
 
@@ -79,6 +80,29 @@ pub(super) async fn overview(
         overview::overview(full, plugins, &query.filter(), query.cells.0 as usize)
     });
     overview.await
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Hashes {
+    spans: Count<2048, 2048>,
+    first: Option<KeyHash>,
+    last: Option<KeyHash>,
+}
+
+pub(super) async fn ranges(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(Hashes { spans, first, last }): Query<Hashes>,
+) -> Result<Json<Ranges>, ApiError> {
+    let (map, session) = (copies::map(&caller, &group).await?, caller.session().await?);
+    let notes = RangeNotes::read(&PartitionMap::new(&session, &group)).await?;
+    let within = first.map_or(0, |hash| hash.0)..=last.map_or(u64::MAX, |hash| hash.0);
+    let ranges = copies::scan(&caller, map, move |full| {
+        full.map.as_ref()?;
+        Some(notes.ranges(full, within, spans.0 as usize))
+    });
+    Ok(Json(ranges.await?))
 }
 
 #[derive(Deserialize)]

@@ -31,6 +31,7 @@ pub(super) fn routes() -> Router {
         .route("/v1/groups/{group}", get(groups::get))
         .route("/v1/groups/{group}/map", get(maps::page))
         .route("/v1/groups/{group}/map/overview", get(maps::overview))
+        .route("/v1/groups/{group}/map/ranges", get(maps::ranges))
         .route("/v1/groups/{group}/map/events", get(events::follow))
         .route("/v1/groups/{group}/route", get(maps::route))
         .route("/v1/groups/{group}/explain", get(maps::explain))
