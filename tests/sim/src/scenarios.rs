@@ -18,6 +18,7 @@ mod identities;
 mod import_conflicts;
 mod imports;
 mod joins;
+mod large_maps;
 mod leader;
 mod log;
 mod maps;
@@ -127,6 +128,8 @@ pub const ALL: &[Scenario] = scenarios! {
     "R39" => successions::keys_are_served_after_their_drop,
     "R39" => successions::a_decline_of_one_range_holds_for_the_whole,
     "R42" => maps::two_permits_are_counted_together,
+    "R68" => large_maps::a_large_map_takes_its_space_from_the_start,
+    "R68" => large_maps::a_large_map_is_whole_or_absent_after_each_failover,
     "R59" => maps::a_dropped_name_is_taken_while_its_owner_has_a_lease,
     "R60" => maps::a_member_stays_while_something_refers_to_it,
     "R60" => maps::a_fence_keeps_its_group,

@@ -2,6 +2,7 @@
 
 pub(super) mod costs;
 mod golden;
+mod large;
 mod loads;
 pub(super) mod moves;
 pub(super) mod names;

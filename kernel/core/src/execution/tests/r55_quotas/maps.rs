@@ -131,3 +131,27 @@ fn r19_a_large_map_reports_its_progress() {
         cluster.run();
     }
 }
+
+#[test]
+fn r68_a_quota_counts_hidden_partitions_and_waits_for_their_deletion() {
+    let quotas = json!({"pay": {"on": ["group:pay.*"], "bytes": 1_640_000}});
+    let mut teams = Teams::new(quotas, json!({}));
+    let [mut first, mut second] = ["pay/a", "pay/b"].map(|name| teams.open(name));
+    teams.cluster.send(&mut first, create_map("pay.g", 5000));
+    let reply = teams.call(&mut second, create_map("pay.h", 200));
+    assert_matches!(reply, Err(Refusal::QuotaExceeded { .. }));
+    assert!(replies(&teams.cluster.frames(&first))[0].1.is_ok());
+    teams.cluster.pass_ms(500);
+    teams
+        .cluster
+        .send(&mut first, map_write("pay.g", MapOperation::Remove));
+    second.next = teams.cluster.send(&mut second, create_map("pay.h", 200));
+    teams.cluster.run_with(|cluster| {
+        assert_eq!(cluster.state(server(3)).miscounts(), []);
+        false
+    });
+    assert_eq!(replies(&teams.cluster.frames(&second)), []);
+    teams
+        .call(&mut second, create_map("pay.h", 200))
+        .expect("there is room");
+}
