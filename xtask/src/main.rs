@@ -126,7 +126,10 @@ fn execute(arguments: &[String]) -> Result<()> {
             simulator
         }
         "compare" | "bench" => {
-            build_guests(|guest| is_recipe(guest) || guest == "for-tests/hostile")?;
+            build_guests(|guest| {
+                is_recipe(guest)
+                    || matches!(guest, "for-tests/hostile" | "policies/sticky-balanced")
+            })?;
             let mut compare = build_for_speed("folkmoot-compare");
             if !arguments
                 .iter()

@@ -11,6 +11,7 @@ mod answers;
 mod clients;
 #[cfg(feature = "etcd")]
 mod etcd;
+mod large_maps;
 mod load;
 mod maintenance;
 mod monitor;
@@ -178,7 +179,11 @@ impl Arguments {
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             // The other systems have no such figures.
             Access | Monitor | Backup | Replacement | Neighbours if self.updates_page() => 0,
-            Situation::Routers | Situation::Checkpoints if self.updates_page() => 0,
+            Situation::Routers | Situation::Maps | Situation::Checkpoints
+                if self.updates_page() =>
+            {
+                0
+            }
             Watch | Failover | Neighbours | Situation::Connections => self.repeats,
             // They take long, or fill the servers.
             _ => 1,

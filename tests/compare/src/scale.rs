@@ -125,14 +125,14 @@ pub(crate) async fn checkpoints(cluster: &dyn Servers) -> Result<Vec<Figure>> {
 }
 
 /// A client that writes on a thread of its own, so that it never waits for the other clients.
-struct Bystander {
+pub(crate) struct Bystander {
     running: mpsc::Sender<()>,
     thread: JoinHandle<Result<Measured>>,
 }
 
 impl Bystander {
     /// Returns once the client writes.
-    async fn start(endpoint: &str) -> Self {
+    pub(crate) async fn start(endpoint: &str) -> Self {
         let (endpoint, context) = (endpoint.to_owned(), context());
         let (running, ended) = mpsc::channel();
         let (connecting, connected) = oneshot::channel::<()>();
@@ -157,7 +157,7 @@ impl Bystander {
     }
 
     /// Returns the p99 and the longest time of the writes, in milliseconds.
-    fn end(self) -> Result<(f64, f64)> {
+    pub(crate) fn end(self) -> Result<(f64, f64)> {
         drop(self.running);
         let measured = self.thread.join().map_err(|_| anyhow!("a panic"))??;
         let latency = measured.latency().context("nothing was written")?;

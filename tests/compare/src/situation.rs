@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::clients::{AT_ONCE, Dial, close, connect, new_node, new_path, open_sessions};
 use crate::report::{Figure, Values};
 use crate::servers::{SERVERS, Servers, System};
-use crate::{Arguments, maintenance, neighbours, scale};
+use crate::{Arguments, large_maps, maintenance, neighbours, scale};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Situation {
@@ -25,6 +25,7 @@ pub(crate) enum Situation {
     Connections,
     Sessions,
     Routers,
+    Maps,
     Nodes,
     Checkpoints,
     Backup,
@@ -81,7 +82,10 @@ pub(crate) async fn observe<C: Dial>(
             scale::routers(restarted(cluster), arguments).await
         }
         (Situation::Checkpoints, System::Folkmoot) => scale::checkpoints(cluster).await,
-        (Situation::Routers | Situation::Checkpoints, _) => Ok(Vec::new()),
+        (Situation::Maps, System::Folkmoot) => {
+            large_maps::pauses(cluster, arguments.partitions).await
+        }
+        (Situation::Routers | Situation::Maps | Situation::Checkpoints, _) => Ok(Vec::new()),
         (Situation::Backup, System::Folkmoot) => maintenance::backup(disk, nodes),
         (Situation::Replacement, System::Folkmoot) => maintenance::replacement(disk, nodes),
         (Situation::Neighbours, System::Folkmoot) => neighbours::measure(disk, duration).await,
