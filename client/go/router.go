@@ -3,7 +3,7 @@ package folkmoot
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -75,8 +75,7 @@ type Route struct {
 // its last copy. A route can always be outdated, so the receiver must check [Owner.PartitionOf].
 type Router struct {
 	replica
-	routes []Route
-	index  keyIndex[Route]
+	table routeTable
 	// announced is the stream's last event.
 	announced mapEvent
 	// through is the zxid of the copy, also without a map.
@@ -160,7 +159,7 @@ func (r *Router) Age() time.Duration {
 	return max(r.feed.Age(), -r.session.client.now().until(*r.behind))
 }
 
-// refresh reads the map after each signal, until the context ends.
+// refresh reads the changes of the map after each signal, until the context ends.
 func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Error {
 	for isFirst := true; ; {
 		select {
@@ -178,7 +177,7 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		// Each page can come from another server. One that lags behind must neither hide the announced
 		// change, nor bring back former owners.
 		newest := r.floor
-		routes, zxid, err := g.readRoutes(ctx, func(result response) bool {
+		changes, err := g.readChanges(ctx, r.zxid, func(result response, floor Zxid) bool {
 			r.mu.RLock()
 			// The stream can have left the only server with that zxid, or the map can have been removed.
 			if r.announced.Zxid < announced.Zxid || r.announced.Layout == 0 {
@@ -190,7 +189,7 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 				return err.Code == ErrUnknownMap && (announced.Layout != 0 || announced.Zxid < r.floor)
 			}
 			newest = max(newest, page.Zxid)
-			return page.Zxid < max(announced.Zxid, r.floor)
+			return page.Zxid < max(announced.Zxid, r.floor, floor)
 		})
 		switch {
 		case ctx.Err() != nil:
@@ -201,14 +200,20 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 			isOutdated.raise()
 			continue
 		}
-		var index keyIndex[Route]
-		for _, route := range routes {
-			index.add(route.Keys, route)
+		// Lookups need not wait while a whole map is indexed.
+		var whole routeTable
+		if changes.isWhole {
+			whole.apply(changes)
 		}
-		index.sort()
 		r.mu.Lock()
+		if changes.isWhole {
+			r.table = whole
+		} else {
+			r.table.apply(changes)
+		}
+		zxid := changes.zxid
 		isChanged := !isFirst && zxid != r.zxid
-		r.routes, r.index, r.zxid = routes, index, zxid
+		r.zxid = zxid
 		r.through, r.floor = cmp.Or(zxid, announced.Zxid), max(newest, announced.Zxid)
 		r.compareLocked(current)
 		r.mu.Unlock()
@@ -221,77 +226,25 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 	}
 }
 
-// readRoutes returns the routes of one layout, and the zxid of the oldest page; 0 without a map.
-func (g *Group) readRoutes(ctx context.Context, isOutdated func(response) bool) (routes []Route, oldest Zxid, _ *Error) {
-	for after := ""; ; {
-		var page struct {
-			Zxid, Layout Zxid
-			Next         *PartitionID
-			Members      []RouteMember
-			Partitions   []struct {
-				Partition PartitionID
-				Key       struct {
-					Range *struct{ First, Last uint64 }
-					Name  string
-				}
-				Owner *struct {
-					Member string
-					Lives  bool
-				}
-				Replicas []struct {
-					Member       string
-					Ready, Lives bool
-				}
-			}
-		}
-		if err := g.session.fetch(ctx, g.route()+"/map?limit=1000"+after, isOutdated).decode(&page); err != nil {
-			if err.Code == ErrUnknownMap {
-				err = nil
-			}
-			return nil, 0, err
-		}
-		if len(routes) > 0 && routes[0].Layout != page.Layout {
-			routes, oldest, after = nil, 0, ""
-			continue
-		}
-		oldest = min(cmp.Or(oldest, page.Zxid), page.Zxid)
-		members := make(map[string]*RouteMember, len(page.Members))
-		for i, member := range page.Members {
-			members[member.ID] = &page.Members[i]
-		}
-		for _, p := range page.Partitions {
-			route := Route{Partition: p.Partition, Keys: Keys{Name: p.Key.Name}, Layout: page.Layout}
-			if hashes := p.Key.Range; hashes != nil {
-				route.Keys = Keys{IsRange: true, First: hashes.First, Last: hashes.Last}
-			}
-			if p.Owner != nil && p.Owner.Lives {
-				route.Owner = members[p.Owner.Member]
-			}
-			for _, replica := range p.Replicas {
-				if member := members[replica.Member]; replica.Ready && replica.Lives && member != nil && member != route.Owner {
-					route.Followers = append(route.Followers, *member)
-				}
-			}
-			routes = append(routes, route)
-		}
-		if page.Next == nil {
-			return routes, oldest, nil
-		}
-		after = fmt.Sprintf("&after=%d", *page.Next)
-	}
-}
-
 // Route returns the route of a key, or false if no partition contains it. In a map of ranges, a key
 // belongs to the range with its [KeyHash]; in a map of names, to the partition with that name.
 func (r *Router) Route(key string) (Route, bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.index.find(key)
+	id, ok := r.table.index.find(key)
+	if !ok {
+		return Route{}, false
+	}
+	return r.table.route(id), true
 }
 
 // Routes returns the routes of all partitions, ordered by id.
 func (r *Router) Routes() []Route {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return slices.Clone(r.routes)
+	var routes []Route
+	for _, id := range slices.Sorted(maps.Keys(r.table.routes)) {
+		routes = append(routes, r.table.route(id))
+	}
+	return routes
 }

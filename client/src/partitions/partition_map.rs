@@ -5,7 +5,7 @@ mod view;
 
 use std::time::Duration;
 
-use folkmoot_client_core::{FullMap, SharedCopy};
+use folkmoot_client_core::{FullMap, MapHistory, SharedCopy};
 use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group_call::{AddPartitions, DropPartitions, NewPartition, Partitions};
@@ -382,8 +382,21 @@ impl MapChanges {
     /// Reads the copy in place, for `folkmoot-admin`. `None` means that the group has no map.
     #[doc(hidden)]
     pub fn read<T>(&self, read: impl FnOnce(&FullMap) -> Option<T>) -> Result<T, MapError> {
+        self.read_with_history(|full, _| read(full))
+    }
+
+    /// Does the same as `read`, for the differences of the HTTP API.
+    #[doc(hidden)]
+    pub fn read_with_history<T>(
+        &self,
+        read: impl FnOnce(&FullMap, &MapHistory) -> Option<T>,
+    ) -> Result<T, MapError> {
         let copy = self.copy.read();
-        copy.full().and_then(read).ok_or_else(|| MapError::NoMap {
+        let result = copy
+            .full()
+            .zip(copy.history())
+            .and_then(|(full, history)| read(full, history));
+        result.ok_or_else(|| MapError::NoMap {
             group: self.group.clone(),
         })
     }

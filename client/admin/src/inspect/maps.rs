@@ -7,6 +7,8 @@ use folkmoot_client::{
     MapConfig, MapView, PartitionId, PartitionKey, PartitionView, PluginInfo, Route, Router, Zxid,
 };
 pub use folkmoot_client_core::FullMap;
+#[doc(hidden)]
+pub use folkmoot_client_core::MapHistory;
 use folkmoot_proto::partition::{MemberIndex, PartitionRecord};
 use serde::Serialize;
 
@@ -132,11 +134,16 @@ impl Filter {
 }
 
 fn has(record: &PartitionRecord, member: MemberIndex) -> bool {
+    involved(record).any(|other| other == member)
+}
+
+/// Returns the members that own a partition, have a replica, or get one.
+fn involved(record: &PartitionRecord) -> impl Iterator<Item = MemberIndex> {
     let assignment = &record.assignment;
-    let (mut replicas, mut movement) = (assignment.replicas.iter(), assignment.movement.iter());
-    assignment.owner.is_some_and(|owner| owner.member == member)
-        || replicas.any(|replica| replica.member == member)
-        || movement.any(|movement| movement.target.contains(&member))
+    let owner = assignment.owner.iter().map(|owner| owner.member);
+    let replicas = assignment.replicas.iter().map(|replica| replica.member);
+    let target = assignment.movement.iter().flat_map(|it| &it.target);
+    owner.chain(replicas).chain(target.copied())
 }
 
 /// Returns the ids of the members that have a partition, get it, or must get it.
@@ -165,8 +172,58 @@ pub fn page(
     after: Option<PartitionId>,
     limit: u32,
 ) -> Option<Page> {
+    page_from(full, plugins, filter.apply(full), after, limit)
+}
+
+/// A page of a map, or of its changes.
+#[doc(hidden)]
+#[derive(Serialize)]
+pub struct Changes {
+    #[serde(flatten)]
+    page: Page,
+    /// `None` if the pages list the whole map. Only the first page names any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    removed: Option<Vec<PartitionId>>,
+}
+
+/// Lists the partitions whose record or members have changed after `since`. Lists all if the copy's
+/// history does not include that zxid.
+#[doc(hidden)]
+pub fn changes(
+    (full, history): (&FullMap, &MapHistory),
+    plugins: &[PluginInfo],
+    filter: &Filter,
+    since: Option<Zxid>,
+    after: Option<PartitionId>,
+    limit: u32,
+) -> Option<Changes> {
+    let since = since.filter(|since| history.removals.covers(*since) && *since <= full.through);
+    let members = history
+        .members
+        .iter()
+        .filter(|(_, zxid)| Some(**zxid) > since);
+    let members: BTreeSet<_> = members.map(|(member, _)| *member).collect();
+    let changed = filter.apply(full).filter(|(_, record)| {
+        Some(record.changed) > since
+            || (!members.is_empty() && involved(record).any(|it| members.contains(&it)))
+    });
+    let removed = since.map(|since| match after {
+        None => history.removals.after(since),
+        Some(_) => Vec::new(),
+    });
+    let page = page_from(full, plugins, changed, after, limit)?;
+    Some(Changes { page, removed })
+}
+
+fn page_from<'a>(
+    full: &FullMap,
+    plugins: &[PluginInfo],
+    partitions: impl Iterator<Item = (&'a PartitionId, &'a PartitionRecord)>,
+    after: Option<PartitionId>,
+    limit: u32,
+) -> Option<Page> {
     let (mut chosen, mut total) = (Vec::new(), 0);
-    for (id, record) in filter.apply(full) {
+    for (id, record) in partitions {
         total += 1;
         if Some(*id) > after && chosen.len() <= limit as usize {
             chosen.push((id, record));

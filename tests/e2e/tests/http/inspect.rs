@@ -140,6 +140,34 @@ fn a_lock_shows_its_holder_its_waiters_and_the_end_of_their_sessions() {
 }
 
 #[test]
+fn a_page_of_partitions_can_be_a_difference() {
+    let cluster = cluster(1);
+    let (cli, http) = (cluster.cli(), Http::of(&cluster, 1));
+    let _member = idle_member(&cli, "g --id w1");
+    run(&cli, &["partition create g --ranges 5 --readiness false"]);
+    wait_for(&http, "/v1/groups/g", |it| it["map"]["unowned"] == 0);
+    let before = http.get("/v1/groups/g/map").ok();
+    let path = format!("/v1/groups/g/map?since={}", before["zxid"]);
+    run(&cli, &["partition split g 3"]);
+    wait_for(&http, &path, |it| it["removed"] == json!([3]));
+    let changes = http.get(&path).ok();
+    assert_eq!(column(&changes["partitions"], "/partition"), json!([5, 6]));
+    let whole = http.get("/v1/groups/g/map?since=1").ok();
+    assert_eq!((whole.get("removed"), &whole["total"]), (None, &json!(6)));
+
+    // The records stay during the offline delay, but their owner is gone.
+    let group = http.get("/v1/groups/g").ok();
+    run(
+        &cli,
+        &[&format!(
+            "session expire --now {}",
+            group["members"][0]["session"]
+        )],
+    );
+    wait_for(&http, &path, |it| it["total"] == 6);
+}
+
+#[test]
 fn a_map_shows_where_each_partition_is_and_why_it_moves() {
     let cluster = cluster(1);
     let (cli, http) = (cluster.cli(), Http::of(&cluster, 1));

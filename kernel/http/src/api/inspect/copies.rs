@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use folkmoot_admin::inspect::groups::check_group_name;
-use folkmoot_admin::inspect::maps::FullMap;
+use folkmoot_admin::inspect::maps::{FullMap, MapHistory};
 use folkmoot_client::{Group, MapChanges, MapError, PartitionMap, Router, Session};
 use folkmoot_proto::limits::STREAM_MAPS_MAX;
 use folkmoot_proto::partition::MapDetail;
@@ -54,11 +54,19 @@ pub(super) async fn scan<T: Send + 'static>(
     map: MapChanges,
     read: impl FnOnce(&FullMap) -> Option<T> + Send + 'static,
 ) -> Result<T, MapError> {
+    scan_with_history(caller, map, |full, _| read(full)).await
+}
+
+pub(super) async fn scan_with_history<T: Send + 'static>(
+    caller: &Caller,
+    map: MapChanges,
+    read: impl FnOnce(&FullMap, &MapHistory) -> Option<T> + Send + 'static,
+) -> Result<T, MapError> {
     let in_team = SCANNERS.turn(caller.team().as_ref()).await;
     let turn = (in_team, SCANS.acquire().await);
     let scan = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        map.read(read)
+        map.read_with_history(read)
     });
     match scan.await.map_err(|error| error.try_into_panic()) {
         Ok(result) => result,

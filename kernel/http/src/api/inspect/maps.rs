@@ -2,10 +2,10 @@
 
 use axum::response::{IntoResponse as _, Response};
 use folkmoot_admin::inspect::explain::{self, Explained};
-use folkmoot_admin::inspect::maps::{self, Filter, FullMap, Page, Routed};
+use folkmoot_admin::inspect::maps::{self, Changes, Filter, FullMap, MapHistory, Routed};
 use folkmoot_admin::inspect::overview::{self, Overview};
 use folkmoot_admin::inspect::ranges::{KeyHash, RangeNotes, Ranges};
-use folkmoot_client::{PartitionId, PartitionMap, PluginInfo};
+use folkmoot_client::{PartitionId, PartitionMap, PluginInfo, Zxid};
 use folkmoot_server::MoveStep;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,7 @@ use crate::api::input::{Json, Path, Query};
 pub(super) struct Partitions {
     limit: Limit,
     after: Option<PartitionId>,
+    since: Option<u64>,
     cells: Count<2048, 2048>,
     member: Option<String>,
     moving: bool,
@@ -51,12 +52,15 @@ pub(super) struct Aged<T> {
 async fn aged<T: Send + 'static>(
     caller: &Caller,
     group: &str,
-    read: impl FnOnce(&FullMap, &[PluginInfo]) -> Option<T> + Send + 'static,
+    read: impl FnOnce(&FullMap, &MapHistory, &[PluginInfo]) -> Option<T> + Send + 'static,
 ) -> Result<Json<Aged<T>>, ApiError> {
     let map = copies::map(caller, group).await?;
     let plugins = caller.session().await?.plugins().await?;
     let age_ms = u64::try_from(map.age().as_millis()).unwrap_or(u64::MAX);
-    let document = copies::scan(caller, map, move |full| read(full, &plugins)).await?;
+    let document = copies::scan_with_history(caller, map, move |full, history| {
+        read(full, history, &plugins)
+    })
+    .await?;
     Ok(Json(Aged { age_ms, document }))
 }
 
@@ -64,9 +68,17 @@ pub(super) async fn page(
     caller: Caller,
     Path(group): Path<String>,
     Query(query): Query<Partitions>,
-) -> Result<Json<Aged<Page>>, ApiError> {
-    let page = aged(&caller, &group, move |full, plugins| {
-        maps::page(full, plugins, &query.filter(), query.after, query.limit.0)
+) -> Result<Json<Aged<Changes>>, ApiError> {
+    let page = aged(&caller, &group, move |full, history, plugins| {
+        let (filter, since) = (query.filter(), query.since.map(Zxid));
+        maps::changes(
+            (full, history),
+            plugins,
+            &filter,
+            since,
+            query.after,
+            query.limit.0,
+        )
     });
     page.await
 }
@@ -76,7 +88,7 @@ pub(super) async fn overview(
     Path(group): Path<String>,
     Query(query): Query<Partitions>,
 ) -> Result<Json<Aged<Overview>>, ApiError> {
-    let overview = aged(&caller, &group, move |full, plugins| {
+    let overview = aged(&caller, &group, move |full, _, plugins| {
         overview::overview(full, plugins, &query.filter(), query.cells.0 as usize)
     });
     overview.await
