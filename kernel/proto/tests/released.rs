@@ -558,3 +558,26 @@ fn the_largest_node_of_an_import_is_decoded() {
     let frame = ClientFrame::Request(request(copy.into()));
     assert!(carried(&frame, Version::V3) == frame);
 }
+
+#[test]
+fn a_released_server_is_asked_for_whole_partition_maps() {
+    let (group, detail, since) = (|| "g".to_owned(), MapDetail::Full, Some(Zxid(4)));
+    let follow = ClientFrame::FollowMap {
+        group: group(),
+        detail,
+        since,
+    };
+    let watch = ClientFrame::WatchMap {
+        group: group(),
+        detail,
+        since,
+    };
+    for version in Version::ALL {
+        let expected = if version < Version::V4 {
+            &watch
+        } else {
+            &follow
+        };
+        assert_eq!(carried(&follow, version), *expected);
+    }
+}

@@ -21,6 +21,7 @@ mod joins;
 mod large_maps;
 mod leader;
 mod log;
+mod map_copies;
 mod maps;
 mod outages;
 mod plugins;
@@ -122,6 +123,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R29" => watches::progress_does_not_overtake_history,
     "R30" => watches::a_watch_resumes_where_history_begins,
     "R35" => maps::a_partition_lease_waits_for_map_updates,
+    "R67" => map_copies::a_copy_shows_only_committed_layouts,
     "R36" => maps::a_release_of_an_older_move_is_ignored,
     "R39" => successions::only_hashes_that_leave_a_member_are_freed,
     "R39" => successions::a_release_waits_for_each_former_range,

@@ -612,3 +612,29 @@ fn the_heartbeats_of_a_watch_do_not_use_its_stream_and_the_close_does() {
     bench.reply(1, Outcome::SessionClosed);
     assert_eq!(bench.responses(), [Ok(Response::Done)]);
 }
+
+#[test]
+fn r67_partitions_are_listed_only_after_the_last_part_of_a_difference() {
+    let mut copy = crate::maps::MapCopy::default();
+    copy.follow([member().id].into());
+    let mut apply = |base, through, partition, removed: &[PartitionId]| {
+        let ServerFrame::Map(mut update) = map(base, through, false) else {
+            panic!("a map");
+        };
+        let mut body = FullBody::from_compact(&update.body).unwrap();
+        body.partitions[0].0 = PartitionId(partition);
+        update.body = body.to_compact();
+        if !removed.is_empty() {
+            removed.to_vec().encode(&mut update.body);
+        }
+        copy.apply(&update).unwrap();
+        let Holding::Listed { partitions, .. } = copy.holding(INCARNATION) else {
+            panic!("a list");
+        };
+        let ids = Vec::from_iter(partitions.iter().map(|it| it.id.0));
+        copy.has_reached(&member().id, Zxid(20)).then_some(ids)
+    };
+    assert_eq!(apply(None, 20, 0, &[]), Some(vec![0]));
+    assert_eq!(apply(Some(20), 20, 1, &[PartitionId(0)]), None);
+    assert_eq!(apply(Some(20), 21, 2, &[]), Some(vec![1, 2]));
+}

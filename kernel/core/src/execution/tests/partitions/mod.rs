@@ -1,6 +1,7 @@
 //! Tests of partition maps, with workers that do what the leader asks, or do not.
 
 pub(super) mod costs;
+mod differences;
 mod golden;
 mod large;
 mod loads;
