@@ -61,6 +61,8 @@ type Partition struct {
 	Keys Keys
 
 	owner *Owner
+	// The session's mutex protects this.
+	window costWindow
 }
 
 // Owner tracks the partitions of a member.
@@ -85,6 +87,8 @@ type Owner struct {
 	index    keyIndex[*slot]
 	loads    map[*Partition]uint64
 	ownLoad  *uint64
+	// sampler is nil until the first RecordKey.
+	sampler *sampler
 	// unservedSent is the time of the last declines `unserved`.
 	unservedSent time.Time
 }
@@ -428,7 +432,7 @@ func (o *Owner) report() {
 			return
 		}
 		o.declineNow.raise()
-		var ready, released, loads []object
+		var ready, released, loads, ranges []object
 		var own object
 		s.mu.Lock()
 		for id, slot := range o.slots {
@@ -440,13 +444,11 @@ func (o *Owner) report() {
 				released = append(released, object{"partition": id, "move": d.Move, "token": d.Token})
 			}
 		}
-		if (len(o.loads) > 0 || o.ownLoad != nil) && time.Since(loadsSent) >= loadsEvery {
+		if (len(o.loads) > 0 || o.ownLoad != nil || o.sampler != nil) && time.Since(loadsSent) >= loadsEvery {
 			if o.ownLoad != nil {
 				own = object{"incarnation": o.member.incarnation, "load": *o.ownLoad}
 			}
-			for partition, load := range o.loads {
-				loads = append(loads, object{"partition": partition.ID, "token": partition.Token(), "load": load})
-			}
+			loads, ranges = o.measureLocked(time.Now())
 			loadsSent = time.Now()
 		}
 		s.mu.Unlock()
@@ -461,6 +463,10 @@ func (o *Owner) report() {
 		// Loads are hints, so a failure is ignored.
 		for some := range slices.Chunk(loads, partitionsPerRequest) {
 			s.attempt(o.ctx, newRequest("POST", route+"/loads", object{"loads": some}), writePatience)
+		}
+		if len(ranges) > 0 {
+			// A server of an earlier release has no such route, and refuses only this request.
+			s.attempt(o.ctx, newRequest("POST", route+"/samples", object{"ranges": ranges}), writePatience)
 		}
 		if own != nil {
 			s.attempt(o.ctx, newRequest("POST", route+"/loads", object{"loads": []object{}, "member": own}), writePatience)

@@ -68,6 +68,7 @@ def calls(session: str) -> list[Call]:
         Call("reportPartitions", numbered(**member), {"released": [{**owned, "move": LARGE}]}),
         Call("declinePartitions", numbered(**member), {"declines": [{**owned, "kind": "failed"}]}),
         Call("reportLoads", held | member, {"loads": [{**owned, "load": 1}]}),
+        Call("reportSamples", held | member, {"ranges": [{**owned, "samples": []}]}),
         Call("getStatus"),
         Call("listSessions"),
         Call("getSession", own),

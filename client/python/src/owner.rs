@@ -259,6 +259,10 @@ impl Owner {
             .map(drop)
     }
 
+    fn record_key(&self, key: &[u8], cost: u64) -> Result<()> {
+        self.0.read(|owner| owner.record_key(key, cost)).map(drop)
+    }
+
     fn report_member_load(&self, load: u64) -> Result<()> {
         self.0
             .read(|owner| owner.report_member_load(load))

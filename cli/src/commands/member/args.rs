@@ -19,7 +19,8 @@ With --partitions:
     dropped         Free the replica's data.
     split           Use the replica for the partitions in the last word.
   At any time, COMMAND can write `failed PARTITION`, `give-back PARTITION`, `unready PARTITION`,
-  `load PARTITION LOAD` or `member-load LOAD`. A release can take about half of --session-timeout. If it
+  `key COST KEY`, `load PARTITION LOAD` or `member-load LOAD`.
+  A release can take about half of --session-timeout. If it
   takes longer, or the lease is not renewed, the job ends before another member owns the partition.";
 
 #[derive(Debug, Subcommand)]

@@ -4,8 +4,10 @@ use std::fmt::{self, Display};
 
 use folkmoot_client::{Grant, PartitionId, PartitionKey};
 
-/// The length of a reply, in bytes, without its line break. The longest valid one has 40.
+/// The length of a reply, in bytes, without its line break. Apart from `key`, the longest valid one has 40.
 pub(super) const REPLY_BYTES_MAX: usize = 256;
+/// The length of a line `key`. A longer one is ignored, because the worker's clients choose the keys.
+pub(super) const KEY_LINE_BYTES_MAX: usize = 4096;
 
 /// A line for the command.
 #[derive(Clone, Copy)]
@@ -74,20 +76,22 @@ impl Display for Event<'_> {
 
 /// A line of the command. The number is that of the request, the token, or the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reply {
+pub(super) enum Reply<'a> {
     Ready(PartitionId, u64),
     Released(PartitionId, u64),
     Unserved(PartitionId, u64),
     Load(PartitionId, u64),
     MemberLoad(u64),
+    /// A key and its cost.
+    Key(&'a str, u64),
     Failed(PartitionId),
     GiveBack(PartitionId),
     Unready(PartitionId),
 }
 
-impl Reply {
+impl<'a> Reply<'a> {
     /// Parses a line. The error names the expected form.
-    pub(super) fn parse(line: &str) -> Result<Self, &'static str> {
+    pub(super) fn parse(line: &'a str) -> Result<Self, &'static str> {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         let (reply, expected): (fn(PartitionId, u64) -> Self, _) = match words.first() {
             Some(&"ready") => (
@@ -115,12 +119,17 @@ impl Reply {
                     .map(Self::MemberLoad)
                     .ok_or("write `member-load LOAD`, with a whole number");
             }
+            Some(&"key") => {
+                return cost_and_key(line)
+                    .map(|(cost, key)| Self::Key(key, cost))
+                    .ok_or("write `key COST KEY`, with a whole number between single spaces");
+            }
             Some(&"failed") => return about_replica(&words).map(Self::Failed),
             Some(&"give-back") => return about_replica(&words).map(Self::GiveBack),
             Some(&"unready") => return about_replica(&words).map(Self::Unready),
             _ => {
                 return Err(
-                    "begin each line with `ready`, `released`, `unserved`, `failed`, `give-back`, `unready`, `load` or `member-load`",
+                    "begin each line with `ready`, `released`, `unserved`, `failed`, `give-back`, `unready`, `key`, `load` or `member-load`",
                 );
             }
         };
@@ -132,6 +141,13 @@ impl Reply {
             _ => Err(expected),
         }
     }
+}
+
+/// Parses a line `key`. The key is the rest of the line, so it can contain spaces.
+fn cost_and_key(line: &str) -> Option<(u64, &str)> {
+    let line = line.trim_start().trim_end_matches(['\r', '\n']);
+    let (cost, key) = line.strip_prefix("key ")?.split_once(' ')?;
+    Some((cost.parse().ok()?, key))
 }
 
 /// Returns the partition of a line about a replica. It applies to the present replica, so a token is
@@ -196,7 +212,10 @@ mod tests {
             Reply::parse("unserved 3 57"),
             Ok(Reply::Unserved(three, 57))
         );
+        assert_eq!(Reply::parse("key 2 a  b \r"), Ok(Reply::Key("a  b ", 2)));
         for (line, advice) in [
+            ("key colour 1", "`key COST KEY`"),
+            ("key 1", "`key COST KEY`"),
             ("done 3 1", "begin each line"),
             ("ready 3", "`ready PARTITION TOKEN`"),
             ("released orders 57", "`released PARTITION TOKEN`"),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 
-use super::lines::{Event, REPLY_BYTES_MAX};
+use super::lines::{Event, KEY_LINE_BYTES_MAX, REPLY_BYTES_MAX};
 
 /// The ends of this process. No method blocks on a command that does not read.
 pub(super) struct Pipes {
@@ -61,14 +61,7 @@ impl Pipes {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.received.extend(buffer.iter().take(count));
-        let unfinished = self.received.iter().rev().take_while(|it| **it != b'\n');
-        let complete = match unfinished.count() {
-            bytes @ ..=REPLY_BYTES_MAX => self.received.len() - bytes,
-            _ => self.received.len(),
-        };
-        let lines: Vec<u8> = self.received.drain(..complete).collect();
-        let lines = String::from_utf8_lossy(&lines);
-        Ok(lines.lines().map(str::to_owned).collect())
+        Ok(take_lines(&mut self.received))
     }
 
     /// Returns for how long the command has read nothing although lines wait for it.
@@ -80,5 +73,38 @@ impl Pipes {
             return Duration::ZERO;
         }
         self.progress.1.elapsed()
+    }
+}
+
+/// Removes the complete lines, and an unfinished reply that is too long.
+fn take_lines(received: &mut Vec<u8>) -> Vec<String> {
+    let unfinished = received
+        .rsplit(|it| *it == b'\n')
+        .next()
+        .unwrap_or_default();
+    let complete = match unfinished.len() <= REPLY_BYTES_MAX || unfinished.starts_with(b"key ") {
+        true => received.len() - unfinished.len(),
+        false => received.len(),
+    };
+    let lines: Vec<u8> = received.drain(..complete).collect();
+    // This part is enough to show that a line is too long.
+    received.truncate(2 * KEY_LINE_BYTES_MAX);
+    String::from_utf8_lossy(&lines)
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_recorded_key_stays_one_line_in_bounded_memory() {
+        let mut received = format!("load 1 2\nkey 1 {}", "k".repeat(100_000)).into_bytes();
+        assert_eq!(take_lines(&mut received), ["load 1 2"]);
+        received.extend(b"k\nload 1 3\n");
+        let lengths = Vec::from_iter(take_lines(&mut received).iter().map(String::len));
+        assert_eq!(lengths, [2 * KEY_LINE_BYTES_MAX + 1, 8]);
     }
 }

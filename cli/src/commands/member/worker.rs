@@ -12,7 +12,7 @@ use folkmoot_client::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::lines::{Event, Fate, Preparation, REPLY_BYTES_MAX, Reply};
+use super::lines::{Event, Fate, KEY_LINE_BYTES_MAX, Preparation, REPLY_BYTES_MAX, Reply};
 use super::pipes::Pipes;
 use crate::failure::{Code, Failure};
 use crate::supervise::{Limit, note_in_background, now};
@@ -281,7 +281,7 @@ impl<'a> Worker<'a> {
 
     /// Handles a line of the command. The error says what to do.
     fn receive(&mut self, line: &str) -> Result<(), String> {
-        if line.len() > REPLY_BYTES_MAX {
+        if line.len() > REPLY_BYTES_MAX && !line.starts_with("key ") {
             return Err(format!("end each line within {REPLY_BYTES_MAX} bytes"));
         }
         match Reply::parse(line)? {
@@ -314,6 +314,8 @@ impl<'a> Worker<'a> {
                 }
             }
             Reply::Load(partition, load) => self.owner.report_load(partition, load),
+            Reply::Key(..) if line.len() > KEY_LINE_BYTES_MAX => {}
+            Reply::Key(key, cost) => self.owner.record_key(key, cost),
             Reply::MemberLoad(load) => self.owner.report_member_load(load),
             Reply::Failed(partition) => self.decline(partition, PartitionOwner::fail),
             Reply::GiveBack(partition) => self.decline(partition, PartitionOwner::give_back),

@@ -1,7 +1,7 @@
 //! The requests of HTTP clients, and the responses to them.
 
 use folkmoot_proto::client::{AttachRefused, Guard, NotAdmitted, Operation, Watch};
-use folkmoot_proto::partition::{PartitionId, PartitionKey, PartitionLoad};
+use folkmoot_proto::partition::{PartitionId, PartitionKey, PartitionLoad, RangeSamples};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::{ClientProcess, Revocations};
 use folkmoot_proto::{InvalidValue, RequestId, SessionId, SessionSecret, Zxid};
@@ -57,6 +57,11 @@ pub enum Ask {
     Loads {
         group: String,
         loads: Vec<PartitionLoad>,
+    },
+    /// The same for samples of keys.
+    Samples {
+        group: String,
+        ranges: Vec<RangeSamples>,
     },
     /// Begins a watch, and waits until the stream ends. The driver takes the frames of the watch from
     /// the stream, at the pace of their reader. From now on, heartbeats only extend the lease,

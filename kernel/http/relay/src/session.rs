@@ -9,7 +9,9 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
-use folkmoot_proto::partition::{MapDetail, PartitionLoad};
+use folkmoot_proto::partition::{
+    MapDetail, PartitionLoad, RangeSamples, SAMPLED_RANGES_MAX, SAMPLES_MAX,
+};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::SessionQuery;
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, SessionSecret, Tick, Zxid};
@@ -43,6 +45,7 @@ pub(crate) enum Task {
         until: Tick,
     },
     Loads(String, Vec<PartitionLoad>),
+    Samples(String, Vec<RangeSamples>),
     Watch {
         unsent: Option<Watch>,
     },
@@ -69,6 +72,16 @@ impl Task {
             Ask::Loads { group, loads } => {
                 check_name("group", &group)?;
                 Self::Loads(group, loads)
+            }
+            Ask::Samples { ranges, .. } if !RangeSamples::are_valid(&ranges) => {
+                return Err(Failure::Invalid(format!(
+                    "the samples are invalid: send at most {SAMPLED_RANGES_MAX} ranges, each with at \
+                     most {SAMPLES_MAX} different hashes in ascending order"
+                )));
+            }
+            Ask::Samples { group, ranges } => {
+                check_name("group", &group)?;
+                Self::Samples(group, ranges)
             }
             Ask::Watch(watch) => Self::Watch {
                 unsent: Some(watch),
@@ -484,6 +497,11 @@ impl Attached {
             Task::Loads(group, loads) => {
                 let (group, loads) = (std::mem::take(group), std::mem::take(loads));
                 self.send(outbox, ClientFrame::Loads { group, loads });
+                return Some(Ok(Response::Done));
+            }
+            Task::Samples(group, ranges) => {
+                let (group, ranges) = (std::mem::take(group), std::mem::take(ranges));
+                self.send(outbox, ClientFrame::Samples { group, ranges });
                 return Some(Ok(Response::Done));
             }
             Task::Watch { unsent } => {

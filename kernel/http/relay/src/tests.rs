@@ -10,7 +10,8 @@ use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, SESSION_MEMBERSHIPS_MAX};
 use folkmoot_proto::partition::{
     Assignment, FullBody, MapDetail, MapUpdate, MemberIndex, Move, MovePhase, MoveReason, Owner,
-    PartitionId, PartitionKey, PartitionLoad, PartitionRecord, PartitionSpec, RoutedMember,
+    PartitionId, PartitionKey, PartitionLoad, PartitionRecord, PartitionSpec, RangeSamples,
+    RoutedMember, SAMPLED_RANGES_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::SessionInfo;
@@ -455,6 +456,17 @@ fn the_lists_in_a_request_are_limited() {
             Ask::Loads {
                 group: member().group,
                 loads: repeat(&load, MAP_NAMED_MAX + excess),
+            },
+            Ask::Samples {
+                group: member().group,
+                ranges: repeat(
+                    &RangeSamples {
+                        partition,
+                        token,
+                        samples: Vec::new(),
+                    },
+                    SAMPLED_RANGES_MAX + excess,
+                ),
             },
         ];
         for ask in asks {

@@ -245,6 +245,9 @@ func run(ctx context.Context, c command) (fields, error) {
 		o := stored[*owning](c.Of)
 		map[string]func(folkmoot.PartitionID){"failed": o.Fail, "give-back": o.GiveBack, "unready": o.Unready}[c.Kind](*c.Partition)
 		return fields{}, nil
+	case "record":
+		stored[*owning](c.Of).RecordKey(c.Key, uint64(c.Count))
+		return fields{}, nil
 	case "owns":
 		if partition := stored[*owning](c.Of).Partition(*c.Partition); partition != nil {
 			return fields{"token": partition.Token()}, nil

@@ -161,6 +161,8 @@ class Commands:
                 return await self.of_groups(c)
             case "age":
                 return {"age_ms": int(self.objects[c["of"]].age() * 1000)}
+            case "record":
+                self.objects[c["of"]].record_key(c["key"], c["count"])
             case "decline":
                 method = {"failed": "fail", "give-back": "give_back", "unready": "unready"}
                 getattr(self.objects[c["of"]], method[c["kind"]])(c["partition"])

@@ -349,6 +349,9 @@ impl Adapter {
                     _ => owner.unready(partition),
                 }
             }
+            Command::Record { of, key, count } => {
+                self.object::<Owner>(of).owner.record_key(key, count);
+            }
             Command::Owns { of, partition } => {
                 let token = self.object::<Owner>(of).owner.token(PartitionId(partition));
                 return Ok(json!({"token": token}));

@@ -52,6 +52,7 @@ pub(super) enum Command {
     Own { of: u64, slow: Option<bool>, only: Option<u32>, busy: Option<bool>, failures: Option<u32> },
     Proceed { of: u64 },
     Decline { of: u64, partition: u32, kind: String },
+    Record { of: u64, key: String, count: u64 },
     Owns { of: u64, partition: u32 },
     Router { group: String },
     Route { of: u64, key: String },

@@ -6,6 +6,7 @@ mod grants;
 mod groups;
 mod holders;
 mod leases;
+mod loads;
 mod nodes;
 mod outages;
 mod ranges;
@@ -70,6 +71,7 @@ pub const CASES: &[Case] = cases![
     Three failovers::compacted_watch Alone,
     Three outages::copies_at_silent_servers Balanced,
     One stopping::stop_with_endless_work BothPythons,
+    One loads::recorded_keys,
     One leases::grant_while_cut_off,
     One leases::late_acknowledgement,
     One leases::pause_beyond_the_lease,

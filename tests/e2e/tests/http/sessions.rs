@@ -306,6 +306,9 @@ fn two_members_hand_over_their_partitions() {
     a.guarded_write(before[&0]).ok();
     let loads = json!({"loads": [{"partition": 0, "token": before[&0], "load": 5}]});
     repeat(&a.session.http(), "POST", &a.path("/loads"), &loads).ok();
+    let sample = json!({"hash": "0000000000000007", "weight": 1, "before": 0});
+    let samples = json!({"ranges": [{"partition": 0, "token": before[&0], "samples": [sample]}]});
+    repeat(&a.session.http(), "POST", &a.path("/samples"), &samples).ok();
 
     let mut b = Worker::join(&two, "b");
     b.write("POST", "/health", json!({"healthy": true}));

@@ -155,6 +155,14 @@ class PartitionOwner(Scoped):
         """Reports a partition's load, in a unit that the group chooses, for `load-aware`."""
         self._native.report_load(partition, load)
 
+    def record_key(self, key: bytes | str, cost: int = 1) -> None:
+        """Records work for a key, so that a policy can find where to split a hot range.
+
+        From the first call on, each owned partition without `report_load` reports its cost per
+        second as its load. The call does no I/O, and only hashes of keys leave the process.
+        """
+        self._native.record_key(to_bytes(key), cost)
+
     def report_member_load(self, load: int) -> None:
         """Reports the load of this member as a whole, for policies that need `members.load`."""
         self._native.report_member_load(load)

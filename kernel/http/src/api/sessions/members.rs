@@ -8,7 +8,9 @@ use axum::routing::{post, put};
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions};
-use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionLoad, PartitionReport};
+use folkmoot_proto::partition::{
+    KeySample, MapOperation, PartitionId, PartitionLoad, PartitionReport, RangeSamples,
+};
 use folkmoot_relay::Ask;
 use serde::Deserialize;
 
@@ -31,6 +33,7 @@ pub(super) fn routes() -> Router {
         .route(&path("/report"), post(report))
         .route(&path("/decline"), post(decline))
         .route(&path("/loads"), post(loads))
+        .route(&path("/samples"), post(samples))
 }
 
 #[derive(Deserialize)]
@@ -255,5 +258,57 @@ async fn loads(
         .map(|it| PartitionLoad::for_member(it.incarnation.0, it.load));
     let loads = loads.chain(own).collect();
     held.ask(Ask::Loads { group, loads }).await?;
+    Ok(Json(Empty {}))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Samples {
+    ranges: Vec<SampledRange>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SampledRange {
+    partition: PartitionId,
+    token: Id,
+    samples: Vec<Sample>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Sample {
+    #[serde(deserialize_with = "hash")]
+    hash: u64,
+    weight: u32,
+    before: u32,
+}
+
+fn hash<'de, D: serde::Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    let text = String::deserialize(input)?;
+    let is_valid = text.len() == 16 && !text.starts_with('+');
+    let hash = u64::from_str_radix(&text, 16).ok().filter(|_| is_valid);
+    hash.ok_or_else(|| serde::de::Error::custom("a hash must have 16 hexadecimal digits"))
+}
+
+/// Ignores the member's id, like [`loads`].
+async fn samples(
+    held: Held,
+    Path(Member { group, .. }): Path<Member>,
+    _: Query<NoParameters>,
+    Json(body): Json<Samples>,
+) -> Result<Json<Empty>, ApiError> {
+    let sample = |it: &Sample| KeySample {
+        hash: it.hash,
+        weight: it.weight,
+        before: it.before,
+    };
+    let ranges = body.ranges.iter().map(|it| RangeSamples {
+        partition: it.partition,
+        token: it.token.0,
+        samples: it.samples.iter().map(sample).collect(),
+    });
+    let ranges = ranges.collect();
+    held.ask(Ask::Samples { group, ranges }).await?;
     Ok(Json(Empty {}))
 }
