@@ -27,7 +27,7 @@ use super::standing::{Class, Members};
 use crate::policy::Table;
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::put_note;
+use crate::transaction::maps::{put_note, read_note};
 use crate::turn::Turn;
 
 /// The size from which a transaction takes no further proposal. One more fits into the smallest one.
@@ -37,7 +37,8 @@ const TXN_BYTES: usize = 512 * 1024;
 pub(super) struct Proposals {
     pub(super) splits: Vec<Split>,
     pub(super) merges: Vec<Merging>,
-    hot: Vec<HotKey>,
+    /// Without the table, the former report stays.
+    hot: Option<Vec<HotKey>>,
 }
 
 #[derive(Debug)]
@@ -257,8 +258,11 @@ impl Proposals {
             turn.transact(|draft| self.merge(draft, (map, group)));
         }
         let path = hot_keys_path(group);
-        if !self.hot.is_empty() || turn.view().node(&path).is_some() {
-            turn.transact(|draft| put_note(draft, &path, &self.hot));
+        if let Some(hot) = self
+            .hot
+            .filter(|hot| is_news(&read_note(turn.view(), &path), hot))
+        {
+            turn.transact(|draft| put_note(draft, &path, &hot));
         }
     }
 
@@ -320,6 +324,7 @@ impl Proposals {
         let hot = self
             .hot
             .iter()
+            .flatten()
             .map(|it| json!({ "hash": hex(it.hash), "load": it.load, "says": it.reason }));
         let lists = [
             ("splits", Vec::from_iter(splits)),
@@ -352,6 +357,16 @@ impl Split {
     fn hex_points(&self) -> Vec<String> {
         self.points.iter().copied().map(hex).collect()
     }
+}
+
+/// Returns whether a report has other keys, or a load that differs by more than a quarter.
+fn is_news(known: &[HotKey], report: &[HotKey]) -> bool {
+    let is_known = |new: &HotKey| {
+        known
+            .iter()
+            .any(|it| it.hash == new.hash && it.load.abs_diff(new.load) <= it.load / 4)
+    };
+    known.len() != report.len() || !report.iter().all(is_known)
 }
 
 fn hex(hash: u64) -> String {

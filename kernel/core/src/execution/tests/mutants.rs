@@ -1,6 +1,6 @@
 //! Switches off each rule in turn, and checks that its test fails.
 
-use super::partitions::{moves, names, plans, retention, updates};
+use super::partitions::{merges, moves, names, plans, proposals, retention, updates};
 use super::{
     bounds, r01_r09_log as log, r10_r13_waits as waits, r14_r16_sessions as sessions,
     r16_expiry_under_load as load, r28_streams, r43_detectors::verdicts, r53_outages as outages,
@@ -131,6 +131,26 @@ const TESTS: &[(Mutation, fn())] = &[
     (
         Mutation::SplitKeepsToken,
         moves::r39_the_parts_of_a_split_have_new_tokens,
+    ),
+    (
+        Mutation::MergeKeepsToken,
+        merges::r66_a_merge_waits_for_its_move_and_survives_a_failover,
+    ),
+    (
+        Mutation::MergeAcrossOwners,
+        merges::r66_a_merge_waits_for_its_move_and_survives_a_failover,
+    ),
+    (
+        Mutation::MergeHalfReady,
+        merges::r66_a_follower_of_one_half_prepares_the_other,
+    ),
+    (
+        Mutation::RangesBeyondLimits,
+        proposals::r66_the_limits_count_waiting_merges,
+    ),
+    (
+        Mutation::RangesWithoutOptIn,
+        proposals::r66_only_a_map_with_limits_follows_proposals,
     ),
     (
         Mutation::PromoteUnready,

@@ -49,11 +49,11 @@ pub(super) fn read(answer: &[Table], rows: &Rows) -> Result<Proposals, String> {
             reason: Some(reason(row)),
         });
     }
-    for row in first_rows("hot", HOT_KEYS_MAX) {
-        let key = row.hot_key(reason(row));
-        all.hot
-            .push(key.ok_or("each row of hot needs a hash, and a load that is not negative")?);
-    }
+    let hot: Option<Vec<_>> = first_rows("hot", HOT_KEYS_MAX)
+        .map(|row| row.hot_key(reason(row)))
+        .collect();
+    let hot = hot.ok_or("each row of hot needs a hash, and a load that is not negative")?;
+    all.hot = find("hot").map(|_| hot);
     if let Some(assign) = find("assign").filter(|_| !named.is_empty()) {
         let assigned = u32s(assign, "partition")?.unwrap_or_default();
         if let Some(id) = assigned

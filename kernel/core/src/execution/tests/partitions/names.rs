@@ -44,7 +44,7 @@ impl Shards {
         code(self.call(drop(GROUP, names)))
     }
 
-    fn ids(&self) -> Vec<u32> {
+    pub(super) fn ids(&self) -> Vec<u32> {
         let (map, record) = self.map();
         let ids = Vec::from_iter(self.view().partitions(map).iter().map(|id| id.0));
         assert_eq!(record.partitions as usize, ids.len());
