@@ -42,6 +42,7 @@ use self::leader::Leader;
 use self::recounts::Recounts;
 use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
+pub use crate::partitions::ranges::RangeChanges;
 use crate::plugin::PluginRuntime;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::kernel_nodes::SUSPENDED;
@@ -79,6 +80,7 @@ pub struct Execution {
     first_term: Option<Term>,
     /// See [`Execution::take_expiries`].
     expiries: u64,
+    range_changes: RangeChanges,
 }
 
 impl Execution {
@@ -91,6 +93,7 @@ impl Execution {
             is_outdated: false,
             first_term: None,
             expiries: 0,
+            range_changes: RangeChanges::default(),
             frontend: Frontend::new(&state, now.tick, config.watch_bytes_max),
             cx: Context::new(config, state, now),
             deferred: Deferred::default(),
@@ -175,6 +178,12 @@ impl Execution {
     /// ended a session counts it, so the entries that a server applies again after a restart do not count.
     pub fn take_expiries(&mut self) -> u64 {
         core::mem::take(&mut self.expiries)
+    }
+
+    /// Returns the splits and merges that this server has executed as the leader.
+    #[must_use]
+    pub fn range_changes(&self) -> RangeChanges {
+        self.range_changes
     }
 
     /// Handles a message from another server. The messages of a peer's stream must arrive in order.
@@ -503,6 +512,7 @@ impl Execution {
             if entry.term == leader.term() {
                 let expired = txns.iter().map(|txn| expired_clients(&txn.notices));
                 self.expiries += expired.sum::<u64>();
+                self.range_changes.count(cx.state(), &txns);
             }
         }
         self.frontend.applied(cx, txns);

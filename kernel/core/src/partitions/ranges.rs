@@ -15,7 +15,7 @@ use folkmoot_proto::reply::Refusal;
 use super::operations::{bad, busy, check_partitions, known_map, known_partition};
 use super::{declines, range_notes};
 use crate::mutation::{self, Mutation};
-use crate::state::{Key, Value, View};
+use crate::state::{AppliedTxn, Key, Notice, Value, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::maps::{put_json, put_map};
 use crate::transaction::tree::{check_count, check_limit};
@@ -226,6 +226,28 @@ pub(super) fn succeed(
     range_notes::put_origin(draft, &record.group, &new, origin)?;
     declines::pass_on(draft, &record.group, &origin.from, &new)?;
     Ok(new)
+}
+
+/// Numbers of splits and merges.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RangeChanges {
+    pub splits: u64,
+    pub merges: u64,
+}
+
+impl RangeChanges {
+    pub(crate) fn count(&mut self, view: &impl View, txns: &[AppliedTxn]) {
+        for notice in txns.iter().flat_map(|txn| &txn.notices) {
+            if let Notice::PartitionsRemoved { map, partitions } = notice
+                && has_ranges(view, *map)
+            {
+                match partitions.len() {
+                    1 => self.splits += 1,
+                    _ => self.merges += 1,
+                }
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ impl Conditions {
         }
         if let Some(census) = self.owners.step(execution.state(), now) {
             if let Some(metrics) = &services.metrics {
-                metrics.set_ownerless(&census);
+                metrics.set_census(&census);
             }
             (self.census, self.counted_at) = (census, now);
         }

@@ -59,6 +59,7 @@ impl Observer {
             ConsensusEvent::Deposed { .. } => {
                 self.proposed.clear();
                 self.metrics.figures().ownerless.clear();
+                self.metrics.figures().hot_keys.clear();
             }
             ConsensusEvent::ProposeRefused { .. } => self.proposed.clear(),
             _ => {}
@@ -90,6 +91,7 @@ impl Observer {
         figures.current_at = self.staleness.current_at(state.position().index);
         figures.counters = Some(state.counters());
         figures.expiries += expiries;
+        figures.range_changes = execution.range_changes();
         while let Some(&(zxid, proposed)) = self.proposed.front()
             && zxid <= state.zxid()
         {

@@ -51,6 +51,8 @@ pub(crate) struct Figures {
     pub(super) quotas: Quotas,
     /// By group. The empty name stands for the groups without a series of their own.
     pub(super) ownerless: Vec<(String, u64)>,
+    pub(super) hot_keys: Vec<(String, u64)>,
+    pub(super) range_changes: folkmoot_core::execution::RangeChanges,
 
     // The other threads.
     pub(crate) log_syncs: Histogram,

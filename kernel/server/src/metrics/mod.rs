@@ -59,9 +59,10 @@ struct Shared {
 }
 
 impl Metrics {
-    pub(crate) fn set_ownerless(&self, census: &[Census]) {
+    pub(crate) fn set_census(&self, census: &[Census]) {
         let names_max = if self.0.shows_names { NAMES_MAX } else { 0 };
-        self.figures().ownerless = owners::by_group(census, names_max);
+        self.figures().ownerless = owners::by_group(census, names_max, |of| of.ownerless);
+        self.figures().hot_keys = owners::by_group(census, names_max, |of| of.hot_keys);
     }
 
     /// The media type of [`Metrics::text`].

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use folkmoot_core::state::{Key, Value, View};
-use folkmoot_proto::partition::{Assignment, MemberIndex, PartitionId};
+use folkmoot_proto::partition::{Assignment, HotKey, MemberIndex, PartitionId, hot_keys_path};
 use folkmoot_proto::{MapId, Tick};
 
 /// The partitions of one slice.
@@ -20,6 +20,7 @@ pub(crate) struct Census {
     pub(crate) group: String,
     pub(crate) ownerless: u64,
     pub(crate) short_of_replicas: u64,
+    pub(super) hot_keys: u64,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +60,14 @@ impl Owners {
         self.due = now.plus_millis(PAUSE_MS + 4 * now.millis_since(count.began));
         let existing = |(map, census)| {
             let group = state.map(map)?.group.clone();
-            Some(Census { group, ..census })
+            let note = state.node(&hot_keys_path(&group));
+            let keys = note.and_then(|node| serde_json::from_slice::<Vec<HotKey>>(node.data).ok());
+            let hot_keys = keys.map_or(0, |keys| keys.len() as u64);
+            Some(Census {
+                group,
+                hot_keys,
+                ..census
+            })
         };
         Some(count.maps.into_iter().filter_map(existing).collect())
     }
@@ -104,10 +112,14 @@ impl Count {
     }
 }
 
-/// Returns the partitions without an owner for at most `names_max` groups, and the sum of the others with
+/// Returns a figure for at most `names_max` groups, and the sum of the others with
 /// an empty name.
-pub(super) fn by_group(census: &[Census], names_max: usize) -> Vec<(String, u64)> {
-    let mut groups = Vec::from_iter(census.iter().map(|of| (&of.group, of.ownerless)));
+pub(super) fn by_group(
+    census: &[Census],
+    names_max: usize,
+    figure: fn(&Census) -> u64,
+) -> Vec<(String, u64)> {
+    let mut groups = Vec::from_iter(census.iter().map(|of| (&of.group, figure(of))));
     // The groups that need attention get their names first.
     groups.sort_by_key(|(_, count)| *count == 0);
     let others = groups.iter().skip(names_max).map(|(_, count)| count).sum();

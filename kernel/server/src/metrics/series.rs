@@ -111,6 +111,10 @@ fn state(sample: &Sample) -> Vec<Family> {
         gauge("folkmoot_partitions", "The partitions of all maps.").if_known(counters.map(|of| of.partitions)),
         gauge("folkmoot_ownerless_partitions", "Leader only: the partitions without a live owner, as of some seconds ago.")
             .by(&["group"], ownerless),
+        gauge("folkmoot_hot_keys", "Leader only: the keys that a policy finds too hot for any member.")
+            .by(&["group"], figures.hot_keys.iter().filter(|_| leads(sample)).cloned()),
+        counter("folkmoot_range_splits_total", "The splits of ranges, while this server led.").is(figures.range_changes.splits),
+        counter("folkmoot_range_merges_total", "The merges of ranges, while this server led.").is(figures.range_changes.merges),
         gauge("folkmoot_quota_used", "The nodes, bytes or mounts that the targets of a quota take.")
             .with(&["quota", "measure"], figures.quotas.space.used()),
         gauge("folkmoot_quota_limit", "Their limit, if the quota has one.")

@@ -211,6 +211,8 @@ fn a_split_and_a_merge_keep_weight_and_residence() {
         (before.spec, before.assignment.since)
     );
     assert_eq!((shards.origin(1), shards.origin(2)), (None, None));
+    let counted = shards.cluster.server(server(1)).execution.range_changes();
+    assert_eq!((counted.splits, counted.merges), (1, 1));
 }
 
 #[test]
