@@ -1,9 +1,10 @@
-//! Compares policies offline: [rebalancers](rebalancing) on traces of churn, and
-//! [failure detectors](detection) on traces of heartbeats. Both run on the kernel's own execution,
+//! Compares policies offline: [rebalancers](rebalancing) on traces of churn and [of load](sharding), and
+//! [failure detectors](detection) on traces of heartbeats. All run on the kernel's own execution,
 //! in the test kernel.
 
 pub mod detection;
 pub mod rebalancing;
+pub mod sharding;
 pub mod svg;
 
 use folkmoot_proto::client::Operation;

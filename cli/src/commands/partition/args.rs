@@ -338,6 +338,9 @@ pub(crate) struct Simulate {
     /// Trace of joins, failures and other changes: its name, or `all`.
     #[arg(long, value_name = "TRACE", default_value = "all")]
     pub(crate) churn: String,
+    /// Trace of a skewed load, under which policies can split and merge: its name, or `all`.
+    #[arg(long, value_name = "TRACE", conflicts_with = "churn")]
+    pub(crate) load: Option<String>,
     /// Policy: a standard one, the model of one from another system, the file of your own component,
     /// or `all`. Can be repeated. A file alone is compared with all others. [default: all]
     #[arg(long, value_name = "POLICY")]

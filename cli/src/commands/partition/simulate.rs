@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use folkmoot_core::policy::PolicyWorld;
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 use folkmoot_trials::rebalancing::{
-    HEADINGS, Measures, Options, POLICIES, Policy, TRACES, Trace, component, draw, run,
+    HEADINGS, Measures, Options, POLICIES, Planner, TRACES, Trace, component, draw, run,
 };
+use folkmoot_trials::sharding;
 use serde::Serialize;
 
 use super::args::Simulate;
@@ -27,15 +28,12 @@ pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure>
         partitions: arguments.partitions.min(MAP_PARTITIONS_MAX),
         seed: arguments.seed,
     };
-    let traces = chosen(&arguments.churn, &TRACES, "trace")?;
-    let (policies, files) = named(&arguments.policy)?;
-    if files.is_empty() && arguments.config.is_some() {
-        return Err(Failure::configuration(
-            "--config needs the file of a component: name it with --policy",
-        ));
+    if let Some(trace) = &arguments.load {
+        return simulate_load(trace, arguments, &options, out);
     }
-    let configuration = arguments.config.as_deref().unwrap_or_default();
-    let mut components = load(&files, configuration)?;
+    let traces = chosen(&arguments.churn, &TRACES, "trace")?;
+    let (policies, files) = named(&arguments.policy, &POLICIES)?;
+    let mut components = load(&files, arguments)?;
     let mut all = Vec::new();
     for churn in traces {
         let trace = Trace::new(churn, &options);
@@ -54,10 +52,8 @@ pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure>
             results.push((measures, time));
         }
         if let Some(directory) = &arguments.svg {
-            let file = directory.join(format!("{}.svg", trace.name));
             let measures: Vec<Measures> = results.iter().map(|run| run.0.clone()).collect();
-            folkmoot_admin::files::create_directory(directory)?;
-            fs::write(&file, draw(&measures)).map_err(|error| Failure::file(&file, &error))?;
+            write_picture(directory, trace.name, &draw(&measures))?;
         }
         all.extend(results);
     }
@@ -76,6 +72,51 @@ pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure>
         refusals.insert(0, String::new());
     }
     out.text(refusals)
+}
+
+fn simulate_load(
+    trace: &str,
+    arguments: &Simulate,
+    options: &Options,
+    out: Output,
+) -> Result<(), Failure> {
+    let traces = chosen(trace, &sharding::TRACES, "trace")?;
+    let (policies, files) = named(&arguments.policy, &sharding::POLICIES)?;
+    let mut components = load(&files, arguments)?;
+    let mut all = Vec::new();
+    for trace in traces {
+        let (trace, mut results) = (sharding::Trace::new(trace, options), Vec::new());
+        let mut run = |name: &str, policy: &mut Planner<'_>| {
+            note(format!("simulating {name} on {}", trace.name));
+            results.push(sharding::run(&trace, name, policy));
+        };
+        for (name, policy) in &policies {
+            run(name, &mut policy());
+        }
+        for (name, own) in &mut components {
+            run(name, &mut component(|tables| own.ask(Some(tables))));
+        }
+        if let Some(directory) = &arguments.svg {
+            write_picture(directory, trace.name, &sharding::draw(&results))?;
+        }
+        all.extend(results);
+    }
+    let rows = Vec::from_iter(all.iter().map(sharding::Measures::cells));
+    out.table(&sharding::HEADINGS, &rows, &all)?;
+    let refusals = all.iter().filter_map(|run| {
+        let reason = run.first_refusal.as_ref()?;
+        Some(format!(
+            "{} on {}: the kernel would refuse a plan: {reason}",
+            run.policy, run.trace
+        ))
+    });
+    out.text(Vec::from_iter(refusals))
+}
+
+fn write_picture(directory: &Path, trace: &str, svg: &str) -> Result<(), Failure> {
+    let file = directory.join(format!("{trace}.svg"));
+    folkmoot_admin::files::create_directory(directory)?;
+    fs::write(&file, svg).map_err(|error| Failure::file(&file, &error))
 }
 
 fn timed<T>(time: &mut Duration, call: impl FnOnce() -> T) -> T {
@@ -121,14 +162,17 @@ fn refusal(run: &Measures) -> Option<String> {
     ))
 }
 
-type Known = (&'static str, Policy);
+type Known<P> = (&'static str, P);
 
 /// Returns the known policies and the files that are named. Files alone are compared with all known
 /// policies.
-fn named(given: &[String]) -> Result<(Vec<Known>, Vec<PathBuf>), Failure> {
+fn named<P: Copy>(
+    given: &[String],
+    all: &[Known<P>],
+) -> Result<(Vec<Known<P>>, Vec<PathBuf>), Failure> {
     let (mut policies, mut files) = (Vec::new(), Vec::new());
     for name in given {
-        match chosen(name, &POLICIES, "policy") {
+        match chosen(name, all, "policy") {
             Ok(known) => policies.extend(known),
             Err(_) if Path::new(name).is_file() => files.push(PathBuf::from(name)),
             Err(mut unknown) => {
@@ -138,7 +182,7 @@ fn named(given: &[String]) -> Result<(Vec<Known>, Vec<PathBuf>), Failure> {
         }
     }
     if policies.is_empty() {
-        policies = POLICIES.to_vec();
+        policies = all.to_vec();
     }
     Ok((policies, files))
 }
@@ -147,7 +191,13 @@ fn named(given: &[String]) -> Result<(Vec<Known>, Vec<PathBuf>), Failure> {
 type Own = (String, policy::Policy);
 
 /// Compiles the components, and checks that they accept the configuration.
-fn load(files: &[PathBuf], configuration: &str) -> Result<Vec<Own>, Failure> {
+fn load(files: &[PathBuf], arguments: &Simulate) -> Result<Vec<Own>, Failure> {
+    if files.is_empty() && arguments.config.is_some() {
+        return Err(Failure::configuration(
+            "--config needs the file of a component: name it with --policy",
+        ));
+    }
+    let configuration = arguments.config.as_deref().unwrap_or_default();
     let load = |file: &PathBuf| {
         let own = policy::Policy::load(PolicyWorld::Rebalancer, file, configuration)?;
         let name = file.file_name().unwrap_or_default();

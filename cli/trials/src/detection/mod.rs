@@ -14,7 +14,7 @@ pub mod trace;
 pub mod worlds;
 
 mod client;
-mod dice;
+pub(crate) mod dice;
 mod leader;
 
 use folkmoot_sdk::detector::{Assessment, FailureDetector, Verdict};

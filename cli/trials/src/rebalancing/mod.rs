@@ -15,7 +15,7 @@ mod component;
 mod controller;
 mod flow;
 mod models;
-mod plot;
+pub(crate) mod plot;
 mod report;
 mod trace;
 

@@ -3,11 +3,11 @@
 use super::report::Measures;
 use crate::svg::{COLOURS, Panel, Svg};
 
-const MOVES: Panel = Panel {
+pub(crate) const LEFT: Panel = Panel {
     corner: (70.0, 50.0),
     size: (450.0, 310.0),
 };
-const LOADS: Panel = Panel {
+pub(crate) const RIGHT: Panel = Panel {
     corner: (600.0, 50.0),
     size: (230.0, 310.0),
 };
@@ -19,21 +19,26 @@ type Points = Vec<(f64, f64)>;
 pub fn draw(rows: &[Measures]) -> String {
     let mut svg = Svg::new((1000.0, 420.0));
     let trace = rows.first().map_or("", |row| row.trace);
-    lines(&mut svg, MOVES, 0.0, rows.iter().map(moves).collect());
-    MOVES.frame(&mut svg, trace, "minutes", "moves so far");
+    lines(&mut svg, LEFT, 0.0, rows.iter().map(moves).collect());
+    LEFT.frame(&mut svg, trace, "minutes", "moves so far");
     let loads = |row: &Measures| (1..).map(f64::from).zip(row.loads.clone()).collect();
-    lines(&mut svg, LOADS, 1.0, rows.iter().map(loads).collect());
-    LOADS.frame(
+    lines(&mut svg, RIGHT, 1.0, rows.iter().map(loads).collect());
+    RIGHT.frame(
         &mut svg,
         "load at the end",
         "members, the most loaded first",
         "1 = share",
     );
-    for (index, row) in rows.iter().enumerate() {
-        let y = 70.0 + 20.0 * index as f64;
-        svg.key((850.0, y), &row.policy, colour(index), 4.0);
-    }
+    keys(&mut svg, rows.iter().map(|row| row.policy.as_str()));
     svg.finish()
+}
+
+/// Draws the colour of each policy.
+pub(crate) fn keys<'a>(svg: &mut Svg, policies: impl Iterator<Item = &'a str>) {
+    for (index, policy) in policies.enumerate() {
+        let y = 70.0 + 20.0 * index as f64;
+        svg.key((850.0, y), policy, colour(index), 4.0);
+    }
 }
 
 fn moves(row: &Measures) -> Points {
@@ -43,7 +48,7 @@ fn moves(row: &Measures) -> Points {
 
 /// Draws a grid that begins at `first` and fits all lines, and the lines. The first ones are on top
 /// and thinner, so that the lines below remain visible.
-fn lines(svg: &mut Svg, panel: Panel, first: f64, lines: Vec<Points>) {
+pub(crate) fn lines(svg: &mut Svg, panel: Panel, first: f64, lines: Vec<Points>) {
     let points = || lines.iter().flatten();
     let width = points().map(|(x, _)| x - first).fold(1.0, f64::max);
     let height = points().map(|(_, y)| *y).fold(1.0, f64::max);

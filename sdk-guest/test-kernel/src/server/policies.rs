@@ -7,6 +7,7 @@ use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailur
 use folkmoot_proto::Digest;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::partition::PolicyConfig;
+use folkmoot_sdk::policy::PolicyDescription;
 use folkmoot_sdk::table::Table;
 
 use super::{Client, PluginHost, SERVER, Server};
@@ -31,6 +32,22 @@ impl Server {
     #[track_caller]
     pub fn install_policy(&mut self, client: &mut Client, world: PolicyWorld) -> PolicyConfig {
         let description = format!(r#"{{"world":"{}","name":"caller"}}"#, world.name());
+        self.install_description(client, &description)
+    }
+
+    /// Does the same for a rebalancer that needs optional columns, such as loads.
+    #[track_caller]
+    pub fn install_rebalancer(
+        &mut self,
+        client: &mut Client,
+        description: &PolicyDescription,
+    ) -> PolicyConfig {
+        let world = format!(r#"{{"world":"{}","#, PolicyWorld::Rebalancer.name());
+        self.install_description(client, &description.to_json().replacen('{', &world, 1))
+    }
+
+    #[track_caller]
+    fn install_description(&mut self, client: &mut Client, description: &str) -> PolicyConfig {
         let installed = self.install(client, description.as_bytes());
         assert!(installed.is_ok(), "the policy is refused: {installed:?}");
         PolicyConfig {
