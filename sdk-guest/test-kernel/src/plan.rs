@@ -63,7 +63,7 @@ pub fn violations(input: &Input, plan: &Plan) -> Vec<String> {
 ///
 /// The first broken invariant, for which the kernel would refuse the whole plan.
 pub fn check_invariants(input: &Input, plan: &Plan) -> Result<(), String> {
-    let mut placement = Placed::new(input);
+    let mut placement = Placed { input, replicas: 0 };
     let members = input.members().iter();
     let mut invariants = Invariants::new(members.map(|(_, member)| facts(member)));
     let mut seen = BTreeSet::new();
@@ -94,6 +94,10 @@ pub fn check_invariants(input: &Input, plan: &Plan) -> Result<(), String> {
             invariants.gets_partitions(*member);
         }
     }
+    for partition in input.partitions() {
+        let holders = Vec::from_iter(partition.replicas.iter().map(|it| index(it.member)));
+        invariants.holds(PartitionId(partition.row.0), &spec_of(&partition), &holders);
+    }
     let checked = invariants.check_capacities(&mut placement);
     checked.map_err(|broken| broken.to_string())
 }
@@ -102,20 +106,6 @@ pub fn check_invariants(input: &Input, plan: &Plan) -> Result<(), String> {
 struct Placed<'a> {
     input: &'a Input,
     replicas: usize,
-    specs: Vec<PartitionSpec>,
-}
-
-impl<'a> Placed<'a> {
-    fn new(input: &'a Input) -> Self {
-        Self {
-            input,
-            replicas: 0,
-            specs: input
-                .partitions()
-                .map(|partition| spec_of(&partition))
-                .collect(),
-        }
-    }
 }
 
 impl Placement for Placed<'_> {
@@ -125,21 +115,6 @@ impl Placement for Placed<'_> {
 
     fn member(&mut self, member: MemberIndex) -> MemberFacts<'_> {
         facts(&self.input.members()[MemberRow(member.0)])
-    }
-
-    fn spec(&self, partition: PartitionId) -> Option<&PartitionSpec> {
-        self.specs.get(partition.0 as usize)
-    }
-
-    fn held_by(&self, member: MemberIndex) -> Vec<PartitionId> {
-        let holds = |partition: &Partition<'_>| {
-            partition
-                .replicas
-                .iter()
-                .any(|it| index(it.member) == member)
-        };
-        let held = self.input.partitions().filter(holds);
-        held.map(|partition| PartitionId(partition.row.0)).collect()
     }
 }
 

@@ -28,3 +28,13 @@ pub(super) fn timeout_ms(config: &MapConfig, phase: MovePhase) -> u64 {
         MovePhase::Revoking => config.revoke_timeout_ms,
     }
 }
+
+/// Returns the members that have a partition, or are a move's target for it, each once.
+pub(super) fn holders(assignment: &Assignment) -> Vec<MemberIndex> {
+    let replicas = assignment.replicas.iter().map(|it| it.member);
+    let mut members = Vec::from_iter(replicas.chain(assignment.owner.map(|it| it.member)));
+    members.extend(assignment.movement.iter().flat_map(|it| &it.target));
+    members.sort_unstable();
+    members.dedup();
+    members
+}

@@ -160,7 +160,7 @@ impl PlanQuestion {
     fn kernel_plan(&mut self) -> Result<Accepted, String> {
         let record = self.record().clone();
         let (map, roster) = ((self.map, &record), &mut self.roster);
-        let plan = fallback::plan(&self.state, map, roster, self.now, false);
+        let plan = fallback::plan(&self.state, map, roster, self.now);
         Ok(Accepted::new(plan, &[]))
     }
 

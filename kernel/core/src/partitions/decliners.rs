@@ -34,7 +34,7 @@ pub(super) fn for_plan(
         let facts = facts.get(member);
         facts.is_some_and(|it| it.conduct.avoided_until().is_some())
     };
-    let mut counts = Counts::new(view, map, facts);
+    let mut counts = Counts::room_only(view, map, facts);
     for (partition, mut members) in entries {
         let Some(stored) = view.partition(map, partition) else {
             continue;

@@ -2,57 +2,128 @@
 //! that lack an owner or a replica, and those of draining members, to the members with the fewest.
 //! A pinned partition moves to its pin. Nothing else moves (rule R37).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use folkmoot_proto::partition::{
-    Assignment, MapRecord, MemberIndex, PartitionId, PartitionRecord, PartitionSpec,
+    MapRecord, MemberIndex, PartitionId, PartitionRecord, PartitionSpec,
 };
-use folkmoot_proto::{LogTime, MapId};
+use folkmoot_proto::{LogTime, MapId, Zxid};
 
-use super::assignment::replica_on;
+use super::VISITS_PER_TURN;
+use super::assignment::{holders, replica_on};
 use super::plan::{Plan, Planned, Target};
 use super::roster::{MemberCache, MemberView};
 use super::standing::{Members, Standing};
+use super::walks::Walk;
 use crate::state::View;
 
-/// Returns the kernel's own plan. With `unowned_only`, it covers only partitions without an owner;
-/// draining members and missing replicas wait.
+/// Returns the kernel's whole plan at once, in the order of partitions.
 pub(super) fn plan(
     view: &impl View,
     (map, record): (MapId, &MapRecord),
     roster: &mut MemberCache,
     now: LogTime,
-    unowned_only: bool,
 ) -> Plan {
-    let facts = roster.all(view, record).clone();
-    let mut counts = Counts::new(view, map, &facts);
-    let mut members = Members {
-        view,
-        record,
-        roster,
-    };
-    let mut plan = Plan::new();
-    let partitions = view.partitions(map).into_iter();
-    let partitions = partitions.filter_map(|id| Some((id, view.partition(map, id)?)));
-    let can_move =
-        |it: &Assignment| it.movement.is_none() || members.roster.stalled(it, now).is_some();
-    let settled = Vec::from_iter(partitions.filter(|(_, it)| can_move(&it.assignment)));
-    // Partitions without an owner come first, because the room may not suffice for all.
-    for owned in [false, true]
-        .into_iter()
-        .take(if unowned_only { 1 } else { 2 })
-    {
-        for (done, &(partition, stored)) in settled.iter().enumerate() {
-            crate::state::progress::report(done);
-            if members.owner(&stored.assignment).is_some() == owned {
-                let standing = members.standing((partition, &stored.assignment), now);
-                let target = target(&mut members, (stored, &standing), &facts, &mut counts);
-                plan.extend(target.map(|target| planned(partition, target)));
-            }
+    // A copy of a map has no zxid, and nothing changes meanwhile.
+    let mut own = OwnPlan::new(roster.all(view, record), (Zxid(u64::MAX), now), false);
+    while !own.advance(
+        map,
+        Members {
+            view,
+            record,
+            roster,
+        },
+    ) {}
+    own.plan.sort_by_key(|it| it.partition);
+    own.plan
+}
+
+/// The kernel's own plan, while it is made. It first counts the replicas of each member, and then plans.
+#[derive(Debug)]
+pub(super) struct OwnPlan {
+    /// Whether it covers only partitions without an owner. Draining members and missing replicas then wait.
+    pub(super) unowned_only: bool,
+    pub(super) plan: Plan,
+    /// Whether it has left out partitions that move, or are newer than its view of the members.
+    pub(super) left_out: bool,
+    facts: BTreeMap<MemberIndex, MemberView>,
+    began: Zxid,
+    now: LogTime,
+    counting: Walk,
+    counts: Counts,
+    unowned: VecDeque<PartitionId>,
+    owned: VecDeque<PartitionId>,
+}
+
+impl OwnPlan {
+    pub(super) fn new(
+        facts: &BTreeMap<MemberIndex, MemberView>,
+        (began, now): (Zxid, LogTime),
+        unowned_only: bool,
+    ) -> Self {
+        Self {
+            unowned_only,
+            plan: Plan::new(),
+            left_out: false,
+            facts: facts.clone(),
+            began,
+            now,
+            counting: Walk::START,
+            counts: Counts::empty(facts),
+            unowned: VecDeque::new(),
+            owned: VecDeque::new(),
         }
     }
-    plan.sort_by_key(|it| it.partition);
-    plan
+
+    /// Does the work of one turn. Returns whether the plan is complete.
+    pub(super) fn advance(&mut self, map: MapId, mut members: Members<'_, impl View>) -> bool {
+        let view = members.view;
+        for (partition, stored) in self.counting.advance(view, map, VISITS_PER_TURN) {
+            let assignment = &stored.assignment;
+            for member in holders(assignment) {
+                self.counts.add(member);
+                self.counts.carry(member, &stored.spec);
+            }
+            self.left_out |= assignment.movement.is_some();
+            if assignment.movement.is_none()
+                || members.roster.stalled(assignment, self.now).is_some()
+            {
+                match members.owner(assignment) {
+                    None => self.unowned.push_back(partition),
+                    Some(_) if self.unowned_only => {}
+                    Some(_) => self.owned.push_back(partition),
+                }
+            }
+        }
+        if !self.counting.has_ended() {
+            return false;
+        }
+        for done in 0..VISITS_PER_TURN {
+            // Partitions without an owner come first, because the room may not suffice for all.
+            let Some(partition) = self.unowned.pop_front().or_else(|| self.owned.pop_front())
+            else {
+                return true;
+            };
+            crate::state::progress::report(done);
+            let Some(stored) = view
+                .partition(map, partition)
+                .filter(|it| it.changed <= self.began)
+            else {
+                self.left_out = true;
+                continue;
+            };
+            let standing = members.standing((partition, &stored.assignment), self.now);
+            let target = target(
+                &mut members,
+                (stored, &standing),
+                &self.facts,
+                &mut self.counts,
+            );
+            self.plan
+                .extend(target.map(|target| planned(partition, target)));
+        }
+        false
+    }
 }
 
 fn planned(partition: PartitionId, target: Target) -> Planned {
@@ -68,7 +139,7 @@ fn target(
     all: &mut Members<'_, impl View>,
     (partition, standing): (&PartitionRecord, &Standing),
     facts: &BTreeMap<MemberIndex, MemberView>,
-    counts: &mut Counts<'_>,
+    counts: &mut Counts,
 ) -> Option<Target> {
     let (spec, assignment) = (&partition.spec, &partition.assignment);
     let lives = |member: &MemberIndex| facts.get(member).and_then(|facts| facts.incarnation);
@@ -107,32 +178,41 @@ fn target(
 }
 
 /// The replicas on each member that accepts partitions.
-#[derive(Default)]
-pub(super) struct Counts<'a> {
+#[derive(Debug, Default)]
+pub(super) struct Counts {
     /// Fewest replicas first.
     by_count: BTreeSet<(usize, MemberIndex)>,
     by_member: BTreeMap<MemberIndex, usize>,
     /// The capacity that is left in each dimension, for members that have limits.
     room: BTreeMap<MemberIndex, Vec<u64>>,
-    zones: BTreeSet<&'a str>,
+    zones: BTreeSet<String>,
 }
 
-impl<'a> Counts<'a> {
-    pub(super) fn new(
-        view: &impl View,
-        map: MapId,
-        facts: &'a BTreeMap<MemberIndex, MemberView>,
-    ) -> Self {
+impl Counts {
+    fn empty(facts: &BTreeMap<MemberIndex, MemberView>) -> Self {
         let mut counts = Self::default();
         for (member, taker) in facts.iter().filter(|(_, it)| it.accepts_partitions()) {
-            let held = view.held_by(map, *member);
-            counts.by_count.insert((held.len(), *member));
-            counts.by_member.insert(*member, held.len());
-            counts.zones.insert(taker.zone());
+            counts.by_count.insert((0, *member));
+            counts.by_member.insert(*member, 0);
+            counts.zones.insert(taker.zone().to_owned());
             if !taker.capacity.is_empty() {
                 counts.room.insert(*member, taker.capacity.clone());
-                for stored in held.iter().filter_map(|it| view.partition(map, *it)) {
-                    counts.carry(*member, &stored.spec);
+            }
+        }
+        counts
+    }
+
+    /// Finds the room of each member, but not its number of replicas. Without capacities, it reads no partition.
+    pub(super) fn room_only(
+        view: &impl View,
+        map: MapId,
+        facts: &BTreeMap<MemberIndex, MemberView>,
+    ) -> Self {
+        let mut counts = Self::empty(facts);
+        if !counts.room.is_empty() {
+            for (_, stored) in view.partition_records(map) {
+                for member in holders(&stored.assignment) {
+                    counts.carry(member, &stored.spec);
                 }
             }
         }
@@ -181,7 +261,7 @@ fn fewest(
     facts: &BTreeMap<MemberIndex, MemberView>,
     (partition, standing): (&PartitionRecord, &Standing),
     members: &[MemberIndex],
-    counts: &Counts<'_>,
+    counts: &Counts,
 ) -> Option<MemberIndex> {
     let zone = |member: &MemberIndex| facts.get(member).map_or("", MemberView::zone);
     let zones: Vec<&str> = members.iter().map(zone).collect();
@@ -202,7 +282,11 @@ fn fewest(
         }
         if in_same_zone.is_none() {
             in_same_zone = Some(*member);
-            if counts.zones.iter().all(|zone| zones.contains(zone)) {
+            if counts
+                .zones
+                .iter()
+                .all(|zone| zones.contains(&zone.as_str()))
+            {
                 break;
             }
         }

@@ -6,15 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::limits::MEMBER_CAPACITIES_MAX;
 use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionSpec};
 
-/// The facts that the invariants depend on: the members of a map, and their partitions.
+/// The facts that the invariants depend on: the members of a map, and its number of replicas.
 pub trait Placement {
     /// Returns the number of replicas that each partition should have.
     fn replicas(&self) -> usize;
     fn member(&mut self, member: MemberIndex) -> MemberFacts<'_>;
-    /// Returns the settings of a partition, if it exists.
-    fn spec(&self, partition: PartitionId) -> Option<&PartitionSpec>;
-    /// Returns the partitions of which a member has a replica.
-    fn held_by(&self, member: MemberIndex) -> Vec<PartitionId>;
 }
 
 /// A member, as far as the invariants are concerned.
@@ -77,8 +73,9 @@ pub enum BrokenInvariant {
 pub struct Invariants {
     /// Number of zones whose members can get partitions.
     zones: usize,
-    /// The planned members of each partition.
-    planned: BTreeMap<PartitionId, Vec<MemberIndex>>,
+    planned: BTreeSet<PartitionId>,
+    /// The weights on each member after the plan.
+    carried: BTreeMap<MemberIndex, [u64; MEMBER_CAPACITIES_MAX]>,
     /// Members that get partitions from the plan.
     gains: BTreeSet<MemberIndex>,
 }
@@ -90,7 +87,8 @@ impl Invariants {
         let zones: BTreeSet<&str> = takers.map(|member| member.zone).collect();
         Self {
             zones: zones.len(),
-            planned: BTreeMap::new(),
+            planned: BTreeSet::new(),
+            carried: BTreeMap::new(),
             gains: BTreeSet::new(),
         }
     }
@@ -142,7 +140,8 @@ impl Invariants {
             return Err(BrokenInvariant::Frozen(partition));
         }
         self.check_zones(placement, before, members)?;
-        self.planned.insert(partition, members.to_vec());
+        self.holds(partition, spec, members);
+        self.planned.insert(partition);
         Ok(())
     }
 
@@ -179,6 +178,20 @@ impl Invariants {
         self.gains.insert(member);
     }
 
+    /// Counts a partition on these members, unless [`Invariants::check`] has counted it. Call it for each
+    /// partition, after those checks and before [`Invariants::check_capacities`].
+    pub fn holds(&mut self, partition: PartitionId, spec: &PartitionSpec, members: &[MemberIndex]) {
+        if self.planned.contains(&partition) {
+            return;
+        }
+        for member in members {
+            let carried = self.carried.entry(*member).or_default();
+            for (sum, weight) in carried.iter_mut().zip(&spec.weights) {
+                *sum = sum.saturating_add(*weight);
+            }
+        }
+    }
+
     /// Checks that no member that gets partitions exceeds its capacity after the plan.
     ///
     /// # Errors
@@ -186,24 +199,7 @@ impl Invariants {
     /// Names such a member.
     pub fn check_capacities(&self, placement: &mut impl Placement) -> Result<(), BrokenInvariant> {
         for &member in &self.gains {
-            if placement.member(member).capacity.is_empty() {
-                continue;
-            }
-            let given = self
-                .planned
-                .iter()
-                .filter(|(_, members)| members.contains(&member));
-            let mut partitions: BTreeSet<PartitionId> =
-                given.map(|(partition, _)| *partition).collect();
-            let held = placement.held_by(member).into_iter();
-            partitions.extend(held.filter(|partition| !self.planned.contains_key(partition)));
-            let mut carried = [0_u64; MEMBER_CAPACITIES_MAX];
-            for partition in partitions {
-                let weights = placement.spec(partition).map(|spec| &spec.weights);
-                for (sum, weight) in carried.iter_mut().zip(weights.into_iter().flatten()) {
-                    *sum = sum.saturating_add(*weight);
-                }
-            }
+            let carried = self.carried.get(&member).copied().unwrap_or_default();
             let facts = placement.member(member);
             let mut both = carried.iter().zip(facts.capacity);
             if both.any(|(carried, capacity)| carried > capacity) {

@@ -79,8 +79,8 @@ impl Loads {
         })
     }
 
-    pub(super) fn retain(&mut self, exists: impl Fn(PartitionId) -> bool) {
-        self.known.retain(|partition, _| exists(*partition));
+    pub(super) fn forget(&mut self, partition: PartitionId) {
+        self.known.remove(&partition);
     }
 
     /// Forgets the load of a member unless it lives in the same incarnation.

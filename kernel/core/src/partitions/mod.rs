@@ -4,6 +4,7 @@
 //! - `steps`: the next step of one partition.
 //! - `run`: a transaction of steps, within the budget. `targets`: the planned moves that wait for it.
 //!   `outcomes`: the moves that have failed. `stalls`: those that a partition cannot wait for.
+//! - `walks`: visits of many partitions, over several turns.
 //! - `places`: the limit of moves that all maps share.
 //! - `plan`: the questions to a policy, and what happens to its answers.
 //! - `preview`: a plan that an operator asks for, and that is not carried out. `comparison`: two plans
@@ -55,6 +56,7 @@ mod stalls;
 mod standing;
 mod steps;
 mod targets;
+mod walks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,6 +76,7 @@ pub(crate) use self::preview::Preview;
 pub(crate) use self::retention::Retention;
 use self::roster::avoided_until;
 use self::targets::Targets;
+use self::walks::Unlisted;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
 use crate::transaction::maps::read_note;
@@ -83,6 +86,8 @@ use crate::turn::{Turn, Work};
 /// a turn stays short (rule R19). An assignment takes at most 300 bytes, so all of them fit into
 /// the smallest transaction.
 const STEPS_PER_TXN: usize = 512;
+/// Maximum number of partitions that one turn lists, plans, checks or sorts (rule R68).
+const VISITS_PER_TURN: usize = 2048;
 /// Interval between two checks of what waits for the budget or for a lease, in milliseconds.
 const POLL_INTERVAL_MS: u64 = 50;
 
@@ -102,6 +107,9 @@ struct Controller {
     changed: bool,
     /// Partitions that may need a step now.
     examine: BTreeSet<PartitionId>,
+    unlisted: Unlisted,
+    /// The last transaction of steps, and the number of steps since all were last applied.
+    unapplied: (Zxid, usize),
     /// Partitions that may need a step later.
     later: BTreeSet<(LogTime, PartitionId)>,
     /// The move that revokes each partition from its owner, and when this leader applied the
@@ -133,7 +141,7 @@ struct Controller {
 
 impl Controller {
     /// Creates a controller that still has to examine all partitions.
-    fn new(view: &impl View, map: MapId, record: MapRecord) -> Self {
+    fn new(view: &impl View, record: MapRecord) -> Self {
         let pause = |name: &String| Some((avoided_until(view, &record.group, name)?, name.clone()));
         let names = record.members.iter().filter(|name| !name.is_empty());
         Self {
@@ -144,7 +152,9 @@ impl Controller {
             failed_moves: FailedMoves::new(),
             record,
             changed: false,
-            examine: view.partitions(map).into_iter().collect(),
+            examine: BTreeSet::new(),
+            unlisted: Unlisted::all(),
+            unapplied: (Zxid::ZERO, 0),
             later: BTreeSet::new(),
             revoked: BTreeMap::new(),
             targets: Targets::default(),
@@ -158,32 +168,42 @@ impl Controller {
         }
     }
 
-    /// Examines all partitions if the record has changed in a way that affects their steps.
+    /// Examines new partitions, and all if the record has changed in a way that affects their steps.
     /// Freezing a map, for example, does not.
     fn examine_changed(&mut self, view: &impl View, map: MapId) {
         let Some(record) = view.map(map).filter(|_| core::mem::take(&mut self.changed)) else {
             return;
         };
         let before = core::mem::replace(&mut self.record, record.clone());
-        let same = before.layout == record.layout
-            && before.config == record.config
-            && before.members == record.members;
-        if same {
+        let new = before.next_partition.0..record.next_partition.0;
+        self.examine.extend(new.map(PartitionId));
+        if before.config == record.config && before.members == record.members {
             return;
         }
-        let partitions = view.partitions(map);
-        let exists = |partition| partitions.binary_search(&partition).is_ok();
-        self.loads.retain(exists);
-        self.short.retain(|partition, _| exists(*partition));
-        self.under_way.retain(|partition, _| exists(*partition));
         // The number of a removed member is used again.
         let is_same = |member: &MemberIndex| {
             before.members.get(member.0 as usize) == record.members.get(member.0 as usize)
         };
-        self.failed_moves.retain(|partition, (it, _)| {
-            exists(*partition) && it.target.iter().chain(&it.from).all(is_same)
-        });
-        self.examine.extend(partitions);
+        self.failed_moves
+            .retain(|_, (it, _)| it.target.iter().chain(&it.from).all(is_same));
+        self.unlisted.add_all();
+    }
+
+    fn forget_partition(&mut self, partition: PartitionId) {
+        self.loads.forget(partition);
+        self.short.remove(&partition);
+        self.under_way.remove(&partition);
+        self.failed_moves.remove(&partition);
+    }
+
+    fn has_unexamined(&self) -> bool {
+        !self.examine.is_empty() || !self.unlisted.is_empty()
+    }
+
+    /// Returns whether further steps wait until the former ones are applied. Otherwise, they would fill
+    /// all batches in front of other writes.
+    fn awaits_log(&self) -> bool {
+        self.unapplied.1 >= STEPS_PER_TXN
     }
 
     /// Records that a planned move has begun, and has led to this assignment.
@@ -203,8 +223,14 @@ impl Controller {
     }
 
     /// Marks the partitions that are due for examination.
-    fn wake(&mut self, now: LogTime) {
-        while let Some((_, partition)) = self.later.pop_first_if(|(due, _)| *due <= now) {
+    fn wake(&mut self, view: &impl View, map: MapId, now: LogTime) {
+        if self.examine.len() < STEPS_PER_TXN {
+            self.examine
+                .extend(self.unlisted.take(view, map, VISITS_PER_TURN));
+        }
+        while self.examine.len() < VISITS_PER_TURN
+            && let Some((_, partition)) = self.later.pop_first_if(|(due, _)| *due <= now)
+        {
             self.examine.insert(partition);
         }
     }
@@ -275,7 +301,7 @@ impl Maps {
             if !self.controllers.contains_key(&map)
                 && let Some(record) = view.map(map)
             {
-                let controller = Controller::new(view, map, record.clone());
+                let controller = Controller::new(view, record.clone());
                 self.controllers.insert(map, controller);
             }
         }
@@ -315,6 +341,7 @@ impl Maps {
     fn map_changed(&mut self, zxid: Zxid, notice: &Notice) {
         let (Notice::Assigned { map, .. }
         | Notice::PartitionDescribed { map, .. }
+        | Notice::PartitionsRemoved { map, .. }
         | Notice::MapChanged { map }) = *notice
         else {
             return;
@@ -328,9 +355,14 @@ impl Maps {
                 controller.planner.changed_by(zxid, "request");
             }
             Notice::MapChanged { .. } => {
-                // All partitions are examined in the next turn, once for all changes.
+                // The next turn compares the records, once for all changes.
                 controller.changed = true;
                 controller.planner.changed_by(zxid, "request");
+            }
+            Notice::PartitionsRemoved { ref partitions, .. } => {
+                partitions
+                    .iter()
+                    .for_each(|it| controller.forget_partition(*it));
             }
             Notice::Assigned { partition, .. } => {
                 controller.examine.insert(partition);
@@ -365,8 +397,9 @@ impl Maps {
         };
         let number = record.members.iter().position(|name| name == member);
         let number = number.and_then(|number| u32::try_from(number).ok());
-        let held = number.map(|number| view.held_by(map, MemberIndex(number)));
-        controller.examine.extend(held.into_iter().flatten());
+        if let Some(number) = number {
+            controller.unlisted.add_held_by(MemberIndex(number));
+        }
         controller
             .loads
             .member_changed(member, view.incarnation(group, member));
@@ -405,12 +438,15 @@ impl Maps {
     /// Returns whether a controller has work now.
     pub(crate) fn are_ready(&self) -> bool {
         let is_ready = |controller: &Controller| {
-            !controller.examine.is_empty()
+            controller.has_unexamined()
+                || controller.is_planning()
                 || controller.changed
                 || controller.planned
                 || controller.planner.gathers()
         };
-        self.controllers.values().any(is_ready)
+        self.controllers
+            .values()
+            .any(|it| !it.awaits_log() && is_ready(it))
     }
 }
 

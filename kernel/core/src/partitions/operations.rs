@@ -191,6 +191,10 @@ fn shift_deadlines(
     if delays.0 != delays.1 {
         change_offline_delay(draft, &record.group, delays);
     }
+    let is_same = |phase| timeout_ms(before, phase) == timeout_ms(config, phase);
+    if is_same(MovePhase::Preparing) && is_same(MovePhase::Revoking) {
+        return;
+    }
     let moving = draft.view().moving(map);
     let _ = draft.as_far_as_fits(moving, |draft, partition| {
         let mut assignment = known_partition(draft, (map, record), partition)?.assignment;

@@ -32,13 +32,16 @@ impl Places {
             ..Self::default()
         };
         let mut moving = Vec::new();
-        view.scan(&Key::Moving(MapId::ZERO, PartitionId(0)), &mut |key, _| {
-            let &Key::Moving(other, partition) = key else {
-                return ControlFlow::Break(());
-            };
-            moving.extend((other != map).then_some((other, partition)));
-            ControlFlow::Continue(())
-        });
+        view.scan(
+            &Key::Handover(MapId::ZERO, PartitionId(0)),
+            &mut |key, _| {
+                let &Key::Handover(other, partition) = key else {
+                    return ControlFlow::Break(());
+                };
+                moving.extend((other != map).then_some((other, partition)));
+                ControlFlow::Continue(())
+            },
+        );
         for within in moving.chunk_by(|one, next| one.0 == next.0) {
             let team = within.first().and_then(|(other, _)| team_on(view, *other));
             let moves = match team == places.team {
@@ -65,7 +68,7 @@ impl Places {
             return Ok(());
         };
         let (places, class) = (Self::around(view, map), Class::Balance);
-        let moving = view.moving(map).into_iter();
+        let moving = view.handovers(map).into_iter();
         let in_map =
             moving.filter_map(|id| Class::in_progress(&view.partition(map, id)?.assignment));
         let actual = (in_map.count() + places.own.before(class) + 1) as u64;

@@ -5,6 +5,8 @@
 //! that keeps failing, or never stops moving partitions, is not asked again until an operator
 //! approves it. Meanwhile, the kernel's own plan finds owners for partitions that have none.
 
+mod turns;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::access;
@@ -13,15 +15,15 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{MapId, Tick, Zxid};
 
+use self::turns::{Checking, FallingBack};
 use super::outcomes::FAILED_MOVE_MS;
 use super::plan_check::CheckedPlan;
 use super::plan_input::{PlanInput, Rows};
 use super::proposals::{self, Proposals};
 use super::range_notes::{self, RangeNotes};
-use super::roster::MemberCache;
 use super::standing::{Class, Members};
 use super::targets::Targets;
-use super::{Controller, STEPS_PER_TXN, fallback, plan_check};
+use super::{Controller, STEPS_PER_TXN, plan_check};
 use crate::policy::client::{Asker, BackOff};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld};
 use crate::state::{Speculative, View};
@@ -42,8 +44,8 @@ const FAULTS_MAX: u32 = 3;
 /// Number of partitions that one turn gathers for a question, for each step that a transaction can
 /// have.
 const GATHERED_PER_STEP: usize = 8;
-/// Number of times that a question can begin again because something has changed. After that, one
-/// turn gathers all of it.
+/// Number of times that a question can begin again because something has changed. After that, it
+/// continues, and another question follows it.
 const RESTARTS_MAX: u32 = 3;
 
 /// The planned members of a partition, and the state that the plan was based on.
@@ -89,6 +91,8 @@ pub(super) struct Planner {
     /// The question that waits for an answer.
     asked: Option<Asked>,
     answer: Option<PolicyAnswer>,
+    checking: Option<Checking>,
+    falling_back: Option<FallingBack>,
     /// The question that follows once all planned moves are completed.
     final_replan: Option<FinalReplan>,
     /// The last transaction that gave the policy a reason to move partitions.
@@ -179,7 +183,12 @@ impl Planner {
             self.reason = view.zxid();
             self.moved_on.clear();
         }
-        for partition in plan.iter().map(|it| it.partition) {
+        let is_recent = |it: &&Planned| {
+            it.target
+                .owner
+                .is_some_and(|owner| owner.token > self.reason)
+        };
+        for partition in plan.iter().filter(is_recent).map(|it| it.partition) {
             let stored = view.partition(map, partition);
             let stored = stored.filter(|stored| stored.assignment.why == MoveReason::Balance);
             let token = stored.and_then(|stored| Some(stored.assignment.owner?.token));
@@ -266,6 +275,13 @@ impl Controller {
         let Some(record) = turn.view().map(map).cloned() else {
             return;
         };
+        if self.is_planning() {
+            // The moves of this plan get some time before the next one holds them back.
+            self.planner.pause_until = turn.tick().plus_millis(PAUSE_MS);
+        }
+        if !self.continue_own_plan(turn, (map, &record)) {
+            return;
+        }
         if let Some(mut asked) = self.planner.asked.take() {
             let Some(answer) = self.planner.answer.take() else {
                 asked.unowned |= core::mem::take(&mut self.planner.unowned);
@@ -278,7 +294,8 @@ impl Controller {
             };
             self.take_answer(turn, (map, &record), asked, answer);
         }
-        if !self.examine.is_empty() || turn.tick() < self.planner.ask_after() {
+        let rests = turn.tick() < self.planner.ask_after() && !self.planner.gathers();
+        if self.has_unexamined() || self.is_planning() || rests {
             return;
         }
         let policy = record.config.policy.as_ref().map(|choice| choice.digest);
@@ -315,14 +332,6 @@ impl Controller {
                 self.planner.gathering = None;
                 self.planner.trigger = self.planner.wanted.take().or(Some("request"));
                 self.fall_back(turn, (map, &record), false);
-                // Partitions that are moving were left out, and a repair can be the first part of a move.
-                let has_rest = !turn.view().moving(map).is_empty()
-                    || self.targets.has(Class::Repair)
-                    || self.targets.has(Class::Drain);
-                self.planner.final_replan = has_rest.then_some(FinalReplan {
-                    generation: self.planner.generation,
-                    is_whole: false,
-                });
             }
         }
         self.planner.unowned = false;
@@ -351,14 +360,16 @@ impl Controller {
         verifies: bool,
     ) -> bool {
         let planner = &mut self.planner;
-        let is_current = |input: &mut PlanInputBuilder| {
-            input.generation == planner.generation && input.choice == choice
+        // If something changes all the time, a question that takes several turns would never be complete.
+        let continues = |input: &PlanInputBuilder| {
+            (input.generation == planner.generation || input.restarts >= RESTARTS_MAX)
+                && input.choice == choice
         };
         let restarts = planner
             .gathering
             .as_ref()
             .map_or(0, |input| input.restarts + 1);
-        let mut gathering = match planner.gathering.take_if(is_current) {
+        let mut gathering = match planner.gathering.take().filter(continues) {
             Some(gathering) => gathering,
             None => {
                 let trigger = planner.wanted.take().unwrap_or("request");
@@ -379,12 +390,7 @@ impl Controller {
                 }
             }
         };
-        // If something changes all the time, a question that takes several turns would never be
-        // complete.
-        let most = match gathering.restarts {
-            0..RESTARTS_MAX => GATHERED_PER_STEP * STEPS_PER_TXN,
-            _ => usize::MAX,
-        };
+        let most = GATHERED_PER_STEP * STEPS_PER_TXN;
         if !gathering.question.gather(turn.view(), most) {
             planner.gathering = Some(gathering);
             return false;
@@ -431,6 +437,7 @@ impl Controller {
     ) {
         if record.config.policy.as_ref() != Some(&asked.choice) {
             // The policy has been replaced since.
+            self.planner.checking = None;
             self.planner.unowned |= asked.unowned;
             return self.planner.changed("request");
         }
@@ -441,15 +448,14 @@ impl Controller {
                 return self.failed(turn, (map, record), &failure);
             }
         };
-        self.loads.answered(turn.tick(), &tables);
-        let (view, now) = (turn.view(), turn.log_time());
-        let roster = &mut MemberCache::for_plan(view, (map, record), now);
-        let members = Members {
-            view,
-            record,
-            roster,
+        let Some((plan, mut roster)) =
+            self.check_answer(turn, (map, record), (&tables, &asked.rows))
+        else {
+            (self.planner.asked, self.planner.answer) = (Some(asked), Some(Ok(tables)));
+            return;
         };
-        let plan = plan_check::read(&tables, &asked.rows, map, members, now);
+        self.loads.answered(turn.tick(), &tables);
+        let (view, roster) = (turn.view(), &mut roster);
         let notes = RangeNotes::read(view, &record.group);
         let members = Members {
             view,
@@ -465,6 +471,7 @@ impl Controller {
             is_partial,
             is_overruled,
             mut proposals,
+            room: _,
         } = match plan {
             Ok(read) => read,
             // The state that it was asked about has changed: it is asked again.
@@ -537,26 +544,6 @@ impl Controller {
         if *failure != PolicyFailure::NotReady {
             self.fall_back(turn, (map, record), true);
         }
-    }
-
-    /// Uses the kernel's own plan, for everything that it covers or only for partitions without an
-    /// owner.
-    fn fall_back(
-        &mut self,
-        turn: &impl Turn,
-        (map, record): (MapId, &MapRecord),
-        unowned_only: bool,
-    ) {
-        let (view, now) = (turn.view(), turn.log_time());
-        let mut roster = MemberCache::for_plan(view, (map, record), now);
-        let plan = fallback::plan(view, (map, record), &mut roster, now, unowned_only);
-        let plan = held_back(record, plan);
-        if unowned_only {
-            self.add(plan);
-        } else {
-            self.adopt(plan);
-        }
-        self.waits_changed(turn);
     }
 
     /// Replaces the targets of the previous plan.

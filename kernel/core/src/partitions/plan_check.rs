@@ -3,17 +3,18 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::partition::{
-    MapRecord, MemberIndex, Owner, PartitionId, PartitionRecord, PartitionSpec,
-};
+use folkmoot_proto::partition::{MapRecord, MemberIndex, Owner, PartitionId, PartitionRecord};
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
+use super::VISITS_PER_TURN;
+use super::assignment::holders;
 use super::invariants::{Invariants, MemberFacts, PartitionFacts, Placement};
 use super::plan::{Plan, Planned, Target};
 use super::plan_input::{Rows, refusing};
-use super::proposals::Proposals;
+use super::proposals::{Proposals, subtract};
 use super::roster::{MemberCache, MemberView};
 use super::standing::{Class, Members};
+use super::walks::Walk;
 use crate::mutation::{self, Mutation};
 use crate::policy::{Cells, Table};
 use crate::state::View;
@@ -32,6 +33,8 @@ pub(super) struct CheckedPlan {
     pub(super) is_partial: bool,
     /// Whether a row cannot come true, so that the policy may plan differently after its other moves.
     pub(super) is_overruled: bool,
+    /// The capacities that members with limits have left, with their present and their planned replicas.
+    pub(super) room: BTreeMap<MemberIndex, Vec<u64>>,
     /// Empty until [`proposals::read`](super::proposals::read) adds them.
     pub(super) proposals: Proposals,
 }
@@ -42,69 +45,170 @@ pub(super) fn read(
     answer: &[Table],
     rows: &Rows,
     map: MapId,
-    members: Members<'_, impl View>,
+    Members {
+        view,
+        record,
+        roster,
+    }: Members<'_, impl View>,
     now: LogTime,
 ) -> Result<CheckedPlan, String> {
-    // The policy could not know that a member would be cordoned, or be tried again.
-    let left_out = refusing(members.roster.known()) != rows.refusing;
-    read_rows(answer, rows, Checks::new(map, members, now)).or_else(|problem| {
-        left_out
-            .then_some(CheckedPlan {
-                left_out,
-                ..CheckedPlan::default()
-            })
-            .ok_or(problem)
-    })
-}
-
-fn read_rows(
-    answer: &[Table],
-    rows: &Rows,
-    mut checks: Checks<'_, impl View>,
-) -> Result<CheckedPlan, String> {
-    let Some(assign) = answer.iter().find(|table| table.name == "assign") else {
-        return Ok(CheckedPlan::default());
-    };
-    let assigned = read_assign(assign, answer)?;
-    let mut seen = BTreeSet::new();
-    let mut plan = Plan::new();
-    for row in assigned {
-        let Some((partition, owner)) = rows.partitions.get(row.partition as usize).copied() else {
-            return Err(format!(
-                "assign refers to a missing row {} of partitions",
-                row.partition
-            ));
-        };
-        if !seen.insert(partition) {
-            return Err(format!("assign has partition {partition} twice"));
-        }
-        let member = |at: &u32| {
-            let member = rows.members.get(*at as usize).copied();
-            member.ok_or_else(|| format!("assign refers to a missing row {at} of members"))
-        };
-        let members = row
-            .members
-            .iter()
-            .map(member)
-            .collect::<Result<Vec<_>, _>>()?;
-        if let Some(target) = checks.target(partition, owner, members)? {
-            plan.push(Planned {
-                partition,
-                target,
-                priority: row.priority,
-                explanation: row.explanation,
-            });
+    let mut check = PlanCheck::new(roster.known(), now);
+    loop {
+        if let Some(checked) = check.advance(
+            (answer, rows),
+            map,
+            Members {
+                view,
+                record,
+                roster,
+            },
+        ) {
+            return checked;
         }
     }
-    let checked = checks.invariants.check_capacities(&mut checks.state);
-    checked.map_err(|broken| broken.to_string())?;
-    Ok(CheckedPlan {
-        plan,
-        left_out: checks.left_out,
-        is_partial: checks.is_partial,
-        is_overruled: checks.is_overruled,
-        proposals: Proposals::default(),
-    })
+}
+
+/// The same over several turns. It first checks the rows, and then counts the weights on each member.
+#[derive(Debug)]
+pub(super) struct PlanCheck {
+    now: LogTime,
+    refusing: Vec<MemberIndex>,
+    /// The partitions of the rows so far.
+    seen: BTreeSet<PartitionId>,
+    counting: Walk,
+    invariants: Invariants,
+    checked: CheckedPlan,
+    /// The first problem. The count continues, because splits and merges may still need it.
+    problem: Option<String>,
+}
+
+impl PlanCheck {
+    pub(super) fn new(members: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Self {
+        let limited = members.iter().filter(|(_, it)| !it.capacity.is_empty());
+        let room = BTreeMap::from_iter(limited.map(|(at, it)| (*at, it.capacity.clone())));
+        Self {
+            now,
+            refusing: refusing(members),
+            seen: BTreeSet::new(),
+            counting: if room.is_empty() {
+                Walk::END
+            } else {
+                Walk::START
+            },
+            invariants: Invariants::new(members.values().map(MemberFacts::from)),
+            checked: CheckedPlan {
+                room,
+                ..CheckedPlan::default()
+            },
+            problem: None,
+        }
+    }
+
+    /// Does the work of one turn, and returns the result after the last one.
+    pub(super) fn advance(
+        &mut self,
+        (answer, rows): (&[Table], &Rows),
+        map: MapId,
+        Members {
+            view,
+            record,
+            roster,
+        }: Members<'_, impl View>,
+    ) -> Option<Result<CheckedPlan, String>> {
+        let state = &mut InState {
+            view,
+            map,
+            record,
+            roster,
+        };
+        if self.problem.is_none() {
+            match self.read_rows(answer, rows, state) {
+                Ok(VISITS_PER_TURN) => return None,
+                read => self.problem = read.err(),
+            }
+        }
+        for (partition, stored) in self.counting.advance(view, map, VISITS_PER_TURN) {
+            let members = holders(&stored.assignment);
+            self.take_room(members.iter(), stored);
+            // A policy does not see dropped partitions, so it cannot leave room for them.
+            if !stored.assignment.is_dropping() {
+                self.invariants.holds(partition, &stored.spec, &members);
+            }
+        }
+        if !self.counting.has_ended() {
+            return None;
+        }
+        let exceeded = self.invariants.check_capacities(state).err();
+        let checked = core::mem::take(&mut self.checked);
+        Some(
+            match self.problem.take().or(exceeded.map(|it| it.to_string())) {
+                None => Ok(checked),
+                // The policy could not know that a member would be cordoned, or be tried again.
+                Some(_) if self.refusing != rows.refusing => Ok(CheckedPlan {
+                    left_out: true,
+                    room: checked.room,
+                    ..CheckedPlan::default()
+                }),
+                Some(problem) => Err(problem),
+            },
+        )
+    }
+
+    fn take_room<'a>(
+        &mut self,
+        members: impl Iterator<Item = &'a MemberIndex>,
+        partition: &PartitionRecord,
+    ) {
+        for member in members {
+            if let Some(room) = self.checked.room.get_mut(member) {
+                subtract(room, &partition.spec.weights);
+            }
+        }
+    }
+
+    /// Checks the next rows of `assign`, and returns their number.
+    fn read_rows(
+        &mut self,
+        answer: &[Table],
+        rows: &Rows,
+        state: &mut InState<'_, impl View>,
+    ) -> Result<usize, String> {
+        let Some(assign) = answer.iter().find(|table| table.name == "assign") else {
+            return Ok(0);
+        };
+        let assigned = read_assign(assign, answer, self.seen.len())?;
+        let count = assigned.len();
+        for row in assigned {
+            let Some((partition, owner)) = rows.partitions.get(row.partition as usize).copied()
+            else {
+                return Err(format!(
+                    "assign refers to a missing row {} of partitions",
+                    row.partition
+                ));
+            };
+            if !self.seen.insert(partition) {
+                return Err(format!("assign has partition {partition} twice"));
+            }
+            let member = |at: &u32| {
+                let member = rows.members.get(*at as usize).copied();
+                member.ok_or_else(|| format!("assign refers to a missing row {at} of members"))
+            };
+            let members = row
+                .members
+                .iter()
+                .map(member)
+                .collect::<Result<Vec<_>, _>>()?;
+            if let Some(target) = self.target(state, partition, owner, members)? {
+                self.checked.plan.push(Planned {
+                    partition,
+                    target,
+                    priority: row.priority,
+                    explanation: row.explanation,
+                });
+            }
+        }
+        Ok(count)
+    }
 }
 
 /// A row of `assign`.
@@ -115,7 +219,8 @@ struct Assigned {
     explanation: String,
 }
 
-fn read_assign(table: &Table, answer: &[Table]) -> Result<Vec<Assigned>, String> {
+/// Returns as many rows from `first` on as one turn checks.
+fn read_assign(table: &Table, answer: &[Table], first: usize) -> Result<Vec<Assigned>, String> {
     let rows = table.rows as usize;
     let partition = u32s(table, "partition")?.ok_or("assign has no column partition")?;
     let members = u32s(table, "members")?.ok_or("assign has no column members")?;
@@ -131,8 +236,14 @@ fn read_assign(table: &Table, answer: &[Table]) -> Result<Vec<Assigned>, String>
     {
         return Err("the columns of assign differ in length".to_owned());
     }
-    let mut assigned = Vec::with_capacity(rows);
-    for (row, (partition, ends)) in partition.iter().zip(offsets.windows(2)).enumerate() {
+    let mut assigned = Vec::new();
+    for (row, (partition, ends)) in partition
+        .iter()
+        .zip(offsets.windows(2))
+        .enumerate()
+        .skip(first)
+        .take(VISITS_PER_TURN)
+    {
         let range = match *ends {
             [from, to] => from as usize..to as usize,
             _ => 0..0,
@@ -162,17 +273,6 @@ pub(super) fn u32s<'a>(table: &'a Table, name: &str) -> Result<Option<&'a [u32]>
     }
 }
 
-/// Compares a plan with the present state.
-struct Checks<'a, V: View> {
-    state: InState<'a, V>,
-    now: LogTime,
-    invariants: Invariants,
-    /// Whether a target was left out that may be possible later.
-    left_out: bool,
-    is_partial: bool,
-    is_overruled: bool,
-}
-
 /// The present placement of a map.
 struct InState<'a, V: View> {
     view: &'a V,
@@ -188,18 +288,6 @@ impl<V: View> Placement for InState<'_, V> {
 
     fn member(&mut self, member: MemberIndex) -> MemberFacts<'_> {
         self.facts(member).into()
-    }
-
-    fn spec(&self, partition: PartitionId) -> Option<&PartitionSpec> {
-        let record = self.view.partition(self.map, partition)?;
-        Some(&record.spec)
-    }
-
-    fn held_by(&self, member: MemberIndex) -> Vec<PartitionId> {
-        // A policy does not see dropped partitions, so it cannot leave room for them.
-        let mut held = self.view.held_by(self.map, member);
-        held.retain(|partition| self.planned(*partition).is_some());
-        held
     }
 }
 
@@ -219,42 +307,17 @@ impl<'a, V: View> InState<'a, V> {
     }
 }
 
-impl<'a, V: View> Checks<'a, V> {
-    fn new(
-        map: MapId,
-        Members {
-            view,
-            record,
-            roster,
-        }: Members<'a, V>,
-        now: LogTime,
-    ) -> Self {
-        let invariants = Invariants::new(roster.known().values().map(MemberFacts::from));
-        Self {
-            state: InState {
-                view,
-                map,
-                record,
-                roster,
-            },
-            now,
-            invariants,
-            left_out: false,
-            is_partial: false,
-            is_overruled: false,
-        }
-    }
-
+impl PlanCheck {
     /// Returns the target that a row describes. `owner` is the partition's owner at the time of the
     /// question. Returns none if the row changes nothing, or if the state has changed since the
     /// question, which is not a fault of the policy.
     fn target(
         &mut self,
+        state: &mut InState<'_, impl View>,
         partition: PartitionId,
         owner: Option<Owner>,
         seen: Vec<(MemberIndex, Option<Zxid>)>,
     ) -> Result<Option<Target>, String> {
-        let state = &mut self.state;
         let Some(record) = state.planned(partition) else {
             return Ok(None);
         };
@@ -266,7 +329,7 @@ impl<'a, V: View> Checks<'a, V> {
             facts.incarnation == *seen && !facts.name.is_empty()
         });
         if (!as_seen || assignment.owner != owner) && !mutation::is_on(Mutation::StalePlan) {
-            self.left_out = true;
+            self.checked.left_out = true;
             return Ok(None);
         }
         let owner = assignment.owner.map(|owner| owner.member);
@@ -301,12 +364,10 @@ impl<'a, V: View> Checks<'a, V> {
         // Offline members that may return get nothing new.
         let mut lives = members.clone();
         lives.retain(|member| state.facts(*member).lives());
-        let InState { view, record, .. } = *state;
-        let roster = &mut *state.roster;
         let mut all = Members {
-            view,
-            record,
-            roster,
+            view: state.view,
+            record: state.record,
+            roster: &mut *state.roster,
         };
         let standing = all.standing((partition, assignment), self.now);
         if let Some(movement) = assignment
@@ -314,7 +375,7 @@ impl<'a, V: View> Checks<'a, V> {
             .as_ref()
             .filter(|_| standing.stalled.is_none())
         {
-            self.left_out |= !same_members(&movement.target, &lives);
+            self.checked.left_out |= !same_members(&movement.target, &lives);
             return Ok(None);
         }
         let mut now = kept.clone();
@@ -323,14 +384,15 @@ impl<'a, V: View> Checks<'a, V> {
         let admitted = all.admit(&standing, &lives).filter(|_| !is_same);
         let is_held = is_thawed && matches!(admitted, Some((Class::Balance, _)));
         let next = lives.first().filter(|it| Some(**it) != owner);
-        self.is_overruled |= is_held || next.is_some_and(|it| all.facts(*it).cordoned);
+        self.checked.is_overruled |= is_held || next.is_some_and(|it| all.facts(*it).cordoned);
         let Some((class, admitted)) = admitted.filter(|_| !is_held) else {
             return Ok(None);
         };
-        self.is_partial |= class != Class::Balance && !same_members(&admitted, &lives);
+        self.checked.is_partial |= class != Class::Balance && !same_members(&admitted, &lives);
         for member in members.iter().filter(|member| !kept.contains(member)) {
             self.invariants.gets_partitions(*member);
         }
+        self.take_room(admitted.iter().filter(|it| !kept.contains(it)), record);
         let incarnations = admitted.iter().filter_map(|it| all.facts(*it).incarnation);
         Ok(Some(Target {
             incarnations: incarnations.collect(),

@@ -48,6 +48,8 @@ pub(super) struct PlanInput {
     copies: u32,
     /// The next partition to gather; none once all are gathered.
     next: Option<PartitionId>,
+    /// The first id of the partitions that are left out, because they can overlap gathered ones.
+    end: PartitionId,
     now: LogTime,
     roster: MemberCache,
     meta: Table,
@@ -120,6 +122,7 @@ impl PlanInput {
             group: record.group.clone(),
             copies: record.config.replicas,
             next: Some(PartitionId(0)),
+            end: record.next_partition,
             now,
             meta: meta_table(view, &record.group, roster.known()),
             roster,
@@ -148,7 +151,7 @@ impl PlanInput {
             let (&Key::Partition(other, id), Value::Partition(record)) = (key, value) else {
                 return ControlFlow::Break(());
             };
-            if other != map {
+            if other != map || id >= self.end {
                 return ControlFlow::Break(());
             }
             if left == 0 {

@@ -109,7 +109,7 @@ pub(super) fn kernel_plan(
     now: LogTime,
 ) -> String {
     let roster = &mut MemberCache::for_plan(view, (map, record), now);
-    let plan = fallback::plan(view, (map, record), roster, now, false);
+    let plan = fallback::plan(view, (map, record), roster, now);
     let plan = plan::held_back(record, plan);
     bounded(&describe(
         &plan,

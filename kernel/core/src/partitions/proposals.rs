@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 use super::assignment::{owner_first, replica_on};
 use super::merges::{MERGING_MAX, Pair};
 use super::places::Places;
-use super::plan::Plan;
 use super::plan_check::CheckedPlan;
 use super::plan_input::Rows;
 use super::range_notes::{RangeNotes, is_merging};
@@ -72,8 +71,7 @@ pub(super) fn read(
         rows,
         notes,
         members,
-        plan: &checked.plan,
-        room: BTreeMap::new(),
+        room: core::mem::take(&mut checked.room),
     };
     checked.proposals = Proposals {
         splits: filter.splits(proposed.splits, limits)?,
@@ -89,7 +87,6 @@ struct Filter<'a, V: View> {
     rows: &'a Rows,
     notes: &'a RangeNotes,
     members: Members<'a, V>,
-    plan: &'a Plan,
     /// The capacities that are left after the plan and the proposals so far.
     room: BTreeMap<MemberIndex, Vec<u64>>,
 }
@@ -196,35 +193,11 @@ impl<V: View> Filter<'_, V> {
     }
 
     fn room(&mut self, member: MemberIndex) -> &mut [u64] {
-        self.room
-            .entry(member)
-            .or_insert_with(|| {
-                let (view, mut room) = (
-                    self.members.view,
-                    self.members.facts(member).capacity.clone(),
-                );
-                if !room.is_empty() {
-                    let coming = self
-                        .plan
-                        .iter()
-                        .filter(|it| it.target.members.contains(&member));
-                    let all = coming
-                        .map(|it| it.partition)
-                        .chain(view.held_by(self.map, member));
-                    for record in BTreeSet::from_iter(all)
-                        .into_iter()
-                        .filter_map(|id| view.partition(self.map, id))
-                    {
-                        subtract(&mut room, &record.spec.weights);
-                    }
-                }
-                room
-            })
-            .as_mut_slice()
+        self.room.entry(member).or_default().as_mut_slice()
     }
 }
 
-fn subtract(room: &mut [u64], weights: &[u64]) {
+pub(super) fn subtract(room: &mut [u64], weights: &[u64]) {
     for (room, weight) in room.iter_mut().zip(weights) {
         *room = room.saturating_sub(*weight);
     }

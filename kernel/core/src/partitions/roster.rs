@@ -174,7 +174,7 @@ impl MemberCache {
                         || moves.all(|it| it.reason != MoveReason::Rejoin))
             };
             let all = self.all(view, record);
-            let counts = Counts::new(view, map, all);
+            let counts = Counts::room_only(view, map, all);
             let spare = all.iter().filter(is_spare);
             let spare = spare
                 .map(|(member, _)| (*member, counts.room(*member)))
@@ -187,8 +187,7 @@ impl MemberCache {
                 .any(|(_, room)| !room.is_empty())
             {
                 // Earlier transactions have reserved room for those that wait for a plan.
-                let all = view.partitions(map).into_iter();
-                for waiting in all.filter_map(|it| view.partition(map, it)) {
+                for (_, waiting) in view.partition_records(map) {
                     if waiting.assignment.replicas.is_empty() {
                         self.reserve(waiting);
                     }

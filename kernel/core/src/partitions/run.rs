@@ -38,7 +38,14 @@ impl Controller {
         let active = turn.active();
         self.note_revokes(turn.view().base(), map, active);
         self.examine_changed(turn.view().base(), map);
-        self.wake(turn.log_time());
+        if self.unapplied.0 <= turn.view().base().zxid() {
+            self.unapplied.1 = 0;
+        }
+        if self.awaits_log() {
+            return;
+        }
+        self.planned |= self.targets.sort_in();
+        self.wake(turn.view(), map, turn.log_time());
         self.end_pauses(turn);
         self.note_waits(turn);
         self.advance_merges(turn, map);
@@ -68,6 +75,9 @@ impl Controller {
             // An error would lose the partitions that were taken from the controller's queues.
             if let Err(refusal) = step(draft).and_then(|()| run.finish(draft)) {
                 panic!("the steps do not fit into a transaction: {refusal}");
+            }
+            if draft.len() > 0 {
+                self.unapplied = (draft.stamp().zxid, self.unapplied.1 + draft.len());
             }
             Ok(())
         });
@@ -139,7 +149,7 @@ impl Controller {
     /// Records the revokes that this leader has applied. From now on, the leases of their owners
     /// last one session timeout at most (rule R35).
     fn note_revokes(&mut self, applied: &impl View, map: MapId, active: Tick) {
-        let moving = applied.moving(map);
+        let moving = applied.handovers(map);
         self.revoked
             .retain(|partition, _| moving.binary_search(partition).is_ok());
         for partition in moving {
@@ -205,7 +215,7 @@ impl Run {
             removed: BTreeSet::new(),
             reasons: BTreeMap::new(),
         };
-        for partition in view.moving(map) {
+        for partition in view.handovers(map) {
             if let Some(record) = view.partition(map, partition) {
                 run.count(&record.assignment, 1);
             }

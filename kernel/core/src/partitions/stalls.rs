@@ -72,7 +72,7 @@ pub(super) fn late_members(
 ) -> BTreeSet<MemberIndex> {
     let assignment = |partition| Some(&view.partition(map, partition)?.assignment);
     let mut late = BTreeSet::new();
-    for moving in view.moving(map).into_iter().filter_map(assignment) {
+    for moving in view.handovers(map).into_iter().filter_map(assignment) {
         let is_overdue = overdue_from(moving, &record.config).is_some_and(|from| from <= now);
         if is_overdue && waits_only_for(moving, members, now, |_| true) {
             late.extend(moving.replicas.iter().map(|it| it.member));

@@ -4,11 +4,12 @@
 //! other move.
 
 use core::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, Waiting};
 
+use super::VISITS_PER_TURN;
 use super::plan::{Plan, Planned};
 use super::standing::Class;
 
@@ -28,6 +29,8 @@ pub(super) enum Blocker {
 
 #[derive(Debug, Default)]
 pub(super) struct Targets {
+    /// The rest of a large plan, which is sorted in over several turns.
+    unsorted: VecDeque<Planned>,
     next: BTreeMap<Class, Queue>,
     /// What has last held back each class.
     blocked: BTreeMap<Class, Blocker>,
@@ -43,17 +46,50 @@ fn place(planned: &Planned) -> Place {
 
 impl Targets {
     pub(super) fn is_empty(&self) -> bool {
-        self.next.is_empty() && self.for_member.is_empty() && self.resting.is_empty()
+        self.is_sorted()
+            && self.next.is_empty()
+            && self.for_member.is_empty()
+            && self.resting.is_empty()
     }
 
-    pub(super) fn has(&self, class: Class) -> bool {
-        self.next.contains_key(&class) || self.for_member.keys().any(|(it, _)| *it == class)
+    pub(super) fn is_sorted(&self) -> bool {
+        self.unsorted.is_empty()
     }
 
     /// Adds a plan. It replaces moves of the same class, priority and partition.
     pub(super) fn add(&mut self, plan: Plan) {
-        self.wake(LogTime(0), |_, _| usize::MAX);
-        plan.into_iter().for_each(|planned| self.push(planned));
+        match self.is_sorted() {
+            true => self.unsorted = plan.into(),
+            false => self.unsorted.extend(plan),
+        }
+        self.sort_in();
+    }
+
+    /// Sorts in as many moves as one turn allows. Returns whether there were any.
+    pub(super) fn sort_in(&mut self) -> bool {
+        if self.is_sorted() {
+            return false;
+        }
+        for _ in 0..VISITS_PER_TURN {
+            // Those that wait for members come back first, so that new ones replace them.
+            let Some(planned) = self.pop_for_member().or_else(|| self.unsorted.pop_front()) else {
+                break;
+            };
+            self.push(planned);
+        }
+        if self.is_sorted() {
+            self.unsorted.shrink_to_fit();
+        }
+        true
+    }
+
+    fn pop_for_member(&mut self) -> Option<Planned> {
+        let mut queue = self.for_member.first_entry()?;
+        let (_, planned) = queue.get_mut().pop_first()?;
+        if queue.get().is_empty() {
+            queue.remove();
+        }
+        Some(planned)
     }
 
     fn push(&mut self, planned: Planned) {
@@ -95,7 +131,12 @@ impl Targets {
         room: impl Fn(Class, MemberIndex) -> usize,
     ) -> bool {
         let rested = ..=(now, PartitionId(u32::MAX));
-        let mut woken = Vec::from_iter(self.resting.extract_if(rested, |_, _| true).map(|it| it.1));
+        let mut woken = Vec::from_iter(
+            self.resting
+                .extract_if(rested, |_, _| true)
+                .take(VISITS_PER_TURN)
+                .map(|it| it.1),
+        );
         self.for_member.retain(|(class, member), queue| {
             let first = core::iter::from_fn(|| queue.pop_first()).take(room(*class, *member));
             woken.extend(first.map(|(_, planned)| planned));

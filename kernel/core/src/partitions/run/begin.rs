@@ -35,6 +35,10 @@ impl Run {
         draft: &mut TransactionBuilder,
         controller: &mut Controller,
     ) -> Result<Pending, Refusal> {
+        if controller.is_planning() {
+            // Further moves would take room that the coming plan has counted as free.
+            return Ok(Pending::Yes);
+        }
         let now = draft.stamp().log_time;
         controller
             .targets
