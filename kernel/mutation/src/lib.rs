@@ -110,6 +110,12 @@ mutations! {
     RangesBeyondLimits = "R66",
     /// A policy splits and merges in a map without limits.
     RangesWithoutOptIn = "R66",
+    /// A policy splits and merges in a frozen map.
+    RangesWhileFrozen = "R66",
+    /// A policy's splits take nothing from the budget.
+    SplitWithoutBudget = "R66",
+    /// A policy's waiting merge continues after a freeze or a change of the limits.
+    MergeOutlastsPermission = "R66",
     /// After an export, ZooKeeper continues below the zxids of the cluster.
     ExportBelowCluster = "R13",
     /// An export replaces newer nodes of ZooKeeper without a report.

@@ -21,6 +21,7 @@ mod ctx;
 mod dice;
 mod disk;
 mod faults;
+mod hashes;
 mod history;
 mod http;
 mod invariants;

@@ -1,6 +1,9 @@
 //! Policies that worlds run natively: the standard ones, and faulty ones that the kernel has to
 //! withstand (rule R37). The kernel never waits for a policy; an answer takes time, or never comes.
 
+pub(crate) mod ranges;
+
+use folkmoot_auto_shard::AutoShard;
 use folkmoot_core::policy::{Cells, PolicyAnswer, PolicyCall, PolicyFailure, PolicyWorld, Table};
 use folkmoot_fixed_timeout::FixedTimeout;
 use folkmoot_phi_accrual::PhiAccrual;
@@ -10,6 +13,7 @@ use folkmoot_sdk::rebalancer::prelude::{Input, MemberRow, PartitionRow, Plan, Re
 use folkmoot_sdk::table;
 use folkmoot_sticky_balanced::StickyBalanced;
 use folkmoot_test_kernel::tables::{from_sdk, to_sdk};
+use serde_json::{Value, json};
 
 use crate::dice::Dice;
 
@@ -24,10 +28,25 @@ pub(crate) enum Planner {
     OneForAll,
     /// Names members and partitions that do not exist, and some of them twice.
     Nonsense,
+    /// The standard policy that splits and merges.
+    AutoShard,
+    /// Splits and merges at random, within the map's limits.
+    Restless,
+    /// The same without regard to limits.
+    Boundless,
+    /// Proposes impossible splits and merges, some of them in damaged tables.
+    RangeNonsense,
 }
 
 impl Planner {
-    pub(crate) const ALL: [Self; 4] = [Self::Sticky, Self::Random, Self::OneForAll, Self::Nonsense];
+    pub(crate) const MOVING: [Self; 4] =
+        [Self::Sticky, Self::Random, Self::OneForAll, Self::Nonsense];
+    pub(crate) const RESHAPING: [Self; 4] = [
+        Self::AutoShard,
+        Self::Restless,
+        Self::Boundless,
+        Self::RangeNonsense,
+    ];
 
     /// Returns the bytes that stand for the component.
     pub(crate) fn bytes(self) -> &'static [u8] {
@@ -36,6 +55,10 @@ impl Planner {
             Self::Random => b"somewhere else each time, natively",
             Self::OneForAll => b"everything on one member, natively",
             Self::Nonsense => b"nonsense, natively",
+            Self::AutoShard => b"auto-shard, natively",
+            Self::Restless => b"other ranges each time, natively",
+            Self::Boundless => b"any number of ranges, natively",
+            Self::RangeNonsense => b"nonsense about ranges, natively",
         }
     }
 
@@ -44,7 +67,10 @@ impl Planner {
     }
 
     fn of(digest: Digest) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.digest() == digest)
+        Self::MOVING
+            .into_iter()
+            .chain(Self::RESHAPING)
+            .find(|known| known.digest() == digest)
     }
 }
 
@@ -88,6 +114,11 @@ pub(crate) fn examine(digest: Digest) -> Option<String> {
         ));
     }
     let planner = Planner::of(digest)?;
+    if Planner::RESHAPING.contains(&planner) {
+        let standard: Value = serde_json::from_str(&AutoShard::describe().to_json()).expect("JSON");
+        let (name, needs) = (format!("{planner:?}"), &standard["needs"]);
+        return Some(json!({"world": "rebalancer", "name": name, "needs": needs}).to_string());
+    }
     Some(format!(
         "{{\"world\":\"rebalancer\",\"name\":\"{planner:?}\",\"needs\":[\"partitions.load\"]}}"
     ))
@@ -97,6 +128,11 @@ pub(crate) fn examine(digest: Digest) -> Option<String> {
 pub(crate) fn shows_loads(call: &PolicyCall) -> bool {
     let mut tables = call.tables.iter().flatten();
     tables.any(|table| table.column("load").is_some())
+}
+
+pub(crate) fn shows_samples(call: &PolicyCall) -> bool {
+    let mut tables = call.tables.iter().flatten();
+    tables.any(|table| table.name == "samples" && table.rows > 0)
 }
 
 /// Returns a policy's answer, or none if it never answers. With `fails`, some calls fail.
@@ -180,18 +216,30 @@ fn plan(call: &PolicyCall, dice: &mut Dice) -> PolicyAnswer {
     };
     let tables: Vec<table::Table> = call.tables.iter().flatten().cloned().map(to_sdk).collect();
     let input = Input::from_tables(&tables).unwrap_or_else(|error| panic!("{error}"));
+    let sticky = || StickyBalanced::default().plan(&input);
     let plan = match planner {
-        Planner::Sticky => StickyBalanced::default()
-            .plan(&input)
-            .map_err(|rejection| PolicyFailure::Rejected {
-                code: rejection.code,
-                message: rejection.message,
-            })?,
-        Planner::Random => each(&input, |_| Some(dice.below(u64::MAX))),
-        Planner::OneForAll => each(&input, |_| Some(0)),
-        Planner::Nonsense => nonsense(&input, dice),
+        Planner::Sticky => sticky(),
+        Planner::Random => Ok(each(&input, |_| Some(dice.below(u64::MAX)))),
+        Planner::OneForAll => Ok(each(&input, |_| Some(0))),
+        Planner::Nonsense => Ok(nonsense(&input, dice)),
+        Planner::AutoShard => {
+            let hasty = json!({"noise": 0, "merge_after_ms": 2_000});
+            let policy: AutoShard = serde_json::from_value(hasty).expect("a configuration");
+            policy.plan(&input)
+        }
+        Planner::Restless => sticky().map(|plan| ranges::restless(plan, &input, dice, true)),
+        Planner::Boundless => sticky().map(|plan| ranges::restless(plan, &input, dice, false)),
+        Planner::RangeNonsense => sticky().map(|plan| ranges::nonsense(plan, &input, dice)),
     };
-    Ok(plan.into_tables().into_iter().map(from_sdk).collect())
+    let plan = plan.map_err(|rejection| PolicyFailure::Rejected {
+        code: rejection.code,
+        message: rejection.message,
+    })?;
+    let mut tables = Vec::from_iter(plan.into_tables().into_iter().map(from_sdk));
+    if planner == Planner::RangeNonsense && dice.chance(200) {
+        ranges::damage(&mut tables, dice);
+    }
+    Ok(tables)
 }
 
 /// Returns a plan that assigns each partition to consecutive members, starting at the one that

@@ -36,7 +36,7 @@ mod team_policies;
 mod team_sessions;
 mod watches;
 
-use self::sick_members::{copies, replicas};
+use self::sick_members::{copies, ranges, replicas};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
@@ -129,6 +129,11 @@ pub const ALL: &[Scenario] = scenarios! {
     "R39" => successions::a_release_waits_for_each_former_range,
     "R39" => successions::keys_are_served_after_their_drop,
     "R39" => successions::a_decline_of_one_range_holds_for_the_whole,
+    "R39" => ranges::each_part_of_a_split_gets_a_higher_token,
+    "R66" => ranges::a_merge_waits_for_its_move_and_raises_the_token,
+    "R66" => ranges::a_policy_splits_and_merges_only_as_its_map_permits,
+    "R66" => ranges::splits_and_merges_use_up_the_budget,
+    "R66" => ranges::a_policys_waiting_merge_ends_with_its_permission,
     "R42" => maps::two_permits_are_counted_together,
     "R68" => large_maps::a_large_map_takes_its_space_from_the_start,
     "R68" => large_maps::a_large_map_is_whole_or_absent_after_each_failover,

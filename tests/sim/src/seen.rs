@@ -177,6 +177,17 @@ events! {
     MovedForBalance => "moves for balance",
     /// A policy was called with the loads that owners had measured.
     LoadsShown => "policy calls with loads",
+    SplitAtPoints => "splits at several points",
+    SplitByPolicy => "splits by policies",
+    MergedByOperator => "merges by operators",
+    MergedByPolicy => "merges by policies",
+    MergedAfterWait => "merges after a move",
+    MergedAfterFailover => "merges that a later leader completed",
+    MergedWithFollowers => "merges of ranges with followers",
+    MergeAbandoned => "merges abandoned",
+    ReplicaMerged => "replicas that members merged",
+    FormerRangeRefused => "tokens from before a split or merge refused",
+    SamplesShown => "policy calls with samples of keys",
     /// A permit to stop members was granted.
     Permitted => "permits to stop",
     /// Two thirds of a session timeout passed without an acknowledged heartbeat.

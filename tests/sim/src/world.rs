@@ -400,6 +400,7 @@ impl World {
         if std::mem::take(&mut ctx.claims_changed) {
             let mut claims = Vec::from_iter(clients.iter().flat_map(|client| client.claims(now)));
             claims.extend(http_clients.iter().flat_map(|client| client.claims(now)));
+            ctx.checks.actors.check(&ctx.checks.oracle, &claims)?;
             for claim in &mut claims {
                 if let Resource::Partition(partition) = &mut claim.resource {
                     if self.unserved.get(partition) == Some(&claim.token) {

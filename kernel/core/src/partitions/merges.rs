@@ -296,7 +296,9 @@ pub(super) fn advance(
         let (view, partition) = (draft.view(), merge.partition);
         let before = run.assignment(draft, partition).unwrap_or_default();
         let movement = own_move(merge, &before);
-        let is_wanted = merge.reason.is_none() || view.map(map).is_some_and(lets_policy_merge);
+        let is_wanted = merge.reason.is_none()
+            || view.map(map).is_some_and(lets_policy_merge)
+            || mutation::is_on(Mutation::MergeOutlastsPermission);
         let pair = Pair::find(view, map, merge).filter(|pair| {
             is_wanted
                 && pair

@@ -23,6 +23,7 @@ use super::range_notes::{RangeNotes, is_merging};
 use super::ranges;
 use super::run::Run;
 use super::standing::{Class, Members};
+use crate::mutation::{self, Mutation};
 use crate::policy::Table;
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
@@ -162,7 +163,7 @@ impl<V: View> Filter<'_, V> {
                 && record.assignment.movement.is_none()
                 && self.members.owner(&record.assignment).is_some()
                 && !record.spec.frozen
-                && !self.members.record.frozen
+                && (!self.members.record.frozen || mutation::is_on(Mutation::RangesWhileFrozen))
                 && !is_merging(&self.notes.merging, id)
         })
     }
@@ -253,7 +254,8 @@ impl Proposals {
             match ranges::split(draft, group, (split.partition, &split.points), reason) {
                 Ok(new)
                     if draft.written_bytes() < TXN_BYTES
-                        && run.take_for_balance(draft.stamp().log_time) =>
+                        && (mutation::is_on(Mutation::SplitWithoutBudget)
+                            || run.take_for_balance(draft.stamp().log_time)) =>
                 {
                     parts.extend(new)
                 }

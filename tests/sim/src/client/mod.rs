@@ -165,7 +165,7 @@ impl Client {
             session.grants.handle_timeout(tick, &mut session.core);
             self.carry_out(ctx, place)?;
         }
-        self.tend_workers(ctx);
+        self.tend_workers(ctx)?;
         if !self.quiet {
             self.replace_sessions();
             match self

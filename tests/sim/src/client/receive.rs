@@ -143,7 +143,7 @@ impl Client {
                 Output::Map(..) => {}
                 Output::Owner(key, event) => {
                     if let Some(worker) = &mut session.worker {
-                        worker.handle(ctx, key, event);
+                        worker.handle(ctx, key, event)?;
                     }
                 }
                 Output::Attached {

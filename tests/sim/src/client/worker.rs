@@ -1,6 +1,8 @@
 //! A member of the group under test. It owns partitions through the client library's own state
 //! machine (rule R35), prepares replicas, and releases partitions on request, or fails to.
 
+mod shelf;
+
 use std::collections::BTreeMap;
 
 use folkmoot_client_core::{
@@ -15,10 +17,12 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{SessionSecret, Tick, Zxid};
 
+use self::shelf::Shelf;
 use super::Client;
 use super::session::{Purpose, Session};
 use crate::ctx::Ctx;
 use crate::dice::Dice;
+use crate::oracle::Oracle;
 use crate::seen::Event;
 use crate::violation::Checked;
 
@@ -71,6 +75,7 @@ pub(crate) struct Worker {
     lacks_map: bool,
     /// The member does not release partitions on request.
     stubborn: bool,
+    pub(super) shelf: Shelf,
 }
 
 fn map_of(group: &str) -> MapKey {
@@ -96,6 +101,7 @@ impl Worker {
             sent_reports: Vec::new(),
             lacks_map: false,
             stubborn: dice.chance(150),
+            shelf: Shelf::default(),
         }
     }
 
@@ -157,10 +163,11 @@ impl Worker {
     }
 
     /// Handles an event for the owner, as the client library does when it calls the program back.
-    pub(super) fn handle(&mut self, ctx: &mut Ctx, key: HolderKey, event: OwnerEvent) {
+    pub(super) fn handle(&mut self, ctx: &mut Ctx, key: HolderKey, event: OwnerEvent) -> Checked {
         let Some(owning) = self.owning.as_mut().filter(|owning| owning.key == key) else {
-            return;
+            return Ok(());
         };
+        self.shelf.handle(ctx, owning.incarnation, &event)?;
         ctx.claims_changed = true;
         let duties = &mut owning.duties;
         match event {
@@ -202,11 +209,15 @@ impl Worker {
             }
             OwnerEvent::Ended(_) => self.owning = None,
         }
+        Ok(())
     }
 
-    /// Does some of the outstanding work, and returns the request with what is due.
+    /// Does some of the outstanding work, and returns the request with what is due. Now and then, it
+    /// declines one of `partitions`.
     fn work(
         &mut self,
+        oracle: &Oracle,
+        partitions: &[PartitionId],
         dice: &mut Dice,
         tick: Tick,
         quiet: bool,
@@ -224,6 +235,7 @@ impl Worker {
                 false
             }
             Duty::Prepare { movement } => {
+                self.shelf.prepare(oracle, *partition);
                 table.prepared(*partition, *movement);
                 false
             }
@@ -240,11 +252,11 @@ impl Worker {
                 DeclineKind::Unready,
                 DeclineKind::Unserved,
             ];
-            let partition = PartitionId(dice.below(u64::from(PARTITIONS)) as u32);
+            let partition = dice.one_of(partitions);
             table.decline(partition, dice.one_of(&kinds));
         }
         if quiet || dice.chance(50) {
-            (0..PARTITIONS).for_each(|partition| table.end_unserved(PartitionId(partition)));
+            partitions.iter().for_each(|it| table.end_unserved(*it));
         }
         if self.reporting {
             return None;
@@ -295,11 +307,16 @@ impl Session {
 
 impl Client {
     /// Lets members join the group, do their work and report it.
-    pub(super) fn tend_workers(&mut self, ctx: &mut Ctx) {
+    pub(super) fn tend_workers(&mut self, ctx: &Ctx) -> Checked {
         // A decline is a fault: the only member gets a partition back 10 s after it has failed at it.
         let may_decline =
             ctx.checks.servers.committed().feature_level() >= 3 && ctx.now < ctx.exchanges.calm_at;
         let tick = self.clock.tick(ctx.now);
+        let (oracle, reshapes) = (&ctx.checks.oracle, self.workload.reshapes);
+        let partitions = match reshapes && oracle.maps.has_ranges() {
+            true => Vec::from_iter(oracle.maps.now.keys().copied()),
+            false => Vec::from_iter((0..PARTITIONS).map(PartitionId)),
+        };
         for session in &mut self.sessions {
             if !session.is_open() {
                 continue;
@@ -319,11 +336,22 @@ impl Client {
                 }
                 continue;
             }
-            if let Some(operation) = worker.work(&mut self.dice, tick, self.quiet, may_decline) {
+            if let Some(owning) = worker.owning.as_ref().filter(|_| reshapes && !self.quiet) {
+                shelf::serve(ctx, &mut self.dice, &owning.table, tick)?;
+            }
+            if let Some(operation) = worker.work(
+                oracle,
+                &partitions,
+                &mut self.dice,
+                tick,
+                self.quiet,
+                may_decline,
+            ) {
                 worker.reporting = true;
                 session.ask(operation, Vec::new(), Purpose::Report);
             }
         }
+        Ok(())
     }
 
     /// Handles the reply to a join.

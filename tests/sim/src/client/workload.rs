@@ -1,6 +1,7 @@
 //! The work of clients: what they request from the cluster.
 
 mod maps;
+mod ranges;
 mod recipes;
 
 use folkmoot_proto::Zxid;
@@ -46,6 +47,8 @@ pub(super) struct Workload {
     /// The configuration of this world's partition map.
     map: MapConfig,
     layout: Layout,
+    /// Whether operators and policies keep splitting and merging its ranges.
+    pub(super) reshapes: bool,
 }
 
 impl Workload {
@@ -61,6 +64,7 @@ impl Workload {
             stale_owners: Vec::new(),
             map: maps::map_config(seed),
             layout: maps::layout(seed),
+            reshapes: ranges::reshapes(seed),
         }
     }
 
@@ -111,7 +115,14 @@ impl Workload {
 }
 
 /// Returns the operations that the first client runs before the others can work.
-fn setup(map: &MapConfig, layout: &Layout) -> Vec<Operation> {
+fn setup(
+    Workload {
+        map,
+        layout,
+        reshapes,
+        ..
+    }: &Workload,
+) -> Vec<Operation> {
     let create = |path: String, data: &[u8]| -> Operation {
         TreeOperation::create(path, data, NodeKind::PERSISTENT).into()
     };
@@ -131,7 +142,8 @@ fn setup(map: &MapConfig, layout: &Layout) -> Vec<Operation> {
             config: known.configuration().to_vec(),
         });
     }
-    for planner in Planner::ALL {
+    let reshaping = Planner::RESHAPING.into_iter().filter(|_| *reshapes);
+    for planner in Planner::MOVING.into_iter().chain(reshaping) {
         steps.extend(installation(planner.bytes(), &format!("{planner:?}")));
     }
     for detector in Detector::ALL {
@@ -185,7 +197,7 @@ impl Client {
                     54..57 => self.ask_latch(place),
                     57..59 => self.ask_permits(place),
                     59 => self.ask_trial(place),
-                    61..64 => self.ask_change(place),
+                    61..64 => self.ask_change(ctx, place),
                     60 if self.dice.chance(150) => self.ask_revocation(ctx, place),
                     _ => self.ask_write(ctx, place),
                 }
@@ -197,10 +209,7 @@ impl Client {
         if self.workload.step_open || !self.sessions[0].is_open() {
             return;
         }
-        if let Some(operation) = setup(&self.workload.map, &self.workload.layout)
-            .into_iter()
-            .nth(self.workload.step)
-        {
+        if let Some(operation) = setup(&self.workload).into_iter().nth(self.workload.step) {
             self.workload.step_open = true;
             self.sessions[0].ask(operation, Vec::new(), Purpose::Setup);
         }

@@ -1,5 +1,6 @@
 //! Partition maps in the committed log (rules R33–R42, R59): which member may get a partition, and when.
-//! `locks` checks on the side of the clients that a partition never has two owners.
+//! `grants` checks on the side of the clients that a partition never has two owners, and `keys` checks
+//! splits and merges.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,22 +56,6 @@ pub(crate) fn logged(
                             "zxid {zxid}, partition {partition}: {what}; from {before:?} to {assignment:?}"
                         ))
                     })?;
-            }
-            Effect::SplitPartition {
-                map,
-                partition,
-                parts,
-            } if Some(*map) == known => {
-                let former = oracle.maps.now.get(partition).and_then(|of| of.owner);
-                for part in parts {
-                    let owner = part.assignment.owner;
-                    let kept = |(former, owner): (Owner, Owner)| former.token == owner.token;
-                    if former.zip(owner).is_some_and(kept) {
-                        return Err(violation(format!(
-                            "zxid {zxid}: a part of partition {partition} keeps its token"
-                        )));
-                    }
-                }
             }
             Effect::AddPartitions { map, partitions } if Some(*map) == known => {
                 for new in partitions {

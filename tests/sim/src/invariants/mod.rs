@@ -16,6 +16,7 @@ mod ephemerals;
 mod exactly_once;
 pub(crate) mod grants;
 mod inquiries;
+mod keys;
 mod latches;
 mod leases;
 pub(crate) mod linearizable;
@@ -29,6 +30,7 @@ pub(crate) mod plugins;
 mod queues;
 mod quorums;
 pub(crate) mod quotas;
+pub(crate) mod ranges;
 pub(crate) mod rate_limits;
 mod read_barrier;
 mod reads;
@@ -103,6 +105,9 @@ pub(crate) struct Checks {
     rate_limits: rate_limits::RateLimits,
     lives: lives::Lives,
     reentry: reentry::Reentry,
+    keys: keys::Keys,
+    pub(crate) actors: keys::Actors,
+    pub(crate) ranges: ranges::Ranges,
     /// The batches that may still be committed, by the hashes of their payloads.
     proposals: BTreeMap<u64, Proposal>,
     /// The zxid and the size of the newest state that a server has applied.
@@ -141,6 +146,9 @@ impl Checks {
             rate_limits: rate_limits::RateLimits::default(),
             lives: lives::Lives::default(),
             reentry: reentry::Reentry::default(),
+            keys: keys::Keys::default(),
+            actors: keys::Actors::default(),
+            ranges: ranges::Ranges::default(),
             proposals: BTreeMap::new(),
             size: (Zxid::ZERO, 0),
             reached: Reached::default(),
@@ -167,6 +175,8 @@ impl Checks {
             rate_limits: self.rate_limits,
             lives: self.lives,
             reentry: self.reentry,
+            keys: self.keys,
+            ranges: self.ranges,
             reached: former.reached,
             real_time: former.real_time,
             requests: former.requests,

@@ -89,6 +89,8 @@ impl Checks {
         self.events
             .extend(quotas::check(&self.oracle, zxid, &txn, request)?);
         if let Some(request) = request {
+            self.events
+                .extend(self.keys.answered(&self.oracle, &txn, request)?);
             truthful::check(&self.oracle, zxid, &txn, request)?;
             plugins::check(&self.oracle, zxid, &txn, request)?;
             let named = components::check(&self.oracle, zxid, &txn, request)?;
@@ -124,6 +126,8 @@ impl Checks {
         let mut expired = leases::expired(&txn, request);
         expired.retain(|session| ending(session).is_none());
         self.oracle.apply(place, &txn)?;
+        self.keys.applied(&self.oracle, &txn)?;
+        self.events.extend(self.ranges.applied(&self.oracle, &txn)?);
         if let Some((origin, request)) = origin.zip(request) {
             written::check(&self.oracle, zxid, &txn, request)?;
             self.reached.written(&request.operation, &origin.reply);

@@ -9,7 +9,8 @@ use folkmoot_proto::client::{
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path, members_path};
 use folkmoot_proto::partition::{
-    MapOperation, declined_path, partition_of_owner_path, waiting_path,
+    MapOperation, declined_path, hot_keys_path, merging_path, origins_path,
+    partition_of_owner_path, range_limits_path, waiting_path,
 };
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::{NodePath, SessionId, Zxid};
@@ -186,8 +187,17 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
             },
             Outcome::MapChanged,
         ) => {
-            let notes = [waiting_path(group), declined_path(group)];
-            let is_note = |effect: &Effect| matches!(effect, Effect::DeleteNode { path, .. } if notes.contains(path));
+            let notes = [
+                waiting_path(group),
+                declined_path(group),
+                range_limits_path(group),
+                merging_path(group),
+                hot_keys_path(group),
+            ];
+            let is_note = |effect: &Effect| {
+                matches!(effect, Effect::DeleteNode { path, .. }
+                    if notes.contains(path) || path.starts_with(&origins_path(group)))
+            };
             let removes = matches!(effects, [before @ .., Effect::RemoveMap { map }]
                 if before.iter().all(is_note) && oracle.maps.groups.get(map) == Some(group));
             removes && !oracle.tree.has_children(&live_path(group))

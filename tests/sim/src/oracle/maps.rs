@@ -6,10 +6,12 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::group_path;
 use folkmoot_proto::partition::{
     Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, PartitionKey,
+    PartitionRecord,
 };
 use folkmoot_proto::{MapId, Zxid};
 
 use crate::client::worker::GROUP;
+use crate::hashes::{Hashes, hashes};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Maps {
@@ -21,6 +23,10 @@ pub(crate) struct Maps {
     pub(crate) now: BTreeMap<PartitionId, Assignment>,
     /// The name of each partition that the map has ever had.
     names: BTreeMap<PartitionId, String>,
+    /// The same for the hashes of ranges.
+    ranges: BTreeMap<PartitionId, Hashes>,
+    /// The last transaction that has switched readiness on.
+    readiness_since: Zxid,
     /// All assignments of each partition, with the transaction that made each. None before and
     /// after the partition's life.
     history: BTreeMap<PartitionId, Vec<(Zxid, Option<Assignment>)>>,
@@ -38,6 +44,32 @@ impl Maps {
     pub(crate) fn name(&self, member: MemberIndex) -> Option<&str> {
         let (_, record) = self.map.as_ref()?;
         record.members.get(member.0 as usize).map(String::as_str)
+    }
+
+    pub(crate) fn is_checked(&self, map: MapId) -> bool {
+        self.map.as_ref().is_some_and(|(id, _)| *id == map)
+    }
+
+    pub(crate) fn has_ranges(&self) -> bool {
+        !self.ranges.is_empty()
+    }
+
+    /// Returns the hashes of a present or former range.
+    pub(crate) fn hashes(&self, partition: PartitionId) -> Option<Hashes> {
+        self.ranges.get(&partition).cloned()
+    }
+
+    /// Returns the present ranges in the order of their hashes.
+    pub(crate) fn ranges(&self) -> Vec<(PartitionId, Hashes)> {
+        let ids = self.now.keys();
+        let mut ranges = Vec::from_iter(ids.filter_map(|id| Some((*id, self.hashes(*id)?))));
+        ranges.sort_by_key(|(_, hashes)| *hashes.start());
+        ranges
+    }
+
+    /// Returns whether only reports have made replicas ready, from `zxid` on.
+    pub(crate) fn needs_reports_since(&self, zxid: Zxid) -> bool {
+        self.readiness_since < zxid && self.map.as_ref().is_some_and(|it| it.1.config.readiness)
     }
 
     /// Returns all partitions that have ever had this name, oldest first.
@@ -85,6 +117,7 @@ impl Maps {
             }
             Effect::PutMap { map, .. }
             | Effect::SplitPartition { map, .. }
+            | Effect::MergePartitions { map, .. }
             | Effect::AddPartitions { map, .. }
             | Effect::RemovePartitions { map, .. } => {
                 self.groups.get(map).is_some_and(|group| group == GROUP)
@@ -123,6 +156,7 @@ impl Maps {
             | Effect::PutLedger { map, .. }
             | Effect::Assign { map, .. }
             | Effect::SplitPartition { map, .. }
+            | Effect::MergePartitions { map, .. }
             | Effect::AddPartitions { map, .. }
             | Effect::RemovePartitions { map, .. }
                 if Some(*map) != known => {}
@@ -132,6 +166,8 @@ impl Maps {
                 }
                 self.map = Some((MapId(zxid.0), (**record).clone()));
                 for (number, key) in (0..).zip(layout.keys()) {
+                    self.ranges
+                        .extend(hashes(&key).map(|it| (PartitionId(number), it)));
                     if let PartitionKey::Name(name) = key {
                         self.names.insert(PartitionId(number), name);
                     }
@@ -145,6 +181,9 @@ impl Maps {
                     let place = number.0 as usize;
                     members.resize(members.len().max(place + 1), String::new());
                     members[place].clone_from(name);
+                }
+                if record.config.readiness && !map.1.config.readiness {
+                    self.readiness_since = zxid;
                 }
                 map.1 = (**record).clone();
                 map.1.members = members;
@@ -162,17 +201,10 @@ impl Maps {
             }
             Effect::SplitPartition {
                 partition, parts, ..
-            } => {
-                let map = self.map.as_mut().ok_or("the map does not exist")?;
-                let first = map.1.next_partition.0;
-                map.1.next_partition = PartitionId(first + parts.len() as u32);
-                map.1.partitions += parts.len() as u32 - 1;
-                map.1.layout = zxid;
-                self.put(zxid, *partition, None);
-                for (number, part) in (first..).zip(parts) {
-                    self.put(zxid, PartitionId(number), Some(part.assignment.clone()));
-                }
-            }
+            } => self.replace(zxid, &[*partition], parts)?,
+            Effect::MergePartitions {
+                partitions, whole, ..
+            } => self.replace(zxid, partitions, std::slice::from_ref(&**whole))?,
             Effect::AddPartitions { partitions, .. } => {
                 let map = self.map.as_mut().ok_or("the map does not exist")?;
                 let first = map.1.next_partition.0;
@@ -188,6 +220,31 @@ impl Maps {
                 }
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    fn replace(
+        &mut self,
+        zxid: Zxid,
+        old: &[PartitionId],
+        new: &[PartitionRecord],
+    ) -> Result<(), String> {
+        let (_, map) = self.map.as_mut().ok_or("the map does not exist")?;
+        let first = map.next_partition.0;
+        map.next_partition = PartitionId(first + new.len() as u32);
+        map.partitions = map.partitions + new.len() as u32 - old.len() as u32;
+        map.layout = zxid;
+        for partition in old {
+            self.now.get(partition).ok_or("a range does not exist")?;
+            self.put(zxid, *partition, None);
+        }
+        for (partition, record) in (first..).map(PartitionId).zip(new) {
+            self.ranges.insert(
+                partition,
+                hashes(&record.key).ok_or("a name replaces a range")?,
+            );
+            self.put(zxid, partition, Some(record.assignment.clone()));
         }
         Ok(())
     }

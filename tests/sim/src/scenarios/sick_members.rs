@@ -2,6 +2,7 @@
 //! without one (rules R37, R38, R41).
 
 pub(super) mod copies;
+pub(super) mod ranges;
 pub(super) mod replicas;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,8 @@ enum Policy {
     Rendezvous,
     BoundedLoad,
     LoadAware,
+    Splitting,
+    Merging,
 }
 
 struct Shards {
@@ -80,10 +83,14 @@ impl Shards {
         let mut leader = Leader::new()?;
         leader.raise_feature_level()?;
         let mut operator = leader.open(0)?;
-        // Any component stands for the policy, because the world answers the calls.
-        leader.install(&mut operator, Planner::Sticky.bytes())?;
+        // Any component with its needs stands for the policy, because the world answers the calls.
+        let planner = match policy {
+            Policy::Splitting | Policy::Merging => Planner::Restless,
+            _ => Planner::Sticky,
+        };
+        leader.install(&mut operator, planner.bytes())?;
         config.policy = (policy != Policy::Kernel).then(|| PolicyConfig {
-            digest: Planner::Sticky.digest(),
+            digest: planner.digest(),
             configuration: String::new(),
         });
         let mut shards = Self {
@@ -265,6 +272,7 @@ impl Shards {
                 Policy::Rendezvous => Rendezvous.plan(&input),
                 Policy::BoundedLoad => BoundedLoad::default().plan(&input),
                 Policy::LoadAware => LoadAware::default().plan(&input),
+                Policy::Splitting | Policy::Merging => ranges::plan(self.policy, &input),
             };
             self.input = Some(input);
             let tables = plan.map_err(|rejection| rejection.message)?.into_tables();

@@ -176,6 +176,9 @@ impl Server {
                     let first = tables.map(|table| format!("{table:?}")).next();
                     format!("{} asks {}: {first:?}", self.id, call.digest)
                 });
+                if crate::policies::shows_samples(&call) {
+                    ctx.seen.count(Event::SamplesShown);
+                }
                 if crate::policies::shows_loads(&call) {
                     ctx.seen.count(Event::LoadsShown);
                 }

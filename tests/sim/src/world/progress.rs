@@ -53,6 +53,10 @@ impl World {
             let facts = self.ctx.checks.of_partition(*orphan);
             return stuck(format!("partition {orphan} still has no owner: {facts}"));
         }
+        if let Some(merge) = self.ctx.checks.ranges.waiting_since(self.quiet_since) {
+            let facts = self.ctx.checks.of_partition(merge.partition);
+            return stuck(format!("{merge:?} has not ended: {facts}"));
+        }
         let overdue = self.ctx.checks.overdue_items();
         if let Some(path) = self.overdue.iter().find(|path| overdue.contains(path)) {
             return stuck(format!("{path} was not returned to its queue"));

@@ -7,7 +7,7 @@ use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::group::GroupConfig;
 use folkmoot_proto::group_call::{
     AddPartitions, ConfigureGroup, CordonMember, Decline, DeclineKind, DeclinePartitions,
-    DropPartitions, NewPartition,
+    DropPartitions, MergeRanges, NewPartition, SplitRange,
 };
 use folkmoot_proto::import::ZXID_MAX;
 use folkmoot_proto::limits::UPLOAD_CHUNK_BYTES_MIN;
@@ -283,6 +283,33 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
                     group,
                     member,
                     cordoned,
+                })
+                .into(),
+            );
+        }
+        KernelKind::LimitRanges => {
+            let limits = json!({"min": dice.below(4), "max": dice.below(6)});
+            let limit = json!({"group": group, "limits": dice.chance(800).then_some(limits)});
+            ("limit-ranges", limit.to_string().into_bytes())
+        }
+        KernelKind::SplitRange => {
+            let (partition, points) = (groups::partition(dice), vec![dice.bits()]);
+            return Some(
+                KernelOperation::SplitRange(SplitRange {
+                    group,
+                    partition,
+                    points,
+                })
+                .into(),
+            );
+        }
+        KernelKind::MergeRanges => {
+            let (partition, into) = (groups::partition(dice), groups::partition(dice));
+            return Some(
+                KernelOperation::MergeRanges(MergeRanges {
+                    group,
+                    partition,
+                    into,
                 })
                 .into(),
             );

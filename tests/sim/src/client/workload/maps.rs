@@ -9,6 +9,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{Digest, Zxid};
 
+use super::ranges;
 use crate::client::Client;
 use crate::client::session::Purpose;
 use crate::client::worker::{GROUP, OTHER, PARTITIONS};
@@ -23,7 +24,7 @@ pub(super) fn map_config(seed: u64) -> MapConfig {
     let mut dice = Dice::new(seed, "map");
     MapConfig {
         replicas: dice.pick(&[1, 1, 2, 3]).copied().unwrap_or(1),
-        policy: random_policy(&mut dice),
+        policy: random_policy(&mut dice, ranges::reshapes(seed)),
         readiness: dice.chance(600),
         offline_delay_ms: dice.pick(&[0, 1_500, 3_000]).copied().unwrap_or(0),
         prepare_timeout_ms: 2_500,
@@ -56,8 +57,9 @@ fn random_detector(dice: &mut Dice) -> Digest {
     detector.unwrap_or(Detector::Foolish).digest()
 }
 
-fn random_policy(dice: &mut Dice) -> Option<PolicyConfig> {
+fn random_policy(dice: &mut Dice, reshapes: bool) -> Option<PolicyConfig> {
     let planner = match dice.below(10) {
+        _ if reshapes && dice.chance(850) => Planner::RESHAPING[dice.weighted(&[3, 2, 2, 2])],
         0..3 => return None,
         3..7 => Planner::Sticky,
         7 => Planner::Nonsense,
@@ -93,7 +95,12 @@ impl Client {
     /// Submits a request of an operator or a member concerning the map.
     pub(super) fn ask_map(&mut self, ctx: &mut Ctx, place: usize) {
         let dice = &mut self.workload.dice;
-        let partition = PartitionId(dice.below(u64::from(PARTITIONS) + 4) as u32);
+        let mut partition = PartitionId(dice.below(u64::from(PARTITIONS) + 4) as u32);
+        if self.workload.reshapes && dice.chance(500) {
+            partition = dice
+                .pick(&ctx.checks.oracle.maps.ranges())
+                .map_or(partition, |it| it.0);
+        }
         let mut group = GROUP;
         let operation = match dice.below(100) {
             0..35 => MapOperation::Move {
@@ -115,7 +122,7 @@ impl Client {
                 }
             }
             66..74 => {
-                self.workload.map.policy = random_policy(dice);
+                self.workload.map.policy = random_policy(dice, self.workload.reshapes);
                 let config = self.workload.map.clone();
                 MapOperation::Configure { config }
             }
@@ -124,7 +131,7 @@ impl Client {
             89..92 => return self.report_health(place),
             92..94 => return self.leave_group(ctx, place),
             94 => MapOperation::Plan {
-                policy: random_policy(dice),
+                policy: random_policy(dice, self.workload.reshapes),
             },
             95 => MapOperation::Label {
                 partitions: vec![partition],
@@ -133,7 +140,7 @@ impl Client {
                     .map_or_else(String::new, |of| (*of).to_owned()),
             },
             96..98 => return self.ask_detectors(place),
-            _ => return self.report_again(place),
+            _ => return self.report_again(ctx, place),
         };
         let operation = Operation::Map {
             group: group.to_owned(),
@@ -142,11 +149,15 @@ impl Client {
         self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);
     }
 
-    /// Adds or drops partitions, or changes for how long moves wait and members stay.
-    pub(super) fn ask_change(&mut self, place: usize) {
+    /// Adds, drops, splits or merges partitions, or changes for how long moves wait and members stay.
+    pub(super) fn ask_change(&mut self, ctx: &Ctx, place: usize) {
         let (dice, map) = (&mut self.workload.dice, &mut self.workload.map);
         let group = GROUP.to_owned();
         let operation = match dice.below(10) {
+            0..7 if self.workload.reshapes => match ranges::request(dice, &ctx.checks.oracle) {
+                Some(operation) => operation,
+                None => return,
+            },
             0..5 => {
                 let names = random_names(dice).into_iter();
                 let partitions = names.map(NewPartition::named).collect();
@@ -242,9 +253,9 @@ impl Client {
     }
 
     /// Repeats a report of a move that may have ended long ago (rule R36).
-    fn report_again(&mut self, place: usize) {
+    fn report_again(&mut self, ctx: &Ctx, place: usize) {
         let session = &mut self.sessions[place];
-        let Some(worker) = &session.worker else {
+        let Some(worker) = &mut session.worker else {
             return;
         };
         let Some(report) = self.workload.dice.pick(&worker.sent_reports).copied() else {
@@ -268,7 +279,11 @@ impl Client {
                     token,
                 }
             }
-            ready @ PartitionReport::Ready { .. } => ready,
+            PartitionReport::Ready { partition, .. } => {
+                // The move can still wait for this member, so the report must be true.
+                worker.shelf.prepare(&ctx.checks.oracle, partition);
+                report
+            }
         };
         let operation = Operation::Map {
             group: GROUP.to_owned(),
