@@ -6,7 +6,7 @@ import { write as log } from 'folkmoot:plugin/log@0.1.0';
 export const NONE = 0xffffffff;
 
 // Columns that need all of their 64 bits, and are therefore of the type BigInt.
-const EXACT = ['id', 'key', 'touch', 'server', 'seed'];
+const EXACT = ['id', 'key', 'touch', 'server', 'seed', 'first', 'last', 'hash'];
 
 // Returns the rows of each table. A row is an object with its cells by the name of the column.
 export function read(tables) {

@@ -6,6 +6,17 @@ const WEIGHTS = ['weight', 'weight-2', 'weight-3', 'weight-4'];
 const CAPACITIES = ['capacity', 'capacity-2', 'capacity-3', 'capacity-4'];
 // The reasons for missing replicas, which follow the policy's own one in the table `reasons`.
 const UNPLACED = ['its pinned member cannot hold it', 'it is frozen', 'no member can hold it'];
+// A policy that splits and merges lists these columns in the `needs` of its description.
+export const RANGE_NEEDS = [
+  'partitions.load',
+  'partitions.first',
+  'partitions.last',
+  'partitions.created',
+  'partitions.merging',
+  'request.partitions-min',
+  'request.partitions-max',
+  'samples.hash',
+];
 
 // A plan. It begins with the replicas that can stay where they are.
 export class Draft {
@@ -17,6 +28,11 @@ export class Draft {
     }
     // The time of the request, in milliseconds on the clock of the columns `since`.
     this.now = rows.request?.[0]?.now ?? 0;
+    // The numbers of partitions between which the policy can split and merge; 0 if it cannot.
+    this.partitionsMin = rows.request?.[0]?.['partitions-min'] ?? 0;
+    this.partitionsMax = rows.request?.[0]?.['partitions-max'] ?? 0;
+    this.proposed = { split: [], merge: [], hot: [] };
+    this.reasons = [...UNPLACED];
     this.partitions = rows.partitions.map((cells, row) => ({
       row,
       // All columns of the table `partitions`, such as `name`, `label`, `load` and `since`.
@@ -33,7 +49,12 @@ export class Draft {
       allowed: [],
       // The member to which a move has failed recently.
       failedAt: undefined,
+      // The places of its load, each with `hash`, `load` and `before`. Hashes are of the type BigInt.
+      samples: [],
     }));
+    for (const cells of rows.samples ?? []) {
+      this.partitions[cells.partition].samples.push(cells);
+    }
     for (const cells of rows.replicas) {
       const partition = this.partitions[cells.partition];
       const member = this.members[cells.member];
@@ -141,6 +162,39 @@ export class Draft {
     members.unshift(...members.splice(members.indexOf(member), 1));
   }
 
+  // Splits a range, unless the plan moves it. Each of up to 15 points begins a part.
+  split(partition, points, reason) {
+    const sorted = [...new Set(points.map(BigInt))].sort((a, b) => (a < b ? -1 : 1));
+    this.propose('split', { partition: partition.row, points: sorted }, reason);
+  }
+
+  // Merges a range into its neighbour, unless the plan moves one of them.
+  merge(partition, into, reason) {
+    this.propose('merge', { partition: partition.row, into: into.row }, reason);
+  }
+
+  // Reports to operators that a key is too hot for any member.
+  reportHotKey(hash, load, reason) {
+    this.propose('hot', { hash, load }, reason);
+  }
+
+  propose(table, cells, reason) {
+    this.proposed[table].push({ ...cells, reason: this.reasons.push(reason) });
+  }
+
+  rangeTables(assigned) {
+    const moved = new Set(assigned.map(({ row }) => row));
+    const stays = ({ partition, into }) => !moved.has(partition) && !moved.has(into);
+    const [splits, merges] = ['split', 'merge'].map((name) => this.proposed[name].filter(stays));
+    const split = write('split', { partition: 'u32s', reason: 'u32s' }, splits);
+    addLists(split, 'points', 'u64s', splits.map(({ points }) => points));
+    return [
+      split,
+      write('merge', { partition: 'u32s', into: 'u32s', reason: 'u32s' }, merges),
+      write('hot', { hash: 'u64s', load: 'f64s', reason: 'u32s' }, this.proposed.hot),
+    ];
+  }
+
   // Returns the partitions that the plan changes.
   changes() {
     this.partitions.forEach(chooseOwner);
@@ -174,20 +228,13 @@ export class Draft {
       { partition: 'u32s', reason: 'u32s' },
       assigned.map(({ row }) => ({ partition: row, reason: 0 })),
     );
-    // A column of lists is two columns: all elements, and the offset at which each list begins.
-    const members = [];
-    const offsets = [0];
-    for (const partition of assigned) {
-      members.push(...partition.members.map((member) => member.row));
-      offsets.push(members.length);
-    }
-    assign.columns.push({ name: 'members', data: { tag: 'u32s', val: members } });
-    assign.columns.push({ name: 'members.offsets', data: { tag: 'u32s', val: offsets } });
+    addLists(assign, 'members', 'u32s', assigned.map((it) => it.members.map(({ row }) => row)));
     return [
       assign,
       write('unplaced', { partition: 'u32s', missing: 'u32s', reason: 'u32s' }, unplaced),
-      write('reasons', { text: 'strings' }, [reason, ...UNPLACED].map((text) => ({ text }))),
+      write('reasons', { text: 'strings' }, [reason, ...this.reasons].map((text) => ({ text }))),
       write('again', { after: 'u64s' }, againMs === undefined ? [] : [{ after: againMs }]),
+      ...(this.partitionsMax > 0 ? this.rangeTables(assigned) : []),
     ];
   }
 
@@ -203,6 +250,14 @@ export class Draft {
     const inZone = partition.members.filter((other) => other.zone === member.zone).length;
     return inZone * this.zones < partition.cells.replicas;
   }
+}
+
+// Adds a column of lists as two columns: all elements, and the offset of each list.
+function addLists(table, name, tag, lists) {
+  const offsets = [0];
+  lists.forEach((list, at) => offsets.push(offsets[at] + list.length));
+  table.columns.push({ name, data: { tag, val: lists.flat() } });
+  table.columns.push({ name: `${name}.offsets`, data: { tag: 'u32s', val: offsets } });
 }
 
 function readMember(cells, row) {

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from wit_world.imports.tables import Column, Data_Strings, Data_U32s, Data_U64s, Table
+from wit_world.imports.tables import Column, Data_F64s, Data_Strings, Data_U32s, Data_U64s, Table
 
 from policy import NONE, read, write
 
@@ -11,6 +11,17 @@ CAPACITIES = ["capacity", "capacity-2", "capacity-3", "capacity-4"]
 UNLIMITED = 2**64 - 1
 # The reasons for missing replicas, which follow the policy's own one in the table `reasons`.
 UNPLACED = ["its pinned member cannot hold it", "it is frozen", "no member can hold it"]
+# A policy that splits and merges lists these columns in the `needs` of its description.
+RANGE_NEEDS = [
+    "partitions.load",
+    "partitions.first",
+    "partitions.last",
+    "partitions.created",
+    "partitions.merging",
+    "request.partitions-min",
+    "request.partitions-max",
+    "samples.hash",
+]
 
 
 @dataclass(eq=False)
@@ -54,6 +65,8 @@ class Partition:
     allowed: list[Member] = field(default_factory=list)
     # The member to which a move has failed recently.
     failed_at: Member | None = None
+    # The places of its load, each with `hash`, `load` and `before`, in the order of hashes.
+    samples: list[dict] = field(default_factory=list)
 
 
 class Draft:
@@ -64,8 +77,14 @@ class Draft:
         self.members = [read_member(row, cells) for row, cells in enumerate(rows["members"])]
         for cells in rows.get("meta", []):
             self.members[cells["member"]].meta[cells["name"]] = cells["value"]
+        request: dict = next(iter(rows.get("request", [])), {})
         # The time of the request, in milliseconds on the clock of the columns `since`.
-        self.now: int = next(iter(rows.get("request", [])), {}).get("now", 0)
+        self.now: int = request.get("now", 0)
+        # The numbers of partitions between which the policy can split and merge; 0 if it cannot.
+        self.partitions_min: int = request.get("partitions-min", 0)
+        self.partitions_max: int = request.get("partitions-max", 0)
+        self.proposed: dict[str, list[dict]] = {"split": [], "merge": [], "hot": []}
+        self.reasons = list(UNPLACED)
         self.partitions = [
             Partition(
                 row,
@@ -83,6 +102,8 @@ class Draft:
             carry(member, partition)
         for cells in rows.get("allowed", []):
             self.partitions[cells["partition"]].allowed.append(self.members[cells["member"]])
+        for cells in rows.get("samples", []):
+            self.partitions[cells["partition"]].samples.append(cells)
         self.zones = len({member.zone for member in self.members if member.keeps}) or 1
 
         holders = [list(partition.before) for partition in self.partitions]
@@ -164,6 +185,34 @@ class Draft:
         partition.members.remove(member)
         partition.members.insert(0, member)
 
+    def split(self, partition: Partition, points: list[int], reason: str) -> None:
+        """Splits a range, unless the plan moves it. Each of up to 15 points begins a part."""
+        self.propose("split", {"partition": partition.row, "points": sorted(set(points))}, reason)
+
+    def merge(self, partition: Partition, into: Partition, reason: str) -> None:
+        """Merges a range into its neighbour, unless the plan moves one of them."""
+        self.propose("merge", {"partition": partition.row, "into": into.row}, reason)
+
+    def report_hot_key(self, key_hash: int, load: float, reason: str) -> None:
+        """Reports to operators that a key is too hot for any member."""
+        self.propose("hot", {"hash": key_hash, "load": float(load)}, reason)
+
+    def propose(self, table: str, cells: dict, reason: str) -> None:
+        self.reasons.append(reason)
+        self.proposed[table].append({**cells, "reason": len(self.reasons)})
+
+    def range_tables(self, assigned: list[Partition]) -> list[Table]:
+        moved = {partition.row for partition in assigned}
+        splits, merges = (
+            [it for it in self.proposed[name] if not moved & {it["partition"], it.get("into")}]
+            for name in ["split", "merge"]
+        )
+        split = write("split", {"partition": Data_U32s, "reason": Data_U32s}, splits)
+        add_lists(split, "points", Data_U64s, [it["points"] for it in splits])
+        merge = {"partition": Data_U32s, "into": Data_U32s, "reason": Data_U32s}
+        hot = {"hash": Data_U64s, "load": Data_F64s, "reason": Data_U32s}
+        return [split, write("merge", merge, merges), write("hot", hot, self.proposed["hot"])]
+
     def changes(self) -> list[Partition]:
         """Returns the partitions that the plan changes."""
         changed = []
@@ -195,13 +244,9 @@ class Draft:
             {"partition": Data_U32s, "reason": Data_U32s},
             [{"partition": partition.row, "reason": 0} for partition in assigned],
         )
-        # A column of lists is two columns: all elements, and the offset at which each list begins.
-        members, offsets = [], [0]
-        for partition in assigned:
-            members += [member.row for member in partition.members]
-            offsets.append(len(members))
-        assign.columns.append(Column("members", Data_U32s(members)))
-        assign.columns.append(Column("members.offsets", Data_U32s(offsets)))
+        members = [[member.row for member in partition.members] for partition in assigned]
+        add_lists(assign, "members", Data_U32s, members)
+        reasons = [{"text": it} for it in [reason, *self.reasons]]
         return [
             assign,
             write(
@@ -209,8 +254,9 @@ class Draft:
                 {"partition": Data_U32s, "missing": Data_U32s, "reason": Data_U32s},
                 unplaced,
             ),
-            write("reasons", {"text": Data_Strings}, [{"text": it} for it in [reason, *UNPLACED]]),
+            write("reasons", {"text": Data_Strings}, reasons),
             write("again", {"after": Data_U64s}, [] if again_ms is None else [{"after": again_ms}]),
+            *(self.range_tables(assigned) if self.partitions_max else []),
         ]
 
     def lacks_any(self, partition: Partition) -> bool:
@@ -225,6 +271,17 @@ class Draft:
         # Each zone gets an equal part of the replicas, rounded up.
         in_zone = sum(other.zone == member.zone for other in partition.members)
         return in_zone * self.zones < partition.cells["replicas"]
+
+
+def add_lists(table: Table, name: str, data: type, lists: list[list[int]]) -> None:
+    """Adds a column of lists as two columns: all elements, and the offset of each list."""
+    elements: list[int] = []
+    offsets = [0]
+    for cells in lists:
+        elements += cells
+        offsets.append(len(elements))
+    table.columns.append(Column(name, data(elements)))
+    table.columns.append(Column(f"{name}.offsets", Data_U32s(offsets)))
 
 
 def read_member(row: int, cells: dict) -> Member:

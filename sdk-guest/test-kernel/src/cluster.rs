@@ -1,12 +1,14 @@
 //! A partition map in memory, for the unit tests of rebalancers.
 
+mod ranges;
+
 use std::collections::BTreeMap;
 
 use folkmoot_sdk::rebalancer::prelude::Rejection;
 use folkmoot_sdk::rebalancer::{
     Input, Intent, Liveness, Load, Member, MemberDetails, MemberRow, Move, MoveState,
-    PartitionDetails, PartitionRow, PartitionSpec, Plan, Rebalancer, Replica, Request, Role, Row,
-    mix,
+    PartitionDetails, PartitionRow, PartitionSpec, Plan, RangeLimits, Rebalancer, Replica, Request,
+    Role, Row, mix,
 };
 
 use crate::plan::violations;
@@ -27,6 +29,9 @@ pub struct TestCluster {
     allowed: Vec<Vec<MemberRow>>,
     member_details: Vec<MemberDetails>,
     partition_details: Vec<PartitionDetails>,
+    range_limits: Option<RangeLimits>,
+    /// The loads of single keys, by hash.
+    keys: BTreeMap<u64, f64>,
     /// The last failed move of each partition, and its time.
     failed_moves: BTreeMap<usize, (Move, u64)>,
     /// The reason and the conditions of the next request.
@@ -69,6 +74,8 @@ impl TestCluster {
             allowed: vec![Vec::new(); partitions],
             member_details: vec![MemberDetails::default(); members],
             partition_details: vec![PartitionDetails::default(); partitions],
+            range_limits: None,
+            keys: BTreeMap::new(),
             failed_moves: BTreeMap::new(),
             request: Request::default(),
             moves: 0,
@@ -271,8 +278,10 @@ impl TestCluster {
                 (details.meta, details.load) = (BTreeMap::new(), None);
             }
         }
-        let mut input = Input::new(self.members.clone(), self.partitions.clone())
-            .with_details(&details, &self.partition_details)
+        let (partitions, partition_details) = self.sampled();
+        let mut input = Input::new(self.members.clone(), partitions)
+            .with_range_limits(self.range_limits)
+            .with_details(&details, &partition_details)
             .with_moves(self.failed_moves.values().map(|(it, _)| *it).collect())
             .with_replicas(self.replicas.iter().map(Vec::as_slice))
             .with_allowed(self.allowed.iter().map(Vec::as_slice));
@@ -319,7 +328,7 @@ impl TestCluster {
         if !broken.is_empty() {
             return Err(format!("the plan breaks invariants: {}", broken.join("; ")));
         }
-        self.carry_out(plan);
+        self.carry_out(&input, plan);
         Ok(self)
     }
 
@@ -361,7 +370,7 @@ impl TestCluster {
         replicas.map(|replica| self.name(replica.member)).collect()
     }
 
-    fn carry_out(&mut self, plan: Plan) {
+    fn carry_out(&mut self, input: &Input, plan: Plan) {
         (self.moves, self.owner_moves) = (0, 0);
         for assignment in plan.assignments() {
             let Some(replicas) = self.replicas.get_mut(assignment.partition.place()) else {
@@ -385,6 +394,7 @@ impl TestCluster {
                 })
                 .collect();
         }
+        self.reshape(input, &plan);
         self.plan = plan;
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_core::partitions::invariants::{Invariants, MemberFacts, PartitionFacts, Placement};
-use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionSpec};
+use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionSpec, SPLIT_POINTS_MAX};
 use folkmoot_sdk::rebalancer::{
     Input, Intent, Liveness, Member, MemberRow, Partition, PartitionRow, Plan,
 };
@@ -17,7 +17,8 @@ use folkmoot_sdk::rebalancer::{
 /// - a partition without a pin is owned by an available member with a ready replica, if there is
 ///   one;
 /// - a member holds at most the number of replicas that it allows;
-/// - a partition that lacks replicas, or stays on a draining member, is reported as unplaced.
+/// - a partition that lacks replicas, or stays on a draining member, is reported as unplaced;
+/// - splits and merges keep the limits of the map, and concern only ranges that can change.
 #[must_use]
 pub fn violations(input: &Input, plan: &Plan) -> Vec<String> {
     let mut found = Vec::from_iter(check_invariants(input, plan).err());
@@ -54,6 +55,7 @@ pub fn violations(input: &Input, plan: &Plan) -> Vec<String> {
         is_over.then(|| format!("{} gets too many replicas", member.name))
     });
     found.extend(over);
+    found.extend(futile_proposal(input, plan));
     found
 }
 
@@ -98,8 +100,101 @@ pub fn check_invariants(input: &Input, plan: &Plan) -> Result<(), String> {
         let holders = Vec::from_iter(partition.replicas.iter().map(|it| index(it.member)));
         invariants.holds(PartitionId(partition.row.0), &spec_of(&partition), &holders);
     }
+    if input.range_limits().is_some() {
+        check_proposals(input, plan, seen)?;
+    }
     let checked = invariants.check_capacities(&mut placement);
     checked.map_err(|broken| broken.to_string())
+}
+
+/// Returns the ranges that a plan splits or merges.
+fn proposed(plan: &Plan) -> impl Iterator<Item = PartitionRow> {
+    let merged = plan.merges().flat_map(|it| [it.partition, it.into]);
+    plan.splits().map(|it| it.partition).chain(merged)
+}
+
+fn check_proposals(
+    input: &Input,
+    plan: &Plan,
+    mut changed: BTreeSet<PartitionId>,
+) -> Result<(), String> {
+    if let Some(row) = proposed(plan).find(|row| !changed.insert(PartitionId(row.0))) {
+        return Err(format!(
+            "partition {} is assigned, split or merged twice",
+            row.0
+        ));
+    }
+    for split in plan.splits() {
+        let (range, points) = (input.range(split.partition), split.points);
+        let is_inside =
+            |point: &u64| range.is_some_and(|it| it.first < *point && *point <= it.last);
+        let ascend = points.is_sorted_by(|a, b| a < b) && points.iter().all(is_inside);
+        if !ascend || !(1..=SPLIT_POINTS_MAX).contains(&points.len()) {
+            return Err(format!(
+                "the split of partition {} needs 1 to {SPLIT_POINTS_MAX} ascending points within it",
+                split.partition.0
+            ));
+        }
+    }
+    for merge in plan.merges() {
+        let ranges = input.range(merge.partition).zip(input.range(merge.into));
+        if !ranges.is_some_and(|(one, other)| one.adjoins(other)) {
+            return Err(format!(
+                "partitions {} and {} are not neighbours",
+                merge.partition.0, merge.into.0
+            ));
+        }
+    }
+    match plan.hot_keys().find(|it| it.load < 0.0) {
+        Some(key) => Err(format!("the hot key {:016x} has a negative load", key.hash)),
+        None => Ok(()),
+    }
+}
+
+/// Returns why the kernel would leave out a split or a merge, as far as the policy can foresee that.
+fn futile_proposal(input: &Input, plan: &Plan) -> Option<String> {
+    proposed(plan).next()?;
+    let Some(limits) = input.range_limits() else {
+        return Some("the map has no limits, so its policy cannot split or merge".to_owned());
+    };
+    let (count, points) = (input.specs().len(), plan.splits().flat_map(|it| it.points));
+    if points.count() > (limits.max as usize).saturating_sub(count) {
+        return Some(format!(
+            "the splits exceed the maximum of {} partitions",
+            limits.max
+        ));
+    }
+    if plan.merges().len() > count.saturating_sub(limits.min as usize) {
+        return Some(format!(
+            "the merges lead below the minimum of {} partitions",
+            limits.min
+        ));
+    }
+    let is_fixed =
+        |it: &Partition<'_>| it.frozen || !it.owner().is_some_and(|owner| is_live(input, owner));
+    if let Some(fixed) = proposed(plan)
+        .map(|row| input.partition(row))
+        .find(is_fixed)
+    {
+        return Some(format!(
+            "partition {} is frozen or has no live owner",
+            fixed.row.0
+        ));
+    }
+    let settings = |row| {
+        (
+            input.spec(row).pin,
+            input.partition(row).allowed,
+            &input.spec(row).label,
+        )
+    };
+    let unlike = plan
+        .merges()
+        .find(|it| settings(it.partition) != settings(it.into))?;
+    Some(format!(
+        "partitions {} and {} differ in their pins, allowed members or labels",
+        unlike.partition.0, unlike.into.0
+    ))
 }
 
 /// The placement that the input of a policy describes.

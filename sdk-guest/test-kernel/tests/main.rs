@@ -4,4 +4,5 @@
 
 mod mount;
 mod passing;
+mod ranges;
 mod templates;

@@ -62,4 +62,24 @@ assert.deepEqual(plan([0, 0, 0, 0, 0], holders).assign, []);
 const stuck = plan([0, 2, 2, 0], [[0, 1, 2]]);
 assert.deepEqual([stuck.assign, stuck.again], [[], []]);
 assert.equal(stuck.reasons[stuck.unplaced[0].reason].text, 'no member can hold it');
+
+// A range that the plan moves is not split, and a hash keeps all its bits.
+const draft = new Draft([
+  ...tables([0, 0], [[0], [0], [0], [0]]),
+  table('samples', [{ partition: 1, hash: 2n ** 63n + 1n }]),
+  table('request', [{ 'partitions-max': 9 }]),
+]);
+const [moved, hot, ...cold] = draft.partitions;
+draft.add(moved, draft.members[1]);
+draft.split(moved, [1], 'moved');
+draft.split(hot, [hot.samples[0].hash, 99], 'split');
+draft.merge(...cold, 'merge');
+draft.reportHotKey(1, 2, 'hot');
+const answer = draft.tables('placed');
+const points = answer.find(({ name }) => name === 'split').columns.slice(2);
+assert.deepEqual(points.map(({ data }) => data.val), [[99n, 2n ** 63n + 1n], [0, 2]]);
+const rows = read(answer);
+for (const name of ['split', 'merge', 'hot']) {
+  assert.equal(rows.reasons[rows[name][0].reason].text, name);
+}
 console.log('ok');

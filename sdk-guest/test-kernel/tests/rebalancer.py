@@ -11,6 +11,7 @@ bindings = SimpleNamespace(
     Table=namedtuple("Table", "name rows columns"),
     Column=namedtuple("Column", "name data"),
     Data_Strings=Data,
+    Data_F64s=Data,
     Data_U32s=Data,
     Data_U64s=Data,
     Data_Other=bytes,
@@ -72,4 +73,21 @@ assert not plan([0] * 5, holders)["assign"]
 stuck = plan([0, 2, 2, 0], [[0, 1, 2]])
 assert not stuck["assign"] and not stuck["again"], stuck
 assert stuck["reasons"][stuck["unplaced"][0]["reason"]]["text"] == "no member can hold it"
+
+# A range that the plan moves is not split.
+draft = plugin.Draft([
+    *tables([0, 0], [[0]] * 4),
+    table("samples", [{"partition": 1, "hash": 2**63 + 1}]),
+    table("request", [{"partitions-max": 9}]),
+])
+moved, hot, *cold = draft.partitions
+draft.add(moved, draft.members[1])
+draft.split(moved, [1], "moved")
+draft.split(hot, [hot.samples[0]["hash"]], "split")
+draft.merge(*cold, "merge")
+draft.report_hot_key(1, 2, "hot")
+rows = policy.read(draft.tables("placed"))
+assert [row["points"] for row in rows["split"]] == [2**63 + 1]
+for name in ["split", "merge", "hot"]:
+    assert rows["reasons"][rows[name][0]["reason"]]["text"] == name
 print("ok")

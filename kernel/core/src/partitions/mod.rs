@@ -73,6 +73,7 @@ pub(crate) use self::operations::{execute, remove_group};
 use self::outcomes::{FailedMoves, UnderWay};
 use self::plan::{Planner, Target};
 pub(crate) use self::preview::Preview;
+pub use self::ranges::{merged_weight, weight_of_part};
 pub(crate) use self::retention::Retention;
 use self::roster::avoided_until;
 use self::targets::Targets;

@@ -152,13 +152,15 @@ pub(super) fn parts(
 
 /// Returns the weight of `from..=to` within `0..=last`. Each part gets 1, so that the default weight
 /// keeps counting partitions. The parts share the rest by their widths, without a remainder.
-fn weight_of_part(weight: u64, (from, to): (u64, u64), last: u64) -> u64 {
+#[must_use]
+pub fn weight_of_part(weight: u64, (from, to): (u64, u64), last: u64) -> u64 {
     let below = |end: u128| u128::from(weight.saturating_sub(1)) * end / (u128::from(last) + 1);
     weight.min(1) + (below(u128::from(to) + 1) - below(from.into())) as u64
 }
 
 /// Returns the weight of a merged range. This undoes [`weight_of_part`].
-pub(super) fn merged_weight(one: u64, other: u64) -> u64 {
+#[must_use]
+pub fn merged_weight(one: u64, other: u64) -> u64 {
     (one + other - one.min(other).min(1)).min(WEIGHT_MAX)
 }
 

@@ -1,4 +1,4 @@
-//! The lines of scenarios that give a rebalancer further facts: metadata, names, loads, failures and time.
+//! The lines of scenarios that give a rebalancer further facts: metadata, names, ranges, loads, failures and time.
 
 use folkmoot_test_kernel::TestCluster;
 
@@ -15,13 +15,18 @@ pub(super) fn act(
         "name" => "name PARTITION NAME",
         "load" => "load MEMBER-OR-PARTITION NUMBER",
         "fail" => "fail MEMBER PARTITION",
+        "ranges" => "ranges MIN MAX",
+        "key" => "key 0xHASH LOAD",
         "wait" => "wait SECONDS",
         _ => return None,
     };
     let problem = || {
-        format!(
-            "write `{form}`, with members that have joined and numbers of partitions that exist"
-        )
+        let hint = match action {
+            "ranges" => "with a minimum from 1 to the maximum",
+            "key" => "after the line `ranges`",
+            _ => "with members that have joined and numbers of partitions that exist",
+        };
+        format!("write `{form}`, {hint}")
     };
     Some(change(cluster.clone(), action, words).ok_or_else(problem))
 }
@@ -47,11 +52,23 @@ fn change(mut cluster: TestCluster, action: &str, words: &[&str]) -> Option<Test
         ("load", [member, value]) if is_member(member) => cluster.member_load(member, load(value)?),
         ("load", [number, value]) => cluster.load(partition(number)?, load(value)?),
         ("fail", [member, number]) if is_member(member) => cluster.fail(member, partition(number)?),
+        ("ranges", [min, max]) => {
+            let (min, max) = min.parse::<u32>().ok().zip(max.parse().ok())?;
+            (1..=max).contains(&min).then(|| cluster.ranges(min, max))?
+        }
+        ("key", [key, value]) if input.range_limits().is_some() => {
+            cluster.key_load(hash(key)?, load(value)?)
+        }
         ("wait", [time]) => {
             cluster.advance_millis(duration(time).ok()?.as_millis().try_into().ok()?)
         }
         _ => return None,
     })
+}
+
+/// Reads a hash such as `0x7f`.
+pub(super) fn hash(text: &str) -> Option<u64> {
+    u64::from_str_radix(text.strip_prefix("0x")?, 16).ok()
 }
 
 #[cfg(test)]
@@ -99,11 +116,38 @@ mod tests {
             "load a NaN",
             "fail a 2",
             "wait soon",
+            "ranges 3 2",
+            "key 0x7 1",
         ] {
             assert!(
                 after(&cluster, line).unwrap_err().starts_with("write `"),
                 "{line}"
             );
+        }
+    }
+
+    #[test]
+    fn partitions_become_ranges_with_keys() {
+        let cluster = after(&TestCluster::new(2, 2), "ranges 1 9").unwrap();
+        let cluster = after(&cluster, "key 0x7f 40")
+            .unwrap()
+            .try_check(|input| {
+                let mut plan = folkmoot_sdk::rebalancer::Plan::new();
+                let key = input.samples(PartitionRow(0))[0];
+                plan.split(PartitionRow(0), &[key.hash], "hot");
+                plan.report_hot_key(key.hash, key.load, "hot");
+                Ok(plan)
+            })
+            .unwrap();
+        for (right, wrong) in [
+            ("3 partitions", "at most 2 partitions"),
+            ("0x7f on a", "0x7f on b"),
+            ("0x7f is hot", "0x7e is hot"),
+            ("load at most 40", "load at most 39"),
+        ] {
+            let checked =
+                [right, wrong].map(|it| super::super::placement::check(&cluster, it).is_ok());
+            assert_eq!(checked, [true, false], "{right}");
         }
     }
 

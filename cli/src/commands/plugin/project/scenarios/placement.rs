@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_test_kernel::TestCluster;
 
+use super::facts::hash;
 use super::first_word;
 
 /// The number of partitions that a failure lists.
@@ -34,6 +35,11 @@ pub(super) fn label(mut cluster: TestCluster, line: &str) -> Result<TestCluster,
 /// Checks a result such as `acme on 2 members` or `3 owned by a`.
 pub(super) fn check(cluster: &TestCluster, expected: &str) -> Result<(), String> {
     let words = expected.split_whitespace().collect::<Vec<_>>().join(" ");
+    if let Some((holds, found)) = measure(cluster, &words) {
+        return holds
+            .then_some(())
+            .ok_or_else(|| format!("expected {words}, but found {found}"));
+    }
     let split = |verb| Some((verb, words.split_once(&format!(" {verb} "))?));
     let parts = ["not on", "owned by", "on"].into_iter().find_map(split);
     let Some((verb, (selection, places))) = parts else {
@@ -99,6 +105,24 @@ pub(super) fn check(cluster: &TestCluster, expected: &str) -> Result<(), String>
     ))
 }
 
+/// Evaluates `3 partitions`, `load at most 40` or `0x7f is hot`. Returns whether it holds, and the facts.
+fn measure(cluster: &TestCluster, words: &str) -> Option<(bool, String)> {
+    if let Some(bound) = words
+        .strip_suffix(" partitions")
+        .or_else(|| words.strip_suffix(" partition"))
+    {
+        let count = cluster.input().specs().len();
+        return Some((numbers(bound)?.contains(&count), count.to_string()));
+    }
+    if let Some(most) = words.strip_prefix("load at most ") {
+        let (most, loads) = (most.parse::<f64>().ok()?, cluster.loads());
+        return Some((loads.values().all(|it| *it <= most), format!("{loads:.1?}")));
+    }
+    let key = hash(words.strip_suffix(" is hot")?)?;
+    let hot = Vec::from_iter(cluster.plan().hot_keys().map(|it| it.hash));
+    Some((hot.contains(&key), format!("the hot keys {hot:x?}")))
+}
+
 /// An expected number of members or zones.
 struct Count {
     range: std::ops::RangeInclusive<usize>,
@@ -113,22 +137,30 @@ impl Count {
             "zone" | "zones" => true,
             _ => return None,
         };
-        let (words, number) = bound.rsplit_once(' ').unwrap_or(("", bound));
-        let number = number.parse().ok()?;
-        let range = match words {
-            "" => number..=number,
-            "at most" => 0..=number,
-            "at least" => number..=usize::MAX,
-            _ => return None,
-        };
+        let range = numbers(bound)?;
         Some(Self { range, of_zones })
     }
 }
 
-/// Returns the partitions `N` or `N-M`, or those with a label.
+/// Reads `2`, `at most 2` or `at least 2`.
+fn numbers(bound: &str) -> Option<std::ops::RangeInclusive<usize>> {
+    let (words, number) = bound.rsplit_once(' ').unwrap_or(("", bound));
+    let number = number.parse().ok()?;
+    Some(match words {
+        "" => number..=number,
+        "at most" => 0..=number,
+        "at least" => number..=usize::MAX,
+        _ => return None,
+    })
+}
+
+/// Returns the partitions `N` or `N-M`, the range with a hash, or those with a label.
 fn select(cluster: &TestCluster, selection: &str) -> Result<Vec<usize>, String> {
     let input = cluster.input();
     let count = input.partitions().len();
+    if let Some(partition) = hash(selection).and_then(|it| cluster.partition_at(it)) {
+        return Ok(vec![partition]);
+    }
     if let Some((first, last)) = span(selection) {
         return match first <= last && last < count {
             true => Ok((first..=last).collect()),

@@ -79,7 +79,7 @@ impl Stage for Plans {
             _ => {
                 return Err(format!(
                     "unknown action {action}: use partitions, join, label, lose, away, back, \
-                     drain, cordon, meta, name, load, fail, wait or configure"
+                     drain, cordon, meta, name, ranges, key, load, fail, wait or configure"
                 ));
             }
         };
@@ -106,7 +106,7 @@ impl Stage for Plans {
     }
 }
 
-/// Lets a policy plan, and again for as long as it moves something and returns `again`.
+/// Lets a policy plan, and again for as long as it splits, merges, or moves something and returns `again`.
 fn gradually(
     mut cluster: TestCluster,
     mut policy: impl FnMut(&Input) -> Result<Plan, Rejection>,
@@ -115,11 +115,12 @@ fn gradually(
         cluster = cluster.try_check(&mut policy)?;
         match cluster.plan().again_ms {
             Some(millis) if !cluster.plan().is_empty() => cluster = cluster.advance_millis(millis),
+            _ if cluster.plan().splits().len() + cluster.plan().merges().len() > 0 => {}
             _ => return Ok(cluster),
         }
     }
     Err(format!(
-        "the policy does not settle: it still moves partitions after {ROUNDS_MAX} plans with `again`"
+        "the policy does not settle: it still changes partitions after {ROUNDS_MAX} plans"
     ))
 }
 
