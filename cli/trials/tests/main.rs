@@ -4,3 +4,4 @@
 
 mod components;
 mod detection;
+mod sharding;
