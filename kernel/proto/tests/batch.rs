@@ -371,6 +371,17 @@ fn every_effect() -> Vec<Effect> {
         Effect::ExplainRefusal {
             refused: Box::new(folkmoot_proto::intent::Refused::new("a", &"b")),
         },
+        Effect::MergePartitions {
+            map: folkmoot_proto::MapId(7),
+            partitions: [1, 2].map(folkmoot_proto::partition::PartitionId).into(),
+            whole: Box::new(folkmoot_proto::partition::PartitionRecord {
+                key: folkmoot_proto::partition::PartitionKey::Range { first: 0, last: 9 },
+                spec: Default::default(),
+                assignment: Default::default(),
+                created: Zxid(5),
+                changed: Zxid(5),
+            }),
+        },
     ]);
     effects
 }

@@ -3,7 +3,9 @@
 
 use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions, Partitions};
 use folkmoot_proto::limits::MAP_DECLINED_MAX;
-use folkmoot_proto::partition::{Assignment, Declined, MapRecord, MemberIndex, declined_path};
+use folkmoot_proto::partition::{
+    Assignment, Declined, MapRecord, MemberIndex, PartitionId, declined_path,
+};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, SessionId, Zxid};
 

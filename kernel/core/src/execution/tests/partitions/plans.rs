@@ -57,7 +57,7 @@ pub(super) fn u32s<'a>(call: &'a PolicyCall, table: &str, column: &str) -> &'a [
 }
 
 /// Returns a plan that assigns partitions to members, both by their rows.
-pub(super) fn assign(rows: &[(u32, &[u32])]) -> Vec<Table> {
+pub(in crate::execution::tests) fn assign(rows: &[(u32, &[u32])]) -> Vec<Table> {
     let mut offsets = vec![0];
     let mut members = Vec::new();
     for (_, targets) in rows {

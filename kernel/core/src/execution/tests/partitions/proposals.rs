@@ -18,7 +18,7 @@ use crate::transaction::maps::read_note;
 const QUARTER: u64 = 1 << 62;
 
 /// Splits each row at one point.
-fn split(rows: &[(u32, u64)]) -> Table {
+pub(in crate::execution::tests) fn split(rows: &[(u32, u64)]) -> Table {
     let (partitions, points) = rows.iter().copied().unzip();
     Table::new("split", rows.len())
         .with("partition", Cells::U32s(partitions))

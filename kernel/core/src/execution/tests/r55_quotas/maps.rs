@@ -4,14 +4,16 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use folkmoot_proto::client::{KernelOperation, Operation};
-use folkmoot_proto::group_call::{AddPartitions, RemoveGroup};
-use folkmoot_proto::partition::{Layout, MapConfig, MapOperation};
+use folkmoot_proto::group_call::{AddPartitions, LimitRanges, RemoveGroup};
+use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, RangeLimits};
 use folkmoot_proto::reply::Refusal;
 use serde_json::json;
 
-use super::super::clients::{create, map_write, replies};
+use super::super::clients::{create, join_at, map_write, member_write, replies};
 use super::super::cluster::{Cluster, Proposals, server};
 use super::super::partitions::costs::create_map;
+use super::super::partitions::{plans, proposals};
+use super::super::policies::policy_config;
 use super::Teams;
 use crate::state::{View, progress};
 
@@ -60,6 +62,50 @@ fn r55_partitions_beyond_a_quota_are_refused_before_the_work() {
         .call(&mut pay, create_map("pay.g", 1985))
         .expect("it fits");
     teams.as_root(create_map("pay.root", 300)).expect("exempt");
+}
+
+#[test]
+fn r55_the_splits_of_a_policy_obey_the_quota_of_its_group() {
+    for (bytes, partitions) in [(100, 1), (100_000, 2)] {
+        let mut teams = Teams::new(
+            json!({"pay": {"on": ["group:pay.*"], "bytes": bytes}}),
+            json!({}),
+        );
+        let digest = teams.cluster.install(&mut teams.root, "rebalancer-1");
+        let config = MapConfig {
+            policy: Some(policy_config(digest, "")),
+            readiness: false,
+            ..MapConfig::default()
+        };
+        let (layout, limits) = (Layout::Ranges(1), Some(RangeLimits { min: 1, max: 2 }));
+        let group = "pay.g".to_owned();
+        teams
+            .as_root(member_write(&group, "a", join_at("a", None)))
+            .expect("joined");
+        for (operation, answer) in [
+            (
+                map_write(&group, MapOperation::Create { config, layout }),
+                plans::assign(&[(0, &[0])]),
+            ),
+            (
+                KernelOperation::LimitRanges(LimitRanges { group, limits }).into(),
+                vec![proposals::split(&[(0, 9)])],
+            ),
+        ] {
+            teams.as_root(operation).expect("exempt");
+            for _ in 0..3 {
+                teams.cluster.pass_ms(200);
+                for (at, id, _) in teams.cluster.questions() {
+                    teams.cluster.answer(at, id, Ok(answer.clone()));
+                }
+            }
+        }
+        assert_eq!(
+            teams.cluster.state(server(1)).counters().partitions,
+            partitions
+        );
+        teams.check_usages();
+    }
 }
 
 #[test]
