@@ -83,6 +83,11 @@ fn golden_frames() {
                 is_well: false,
                 is_loading: true,
             })]);
+            lines.extend([ClientFrame::FollowMap {
+                group: text(),
+                detail: MapDetail::Full,
+                since: Some(Zxid(4)),
+            }]);
             add_frames_of_samples(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";

@@ -127,8 +127,8 @@ impl Encoder {
             members.encode(&mut body);
             let part = records.by_ref().take(PARTITIONS_PER_UPDATE);
             (part.len() as u64).encode(&mut body);
-            for place in part {
-                body.extend_from_slice(&self.bytes[place.clone()]);
+            for record in part.filter_map(|place| self.bytes.get(place.clone())) {
+                body.extend_from_slice(record);
             }
             bodies.push(body);
         }
@@ -170,8 +170,10 @@ impl Encoded {
             through: if place == last { self.through } else { from },
             body: body.clone(),
         }));
-        if let Some(base) = base.filter(|base| *base < self.layout) {
-            removed_after(base).encode(&mut updates[0].body);
+        if let Some(base) = base.filter(|base| *base < self.layout)
+            && let Some(first) = updates.first_mut()
+        {
+            removed_after(base).encode(&mut first.body);
         }
         updates
     }
