@@ -44,7 +44,7 @@ const PAGE_MAX: usize = 1024;
 pub(super) struct Loads {
     /// The loads of named partitions.
     known: BTreeMap<PartitionId, Load>,
-    ranges: RangeLoads,
+    pub(super) ranges: RangeLoads,
     /// The loads of members as a whole, by their names, with the incarnations that have reported them.
     members: BTreeMap<String, (Zxid, Load)>,
     /// Whether there are loads that no question has included.
@@ -142,21 +142,11 @@ impl Loads {
         self.again_at = after.map(|after| now.plus_millis(clamped(after)));
     }
 
-    /// Adds the loads to the tables `partitions` and `members`, as far as there are any, and fills the
-    /// table `samples`.
+    /// Adds the loads to the tables `partitions` and `members`, as far as there are any.
     pub(super) fn add_to(&self, tables: &mut [Table], rows: &Rows, active: Tick) {
-        let mut samples = Vec::new();
         for table in tables {
-            if table.name == "partitions" && !self.ranges.is_empty() {
-                let loads = (0..).zip(&rows.hashes).map(|(row, hashes)| {
-                    let span = self.ranges.get(*hashes)?;
-                    samples.extend(span.samples.iter().map(|it| (row, *it)));
-                    Some(span.load)
-                });
-                add_columns(table, loads.collect(), active);
-            } else if table.name == "samples" {
-                // It follows the table of partitions.
-                *table = sample_table(&samples);
+            if table.name == "partitions" && rows.range_loads.iter().any(Option::is_some) {
+                add_columns(table, rows.range_loads.clone(), active);
             } else if table.name == "partitions" && !self.known.is_empty() {
                 // Both are in ascending order of ids.
                 let mut known = self.known.iter().peekable();

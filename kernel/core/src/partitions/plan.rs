@@ -391,7 +391,9 @@ impl Controller {
             }
         };
         let most = GATHERED_PER_STEP * STEPS_PER_TXN;
-        if !gathering.question.gather(turn.view(), most) {
+        let is_complete = gathering.question.gather(turn.view(), most);
+        gathering.question.gather_loads(&self.loads.ranges);
+        if !is_complete {
             planner.gathering = Some(gathering);
             return false;
         }

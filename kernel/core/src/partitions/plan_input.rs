@@ -14,7 +14,7 @@ use folkmoot_proto::{LogTime, MapId, Zxid};
 use super::assignment::replica_on;
 use super::loads::sample_table;
 use super::outcomes::{FAILED_MOVE_MS, FailedMoves, UnderWay};
-use super::range_loads::Hashes;
+use super::range_loads::{Hashes, Load, RangeLoads, Sample};
 use super::range_notes;
 use super::roster::{MemberCache, MemberView};
 use crate::policy::{Cells, Table};
@@ -34,8 +34,8 @@ pub(super) struct Rows {
     /// The members that accepted no partitions.
     pub(super) refusing: Vec<MemberIndex>,
     pub(super) partitions: Vec<(PartitionId, Option<Owner>)>,
-    /// The range of each partition. Empty in a map of names.
-    pub(super) hashes: Vec<Hashes>,
+    /// The load of each partition. Empty in a map of names.
+    pub(super) range_loads: Vec<Option<Load>>,
 }
 
 /// The tables for a rebalancer, while they are gathered. Members are as they were at the beginning,
@@ -62,6 +62,8 @@ pub(super) struct PlanInput {
     replicas: Replicas,
     allowed: Allowed,
     moves: Moves,
+    range_loads: Vec<Option<Load>>,
+    samples: Vec<(u32, Sample)>,
 }
 
 /// Columns of `partitions`.
@@ -137,6 +139,8 @@ impl PlanInput {
             replicas: Replicas::default(),
             allowed: Allowed::default(),
             moves: Moves::default(),
+            range_loads: Vec::new(),
+            samples: Vec::new(),
         }
     }
 
@@ -165,6 +169,17 @@ impl PlanInput {
             ControlFlow::Continue(())
         });
         self.next.is_none()
+    }
+
+    /// Looks up the loads and samples of the ranges that were gathered since the last call.
+    pub(super) fn gather_loads(&mut self, loads: &RangeLoads) {
+        let ranges = self.partitions.hashes.iter().enumerate();
+        for (row, hashes) in ranges.skip(self.range_loads.len()) {
+            let span = loads.get(*hashes);
+            let samples = span.iter().flat_map(|it| &it.samples);
+            self.samples.extend(samples.map(|it| (row as u32, *it)));
+            self.range_loads.push(span.map(|it| it.load));
+        }
     }
 
     fn add(&mut self, id: PartitionId, record: &PartitionRecord) {
@@ -223,7 +238,7 @@ impl PlanInput {
                 .collect(),
             refusing: refusing(known),
             partitions: self.partitions.rows.clone(),
-            hashes: self.partitions.hashes.clone(),
+            range_loads: self.range_loads,
         };
         let tables = vec![
             self.partitions.table(self.copies),
@@ -233,7 +248,7 @@ impl PlanInput {
             self.moves.table(),
             request_table(self.map, trigger, now, self.limits),
             self.meta,
-            sample_table(&[]),
+            sample_table(&self.samples),
         ];
         (tables, rows)
     }

@@ -44,6 +44,9 @@ impl Maps {
         let failed = controller.map_or(&none, |it| &it.failed_moves);
         let mut question = PlanInput::new(view, (map, record), turn.log_time(), failed);
         question.gather(view, usize::MAX);
+        if let Some(controller) = controller {
+            question.gather_loads(&controller.loads.ranges);
+        }
         let (mut tables, rows) = question.finish(trigger);
         if let Some(controller) = controller {
             controller.loads.add_to(&mut tables, &rows, turn.active());
