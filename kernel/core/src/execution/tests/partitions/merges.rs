@@ -68,7 +68,8 @@ fn placed(places: &[&[&str]]) -> Shards {
         replicas: places[0].len() as u32,
         ..MapConfig::default()
     };
-    let mut shards = Shards::running(config, places.len() as u32, 3);
+    let workers = 3 + usize::from(places.concat().contains(&"d"));
+    let mut shards = Shards::running(config, places.len() as u32, workers);
     shards.cluster.raise_feature_level();
     shards.pass(1_000);
     for (id, members) in (0..).zip(places) {
@@ -139,6 +140,17 @@ fn r66_other_changes_abandon_a_merge_with_its_move() {
         assert!(!shards.is_merging(), "{case}");
         assert_eq!(shards.assignment(PartitionId(0)), before, "{case}");
     }
+}
+
+#[test]
+fn r66_a_lost_owner_does_not_displace_a_ready_replica() {
+    let mut shards = placed(&[&["a", "b"], &["c", "d"]]);
+    assert_eq!(shards.merge(0, 1), "ok");
+    assert_eq!(shards.report("c", shards.due_reports("c")), 1);
+    shards.close("a");
+    shards.pass(500);
+    assert_eq!(shards.owner_name(0).as_deref(), Some("c"));
+    assert!(!shards.is_merging());
 }
 
 #[test]
