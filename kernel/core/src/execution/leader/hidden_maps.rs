@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use folkmoot_proto::access::Target;
 use folkmoot_proto::client::Request;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::Refusal;
@@ -75,13 +76,21 @@ impl HiddenMaps {
 
     /// Returns whether a refusal may be due only to partitions that are about to be deleted.
     pub(super) fn may_lift(&self, view: &impl View, refusal: &Refusal) -> bool {
-        let lacks_room = matches!(
-            refusal,
-            Refusal::QuotaExceeded { .. }
-                | Refusal::MemoryFull { .. }
-                | Refusal::TooManyPartitions { .. }
-        );
-        lacks_room && view.hidden_maps().len() > self.held.len()
+        let quota = match refusal {
+            Refusal::QuotaExceeded { quota, measure, .. } if measure == "bytes" => Some(quota),
+            Refusal::QuotaExceeded { measure, .. } if measure == "partitions" => None,
+            Refusal::MemoryFull { .. } | Refusal::TooManyPartitions { .. } => None,
+            _ => return false,
+        };
+        let counts = |group: &str| {
+            quota.zip(view.access()).is_none_or(|(quota, access)| {
+                let quotas = access.quotas_on(Target::Group(group));
+                quotas.iter().any(|it| **it == **quota)
+            })
+        };
+        let is_held = |map: MapId| self.held.values().any(|it| it.map == map);
+        let mut maps = view.hidden_maps().into_iter();
+        maps.any(|(map, hidden)| counts(&hidden.group) && !is_held(map))
     }
 
     /// Takes a request whose map is complete.

@@ -201,3 +201,20 @@ fn r68_a_quota_counts_hidden_partitions_and_waits_for_their_deletion() {
         .call(&mut second, create_map("pay.h", 200))
         .expect("there is room");
 }
+
+#[test]
+fn r68_a_refusal_does_not_wait_for_a_deletion_outside_its_quota() {
+    let quotas = json!({"pay": {"on": ["group:pay.h*"], "bytes": 10_000}});
+    let mut teams = Teams::new(quotas, json!({}));
+    let [mut first, mut second] = ["pay/a", "pay/b"].map(|name| teams.open(name));
+    teams
+        .call(&mut first, create_map("pay.g", 5000))
+        .expect("created");
+    teams.cluster.pass_ms(500);
+    teams
+        .cluster
+        .send(&mut first, map_write("pay.g", MapOperation::Remove));
+    let reply = teams.call(&mut second, create_map("pay.h", 200));
+    assert_matches!(reply, Err(Refusal::QuotaExceeded { .. }));
+    assert!(replies(&teams.cluster.frames(&first))[0].1.is_ok());
+}
