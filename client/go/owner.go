@@ -521,8 +521,8 @@ func (s *slot) serving() *Partition {
 	return s.held
 }
 
-// Layout returns the zxid of the map's layout, or 0 without a map. Reject requests that carry another
-// layout: their key may belong to another partition.
+// Layout returns the zxid of the map's layout, or 0 without a map. Reject requests that name a partition
+// and carry another layout: their key may belong to another partition. [Owner.PartitionOf] needs no layout.
 func (o *Owner) Layout() Zxid {
 	o.session.mu.Lock()
 	defer o.session.mu.Unlock()

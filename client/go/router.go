@@ -67,7 +67,7 @@ type Route struct {
 	Owner *RouteMember
 	// Followers are the other members with a ready replica.
 	Followers []RouteMember
-	// Layout changes with the set of partitions. Send it with each request: see [Owner.Layout].
+	// Layout changes with the set of partitions. Send it with requests that name a partition: see [Owner.Layout].
 	Layout Zxid
 }
 

@@ -17,11 +17,11 @@ With --partitions:
     revoked, lost   Stop that work, and then reply `released PARTITION TOKEN`.
     follow          Keep the replica up to date: another member owns the partition.
     dropped         Free the replica's data.
-    split           Use the replica for the partitions in the last word.
+    split, merged   Use the replica for the partitions in the last word.
   At any time, COMMAND can write `failed PARTITION`, `give-back PARTITION`, `unready PARTITION`,
   `key COST KEY`, `load PARTITION LOAD` or `member-load LOAD`.
-  A release can take about half of --session-timeout. If it
-  takes longer, or the lease is not renewed, the job ends before another member owns the partition.";
+  A release can take about half of --session-timeout. If it takes longer, or the lease is not
+  renewed, the job ends before another member owns the partition.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Member {
