@@ -83,7 +83,7 @@ impl Rebalancer for AutoShard {
     fn plan(&self, input: &Input) -> Result<Plan, Rejection> {
         let loads = Loads::read(input, self.stale_ms);
         let mut placement = Placement::keep(input, &loads);
-        placement.fill();
+        placement.fill(|_| true);
         if !loads.are_known || input.request.mode != Mode::Full {
             return Ok(placement.draft.into_plan("it cannot stay where it is"));
         }
@@ -97,8 +97,8 @@ impl Rebalancer for AutoShard {
             cuts,
             ..
         } = balancer;
-        // The moves can have made room for missing replicas.
-        placement.fill();
+        // The moves can have made room for missing replicas. A plan cannot assign a range that it splits.
+        placement.fill(|row| !cuts.contains(row));
         let merges = merges::choose(&mut placement, &cuts, band, self.merge_after_ms);
         let after = placement.hottest();
 

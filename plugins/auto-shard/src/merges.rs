@@ -59,15 +59,19 @@ pub(crate) fn choose(
         input
             .ranges()
             .into_iter()
-            .map(|(_, row)| is_free(row).then_some(row)),
+            .map(|(range, row)| is_free(row).then_some((range, row))),
     );
     let mut pairs = Vec::new();
     for pair in ranges.windows(2) {
-        let &[Some(one), Some(other)] = pair else {
+        let &[Some((lower, one)), Some((upper, other))] = pair else {
             continue;
         };
         let load = loads.partitions[one] + loads.partitions[other];
-        if load > 1.0 || !are_alike(input.partition(one), input.partition(other)) {
+        // The input lacks the ranges that have changed while the kernel gathered it.
+        if !lower.adjoins(upper)
+            || load > 1.0
+            || !are_alike(input.partition(one), input.partition(other))
+        {
             continue;
         }
         let (row, into) = if width(input, one) <= width(input, other) {

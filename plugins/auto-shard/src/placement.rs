@@ -74,7 +74,7 @@ impl<'a> Placement<'a> {
             .filter(|row| self.takes_part(*row))
     }
 
-    /// Returns whether a partition can be split or merged: it is complete, and stays where it is.
+    /// Returns whether a partition can be split or merged: its replicas are ready, and stay where they are.
     pub(crate) fn is_at_rest(&self, row: PartitionRow) -> bool {
         let (partition, members) = (self.input.partition(row), self.draft.members_of(row));
         let stays = |member| {
@@ -93,13 +93,13 @@ impl<'a> Placement<'a> {
     }
 
     /// Places missing replicas, those with the highest load first.
-    pub(crate) fn fill(&mut self) {
+    pub(crate) fn fill(&mut self, may_change: impl Fn(PartitionRow) -> bool) {
         let loads = self.loads;
         let mut vacant = Vec::from_iter(
             loads
                 .partitions
                 .iter()
-                .filter(|(row, _)| self.draft.lacks(*row)),
+                .filter(|(row, _)| self.draft.lacks(*row) && may_change(*row)),
         );
         vacant.sort_by(|a, b| b.1.total_cmp(a.1));
         // Owners come first, so that followers do not take their room.

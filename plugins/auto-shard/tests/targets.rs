@@ -210,3 +210,39 @@ fn partitions_are_placed_evenly_within_uneven_zones() {
         cluster.counts()
     );
 }
+
+#[test]
+fn a_partition_that_is_split_gets_its_missing_replica_in_a_later_plan() {
+    // The only place for the second replica is the one that `b` frees in the same plan.
+    let cluster = TestCluster::new(3, 6)
+        .ranges(1, 8)
+        .with_partition(0, |it| it.copies = 2)
+        .allow(0, &["a", "b"])
+        .with_member("b", |it| it.capacity[0] = 2)
+        .load(1, 2500.0)
+        .load(4, 2500.0)
+        .key_load(7, 5e3);
+    let cluster = plans(cluster, 1);
+    assert_eq!(
+        (cluster.plan().splits().len(), cluster.counts()["b"]),
+        (1, 1)
+    );
+    let cluster = plans(cluster, 1);
+    assert_eq!(
+        cluster.members_of(cluster.partition_at(7).unwrap()).len(),
+        2
+    );
+}
+
+#[test]
+fn partitions_do_not_merge_across_a_gap_in_the_input() {
+    let merges = |input: &Input| AutoShard::default().plan(input).unwrap().merges().len();
+    let input = even(1, 40, 99).input();
+    assert!(merges(&input) > 0);
+    let shortened = Vec::from_iter(input.specs().rows().map(|row| {
+        let mut details = input.partition_details(row).clone();
+        details.range.as_mut().unwrap().last -= 1;
+        details
+    }));
+    assert_eq!(merges(&input.with_details(&[], &shortened)), 0);
+}

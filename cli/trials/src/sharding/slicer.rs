@@ -2,7 +2,7 @@
 //! constants. It is not Slicer.
 //!
 //! A key has one owner here, so the model lacks the moves that add and remove tasks of a slice. It
-//! adjusts as often as the other policies, and changes a slice only once in an adjustment.
+//! adjusts whenever the kernel asks about new loads, and changes a slice only once in an adjustment.
 
 use folkmoot_sdk::rebalancer::prelude::*;
 use folkmoot_sdk::rebalancer::{HashRange, MoveState};
