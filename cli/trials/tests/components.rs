@@ -132,3 +132,15 @@ fn a_policy_is_called_again_after_minutes() {
     let longest = pauses.max().expect("several plans");
     assert!((120_000..125_000).contains(&longest), "{longest}");
 }
+
+#[test]
+fn a_member_returns_with_more_partitions_than_one_report_holds() {
+    let options = Options {
+        members: 2,
+        partitions: 2 * (folkmoot_proto::limits::MAP_NAMED_MAX + 1),
+        seed: 1,
+    };
+    let churn = TRACES.into_iter().find(|it| it.0 == "rolling-restart");
+    let trace = Trace::new(churn.expect("a known trace"), &options);
+    assert_eq!(run(&trace, "mine", &mut policy("sticky-balanced")).moves, 0);
+}

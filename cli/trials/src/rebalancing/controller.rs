@@ -351,9 +351,11 @@ impl<'a, 'p> Cluster<'a, 'p> {
         }
         let mut is_sent = false;
         for (place, reports) in by_member {
-            let (group, member) = (self.group.clone(), self.name(place));
-            let operation = MapOperation::Report { member, reports };
-            is_sent |= self.request(place, Operation::Map { group, operation });
+            for reports in reports.chunks(MAP_NAMED_MAX).map(<[_]>::to_vec) {
+                let (group, member) = (self.group.clone(), self.name(place));
+                let operation = MapOperation::Report { member, reports };
+                is_sent |= self.request(place, Operation::Map { group, operation });
+            }
         }
         is_sent
     }
