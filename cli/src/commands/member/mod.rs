@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 mod join;
+mod lease_ends;
 mod lines;
 mod pipes;
 mod retention;

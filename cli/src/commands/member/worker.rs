@@ -12,6 +12,7 @@ use folkmoot_client::{
 };
 use tokio::sync::{mpsc, oneshot};
 
+use super::lease_ends::LeaseEnds;
 use super::lines::{Event, Fate, KEY_LINE_BYTES_MAX, Preparation, REPLY_BYTES_MAX, Reply};
 use super::pipes::Pipes;
 use crate::failure::{Code, Failure};
@@ -148,6 +149,7 @@ pub(super) struct Worker<'a> {
     offered: BTreeMap<PartitionId, Grant>,
     /// The partitions on which the command may be working.
     served: BTreeMap<PartitionId, Grant>,
+    ends: LeaseEnds,
     releasing: BTreeMap<PartitionId, (Release, Done)>,
     /// The latest ranges that were split or merged, oldest first, with their new ranges.
     replaced: VecDeque<(PartitionId, Vec<PartitionId>)>,
@@ -174,6 +176,7 @@ impl<'a> Worker<'a> {
             note_at: None,
             offered: BTreeMap::new(),
             served: BTreeMap::new(),
+            ends: LeaseEnds::default(),
             releasing: BTreeMap::new(),
             replaced: VecDeque::new(),
         }
@@ -341,20 +344,22 @@ impl<'a> Worker<'a> {
     async fn follow_leases(&mut self) {
         // The clock is read first, so that a pause between these lines makes no end later.
         let now = now();
-        let mut end = match self.owner.time_left(self.served.values()) {
-            _ if self.served.is_empty() => None,
-            Some(left) => Some(now + left),
-            // A lost partition keeps the end that its lease had.
-            None => self.limit.end(),
-        };
+        let common = self.owner.time_left(self.served.values());
+        self.ends
+            .update(self.served.iter().map(|(partition, grant)| {
+                let left = common.or_else(|| self.owner.time_left([grant]));
+                (*partition, left.map(|left| now + left))
+            }));
         let has_time = |_: &PartitionId, grant: &mut Grant| {
             let own = self.owner.time_left([&*grant]).map(|left| now + left);
             let own = own.filter(|own| !self.limit.is_near(*own));
-            end = end.into_iter().chain(own).min();
+            if let Some(own) = own {
+                self.ends.add(own);
+            }
             own.is_some()
         };
         let assigned: Vec<_> = self.offered.extract_if(.., has_time).collect();
-        self.limit.set(end).await;
+        self.limit.set(self.ends.first()).await;
         for (partition, grant) in assigned {
             self.pipes.push(Event::Assigned(&grant));
             self.served.insert(partition, grant);
