@@ -24,6 +24,8 @@ const LOOKS_PER_TIMEOUT: u32 = 40;
 const CALLS_MAX: usize = 4096;
 /// The number of split or merged ranges that a decline can still name.
 const REPLACED_MAX: usize = 4096;
+/// The number of partitions whose cancelled preparations are kept apart.
+const CANCELLED_MAX: usize = 4096;
 /// The number of characters of a bad line that its error shows.
 const SHOWN_MAX: usize = 60;
 
@@ -131,6 +133,28 @@ impl PartitionHandler for Handler {
     }
 }
 
+/// The numbers of cancelled preparations. A reply can cross `cancelled`, however late it comes.
+#[derive(Default)]
+struct Cancelled {
+    last: BTreeMap<PartitionId, u64>,
+    /// The highest number that was removed from `last`. It counts for every partition.
+    forgotten: Option<u64>,
+}
+
+impl Cancelled {
+    fn insert(&mut self, partition: PartitionId, number: u64) {
+        if self.last.len() == CANCELLED_MAX {
+            let numbers = std::mem::take(&mut self.last).into_values();
+            self.forgotten = numbers.chain(self.forgotten).max();
+        }
+        self.last.insert(partition, number);
+    }
+
+    fn may_include(&self, partition: PartitionId, number: u64) -> bool {
+        Some(number) <= self.last.get(&partition).copied().max(self.forgotten)
+    }
+}
+
 /// The partitions of the command, and the requests that it has not answered.
 pub(super) struct Worker<'a> {
     session: Session,
@@ -141,8 +165,7 @@ pub(super) struct Worker<'a> {
     read_timeout: Duration,
     preparing: BTreeMap<PartitionId, (Preparation, Done)>,
     preparations: u64,
-    /// The last cancelled preparation of each partition. A reply can cross `cancelled`.
-    cancelled: BTreeMap<PartitionId, u64>,
+    cancelled: Cancelled,
     /// The time of the note about missing replies. None once the command has replied.
     note_at: Option<Instant>,
     /// The partitions that are assigned, but not yet sent to the command.
@@ -172,7 +195,7 @@ impl<'a> Worker<'a> {
             read_timeout,
             preparing: BTreeMap::new(),
             preparations: 0,
-            cancelled: BTreeMap::new(),
+            cancelled: Cancelled::default(),
             note_at: None,
             offered: BTreeMap::new(),
             served: BTreeMap::new(),
@@ -295,7 +318,7 @@ impl<'a> Worker<'a> {
                     && let Some((_, done)) = self.preparing.remove(&partition)
                 {
                     let _ = done.send(());
-                } else if self.cancelled.get(&partition) < Some(&number) {
+                } else if !self.cancelled.may_include(partition, number) {
                     return Err("reply once to each `prepare`, with its two numbers".to_owned());
                 }
             }
@@ -389,4 +412,22 @@ fn bad_line(line: &str, advice: &str) -> Failure {
     let shown: String = line.chars().take(SHOWN_MAX).collect();
     let text = format!("the command wrote {shown:?} to descriptor 4, and was stopped: {advice}");
     Code::BadLine.because(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_cancelled_partitions_are_kept_and_all_can_get_a_late_reply() {
+        let mut cancelled = Cancelled::default();
+        assert!(!cancelled.may_include(PartitionId(0), 0));
+        let last = 3 * CANCELLED_MAX as u32;
+        for id in 1..=last {
+            cancelled.insert(PartitionId(id), id.into());
+            assert!(cancelled.last.len() <= CANCELLED_MAX);
+        }
+        assert!((1..=last).all(|id| cancelled.may_include(PartitionId(id), id.into())));
+        assert!(!cancelled.may_include(PartitionId(last - 1), last.into()));
+    }
 }
