@@ -4,6 +4,7 @@
 //! - `step`: the order in which the parts run.
 //! - `executor`: transactions on the overlay, and the batches in which they are proposed.
 //! - `requests`: the clients' requests. `operations` and `calls` execute them.
+//! - `attachments`: opening sessions, and attaching them to servers.
 //! - `rates`: the requests that wait for their role's rate.
 //! - `touches` and `expiry`: heartbeats, and the end of sessions without them.
 //! - `endings`: the end of sessions with very many nodes.
@@ -14,6 +15,7 @@
 //! - `containment`: what a panic costs. `suspensions`: the work that is left undone after it.
 //! - Failure detection, the controllers of partition maps and a shadow use only a [`Turn`].
 
+mod attachments;
 mod batch;
 mod calls;
 mod containment;

@@ -1,19 +1,19 @@
 //! The clients' requests: the check of each, and the transaction that executes it.
 
-use folkmoot_proto::access::{Credential, Team};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::batch::Origin;
-use folkmoot_proto::client::{AttachRefused, NotAdmitted, Operation, Request};
+use folkmoot_proto::client::{NotAdmitted, Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::FrontendMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::session::ClientProcess;
-use folkmoot_proto::{ConnEpoch, MapId, RequestId, SecretHash, ServerId, SessionId};
+use folkmoot_proto::{ConnEpoch, MapId, RequestId, SessionId};
 
+use super::attachments::{Attached, Attachments};
 use super::calls::awaits_compiler;
 use super::health::Account;
 use super::hidden_maps::KEYS_PER_PARTITION;
 use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, called_mount, calls_guest, keys_allowed};
-use super::{Attempt, Leader, examinations, operations};
+use super::{Leader, examinations, operations};
 use crate::access;
 use crate::audit::intent;
 use crate::execution::context::Context;
@@ -29,10 +29,6 @@ use crate::state::{LEVEL_OF_ACCESS, Session, View};
 use crate::transaction::tree::check_guards;
 use crate::transaction::{TransactionBuilder, import};
 use crate::turn::{Turn, Work};
-
-/// Maximum number of attached streams that the leader remembers for a session. A client can leave
-/// several behind, at servers that have not noticed it yet.
-const ATTEMPTS_MAX: usize = 8;
 
 /// The leader's decision on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +122,12 @@ impl Leader {
 
     /// Executes a command that comes from a client's connection, and is no request.
     fn connect(&mut self, cx: &mut Context, command: QueuedCommand) {
+        let mut attachments = Attachments {
+            executor: &mut self.executor,
+            openings: &self.openings,
+            attempts: &mut self.attempts,
+        };
+        let mut attached = None;
         match command {
             QueuedCommand::Open {
                 attempt,
@@ -133,14 +135,16 @@ impl Leader {
                 timeout_ms,
                 process,
                 credential,
-            } => self.open(cx, attempt, (secret, timeout_ms), process, credential),
+            } => {
+                attached = attachments.open(cx, attempt, (secret, timeout_ms), process, credential)
+            }
             QueuedCommand::Attach {
                 attempt,
                 session,
                 secret,
                 credential,
-            } => self.attach(cx, attempt, (session, secret), credential),
-            QueuedCommand::Identify(named) => self.identify(cx, *named),
+            } => attached = attachments.attach(cx, attempt, (session, secret), credential),
+            QueuedCommand::Identify(named) => attachments.identify(cx, *named),
             QueuedCommand::Refusal(refusal) => {
                 let (announcement, refused) = (Box::new(refusal.0), Box::new(refusal.1));
                 self.turn(cx).transact(|draft| {
@@ -156,131 +160,23 @@ impl Leader {
                 panic!("the command does not come from a connection");
             }
         }
+        if let Some(attached) = attached {
+            self.attached(cx, attached);
+        }
     }
 
-    fn open(
-        &mut self,
-        cx: &mut Context,
-        attempt: Attempt,
-        (secret, timeout_ms): (SecretHash, u32),
-        process: Option<Box<ClientProcess>>,
-        credential: Option<Box<Credential>>,
-    ) {
-        if let Some(session) = cx.overlay().session_by_secret(secret) {
-            return self.attach(cx, attempt, (session, secret), credential);
-        }
-        if !is_admitted(cx.overlay(), None, credential.as_deref()) {
-            return;
-        }
-        let (server, _) = attempt;
-        let identity = credential.as_ref().map(|named| named.identity.as_str());
-        if !self.openings.admits(cx.overlay(), cx.tick(), identity) {
-            let reason = AttachRefused::TooManySessions;
-            return cx.send_to_frontend(server, FrontendMessage::OpenRefused { secret, reason });
-        }
-        let effect = Effect::OpenSession {
-            secret,
+    /// Sets the deadline of a session that a transaction has opened or attached.
+    fn attached(&mut self, cx: &Context, attached: Attached) {
+        let Attached {
+            session,
+            server,
             timeout_ms,
-            server,
-        };
-        let opened = self.turn(cx).transact(|draft| {
-            draft.effect(effect)?;
-            // The sender has applied a feature level that permits this, and so the log contains it.
-            if let Some(process) = process {
-                draft.effect(Effect::NameOpener { process })?;
-            }
-            let session = SessionId(draft.stamp().zxid.0);
-            identify(draft, session, credential)
-        });
-        if let Some(stamp) = opened {
-            let id = SessionId(stamp.zxid.0);
-            self.attached(cx, id, attempt, timeout_ms);
-        }
-    }
-
-    /// Attaches a session that is open in the overlay, if the secret is right. In all other cases
-    /// the client's server answers from its applied state: only a committed entry ends a session
-    /// for its client (rule R15).
-    fn attach(
-        &mut self,
-        cx: &mut Context,
-        attempt: Attempt,
-        (id, secret): (SessionId, SecretHash),
-        credential: Option<Box<Credential>>,
-    ) {
-        let (server, _) = attempt;
-        let Some(session) = cx.overlay().session(id) else {
-            if mutation::is_on(Mutation::ExpiredBeforeCommit) {
-                refuse_expired(cx, server, id, secret);
-            }
-            return;
-        };
-        let is_ending =
-            cx.overlay().ending(id).is_some() && !mutation::is_on(Mutation::AttachEnding);
-        if session.secret != secret
-            || is_ending
-            || !is_admitted(cx.overlay(), Some(id), credential.as_deref())
-        {
-            return;
-        }
-        let (epoch, timeout_ms) = (session.epoch, session.timeout_ms);
-        let applied = cx.state().session(id).map(|session| session.epoch);
-        let in_progress = session.server == server && applied.is_none_or(|applied| applied < epoch);
-        if self.knows(id, attempt) || in_progress {
-            // This attempt has been attached already, and the session may have moved on since. An
-            // attachment that is not applied yet also serves a newer stream of the same server. If
-            // it is applied there before that stream arrives, the server asks again.
-            return;
-        }
-        let effect = Effect::AttachSession {
-            session: id,
-            epoch: epoch.next(),
-            server,
-        };
-        let attached = self.turn(cx).transact(|draft| {
-            draft.effect(effect)?;
-            identify(draft, id, credential)
-        });
-        if attached.is_some() {
-            self.attached(cx, id, attempt, timeout_ms);
-        }
-    }
-
-    /// Names a session that was attached below feature level 2, unless it has moved on since.
-    ///
-    /// The name comes with a new attachment (rule R54). A server that replays its log gives the former
-    /// one to any client with the secret, which must not write under this name.
-    fn identify(&mut self, cx: &mut Context, named: (SessionId, ConnEpoch, Credential)) {
-        let (id, epoch, credential) = named;
-        let Some(session) = cx.overlay().session(id) else {
-            return;
-        };
-        if session.epoch != epoch || cx.overlay().credential(id).is_some() {
-            return;
-        }
-        let attachment = Effect::AttachSession {
-            session: id,
-            epoch: epoch.next(),
-            server: session.server,
-        };
-        self.turn(cx).transact(|draft| {
-            identify(draft, id, Some(Box::new(credential)))?;
-            if mutation::is_on(Mutation::NameWithoutAttachment) {
-                return Ok(());
-            }
-            draft.effect(attachment)
-        });
-    }
-
-    /// Records that a transaction has opened or attached a session.
-    fn attached(&mut self, cx: &Context, session: SessionId, attempt: Attempt, timeout_ms: u32) {
+        } = attached;
         // An attachment extends no lease, and a client without acknowledgements tries server after
         // server (rule R49).
         if !self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedAttachExtends) {
-            let (server, _) = attempt;
             self.arm_deadline(session, server, timeout_ms);
         }
-        self.remember(session, attempt);
     }
 
     /// Executes a request, or refuses it without consuming its id. Returns whether it called a
@@ -610,23 +506,6 @@ impl Leader {
             cx.send_to_frontend(sender.server, rewind);
         }
     }
-
-    /// Returns whether the session was attached for this stream in this term.
-    fn knows(&self, session: SessionId, attempt: Attempt) -> bool {
-        let attempts = self.attempts.get(&session);
-        attempts.is_some_and(|attempts| attempts.contains(&attempt))
-    }
-
-    fn remember(&mut self, session: SessionId, attempt: Attempt) {
-        if self.knows(session, attempt) {
-            return;
-        }
-        let attempts = self.attempts.entry(session).or_default();
-        if attempts.len() == ATTEMPTS_MAX {
-            attempts.pop_front();
-        }
-        attempts.push_back(attempt);
-    }
 }
 
 /// Returns the session's team, if the request is expensive.
@@ -634,35 +513,6 @@ fn paying_team(view: &impl View, session: SessionId, request: &Request) -> Optio
     (is_expensive(view, &request.operation) && !creation::publishes(view, session, request))
         .then(|| access::team_of(view, session))
         .flatten()
-}
-
-/// Returns whether a client may open a session, or attach this one (rule R54). Otherwise its server
-/// refuses it, once that has applied the reason.
-fn is_admitted(
-    view: &impl View,
-    session: Option<SessionId>,
-    credential: Option<&Credential>,
-) -> bool {
-    match credential {
-        Some(credential) => access::admit(view, session, credential).is_ok(),
-        // The server lags behind feature level 2. It asks again, and then names its client.
-        None => view.access().is_none() && session.is_none_or(|id| view.credential(id).is_none()),
-    }
-}
-
-/// Records the credential with which a session is attached.
-fn identify(
-    draft: &mut TransactionBuilder,
-    session: SessionId,
-    credential: Option<Box<Credential>>,
-) -> Result<(), Refusal> {
-    credential.map_or(Ok(()), |credential| {
-        let credential = access::to_log(draft.view(), session, credential);
-        draft.effect(Effect::IdentifySession {
-            session,
-            credential,
-        })
-    })
 }
 
 /// Refuses a request without consuming its id.
@@ -674,17 +524,6 @@ fn refuse(cx: &mut Context, sender: Sender, id: RequestId, reason: NotAdmitted) 
         reason,
     };
     cx.send_to_frontend(sender.server, refused);
-}
-
-/// Reports an end of a session that is not committed, for the mutation `ExpiredBeforeCommit`.
-fn refuse_expired(cx: &mut Context, server: ServerId, session: SessionId, secret: SecretHash) {
-    let refused = FrontendMessage::AttachRefused {
-        session,
-        secret,
-        reason: AttachRefused::UnknownSession,
-        applied: cx.applied(),
-    };
-    cx.send_to_frontend(server, refused);
 }
 
 /// Limits the acknowledgement of a request, which cannot go back, nor beyond the last executed
