@@ -218,7 +218,8 @@ impl PartitionMap {
     ///
     /// # Errors
     ///
-    /// The partition is not moving, or its owner was already asked to release it.
+    /// The partition is not moving, its owner was already asked to release it, or its owner is lost
+    /// and a member of the target is ready.
     pub async fn cancel_move(&self, partition: PartitionId) -> Result<Zxid, WriteError> {
         self.ask(MapOperation::CancelMove { partition }).await
     }

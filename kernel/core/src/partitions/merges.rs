@@ -12,7 +12,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::Refusal;
 
-use super::assignment::{owner_first, replica_on};
+use super::assignment::owner_first;
 use super::operations::{bad, busy, known_map, known_partition, run};
 use super::places::Places;
 use super::plan_check::same_members;
@@ -305,10 +305,7 @@ pub(super) fn advance(
                     .check(&mut run.members(view), &notes.declined, movement.is_some())
                     .is_ok()
         });
-        // Cancelling would keep the place of a lost owner, and drop a ready replica for it (rule R38).
-        let is_ready = |member| replica_on(&before, member).is_some_and(|it| it.ready);
-        let recovers = run.members(view).owner(&before).is_none()
-            && movement.is_some_and(|it| it.target.iter().copied().any(is_ready));
+        let recovers = run.members(view).recovers(&before);
         match (pair, movement) {
             (Some(pair), None) if pair.is_aligned() => {
                 // A map that has no id left keeps both ranges.

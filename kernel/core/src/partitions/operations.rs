@@ -366,6 +366,11 @@ fn cancel(
         return Err(busy(record, partition, reason));
     }
     let mut run = run(draft, map);
+    if run.members(draft.view()).recovers(&before) {
+        let reason =
+            "its owner is lost, and cancelling could drop a ready replica: wait for its next owner";
+        return Err(busy(record, partition, reason));
+    }
     let after = run.steps(draft, partition).cancelled(&before);
     run.assign(draft, partition, &before, after)?;
     run.finish(draft)

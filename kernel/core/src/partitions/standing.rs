@@ -4,7 +4,7 @@
 use folkmoot_proto::partition::{Assignment, MapRecord, MemberIndex, MoveReason, PartitionId};
 use folkmoot_proto::{LogTime, Zxid};
 
-use super::assignment::owner_first;
+use super::assignment::{owner_first, replica_on};
 use super::roster::{MemberCache, MemberView};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -130,6 +130,15 @@ impl<V: View> Members<'_, V> {
     pub(super) fn owner(&mut self, assignment: &Assignment) -> Option<MemberIndex> {
         let owner = assignment.owner?;
         (self.facts(owner.member).incarnation == Some(owner.incarnation)).then_some(owner.member)
+    }
+
+    /// Returns whether the owner is lost, and a member of the move's target is ready. Cancelling that move
+    /// would keep the owner's place, and could drop the ready replica for it (rule R38).
+    pub(super) fn recovers(&mut self, assignment: &Assignment) -> bool {
+        let is_ready = |member| replica_on(assignment, member).is_some_and(|it| it.ready);
+        let movement = assignment.movement.as_ref();
+        self.owner(assignment).is_none()
+            && movement.is_some_and(|it| it.target.iter().copied().any(is_ready))
     }
 
     pub(super) fn standing(

@@ -268,6 +268,26 @@ pub(in crate::execution::tests) fn r36_a_move_that_revokes_cannot_be_cancelled()
 }
 
 #[test]
+fn r36_a_cancel_does_not_drop_a_ready_target_for_a_lost_owner() {
+    let mut shards = Shards::running(MapConfig::default(), 1, 2);
+    let (name, _) = shards.owner(0).expect("an owner");
+    let other = other_than(&name);
+    shards.obedient = false;
+    assert_eq!(shards.ask(move_to(0, &[other])), Ok(Outcome::MapChanged));
+    // After a takeover, the target waits for the end of the former owner's lease.
+    let successor = shards.cluster.open(server(3));
+    let paused = shards.workers.insert(name.clone(), successor);
+    let join = join_at(&name, paused.map(|it| it.secret));
+    assert_eq!(shards.group(&name, join), Ok(Outcome::GroupChanged));
+    assert_eq!(shards.report(other, shards.due_reports(other)), 1);
+    let partition = PartitionId(0);
+    shards.assert_refused(MapOperation::CancelMove { partition }, "partition-busy");
+    assert_eq!(shards.movement(0).phase, MovePhase::Preparing);
+    shards.pass(11_000);
+    assert_eq!(shards.owner_name(0).as_deref(), Some(other));
+}
+
+#[test]
 fn a_move_that_prepares_is_cancelled() {
     let mut shards = Shards::running(MapConfig::default(), 1, 2);
     let (name, owner) = shards.owner(0).expect("an owner");
