@@ -76,12 +76,28 @@ pub(crate) fn run(cluster: &mut Cluster) -> Vec<Row> {
     vec![
         fixed.finish("values in fixed ranges"),
         auto.finish("values in ranges that split and merge"),
+        origins(&cli.ask(&["partition", "map", "auto"])),
         row(
             "mean imbalance: fixed ranges, then auto-shard",
             format!("{without:.0} %, then {with:.0} %"),
             with < without,
         ),
     ]
+}
+
+/// Checks that the values have gone through both splits and merges.
+fn origins(map: &serde_json::Value) -> Row {
+    let [split, merged] = [1, 2].map(|former| {
+        let ranges = map["ranges"].as_array().into_iter().flatten();
+        let origins = ranges.filter_map(|range| range["origin"]["from"].as_array());
+        origins.filter(|from| from.len() == former).count()
+    });
+    let result = format!("{split} and {merged}");
+    row(
+        "ranges from splits, and from merges",
+        result,
+        split > 0 && merged > 0,
+    )
 }
 
 fn map(cli: &Cli, group: &str) -> Map {
