@@ -107,7 +107,11 @@ impl<'a> Placement<'a> {
             let rank = |draft: &Draft, member| {
                 let held = draft.held(member);
                 let count = if owners { held.leads } else { held.count };
-                ((f64::from(count) / loads.shares[member]).to_bits(), member)
+                // Followers take turns in another order in each round. A fixed order would form fixed
+                // pairs, and one member would inherit all the load of another.
+                let turn = (!owners).then(|| mix(mix(1, member.0.into()), count.into()));
+                let fullness = f64::from(count) / loads.shares[member];
+                ((fullness.to_bits(), turn), member)
             };
             let mut counts =
                 BTreeSet::from_iter(self.order.iter().map(|it| rank(&self.draft, it.1)));
@@ -136,11 +140,11 @@ impl<'a> Placement<'a> {
 
     /// Returns an early member of an order that can get a replica. The members of a large zone can fill
     /// the front of the order, and passing them for each replica would take too long.
-    fn find_place(
+    fn find_place<Rank: Ord>(
         &self,
         row: PartitionRow,
-        order: &BTreeSet<(u64, MemberRow)>,
-        rank: impl Fn(MemberRow) -> (u64, MemberRow),
+        order: &BTreeSet<(Rank, MemberRow)>,
+        rank: impl Fn(MemberRow) -> (Rank, MemberRow),
     ) -> Option<MemberRow> {
         let fits = |member: &MemberRow| self.draft.can_place(row, *member);
         let mut members = order.iter().map(|it| it.1);

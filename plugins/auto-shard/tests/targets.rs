@@ -1,5 +1,7 @@
 //! The policy reaches its band in a few plans, and then stops.
 
+use std::collections::BTreeSet;
+
 use folkmoot_auto_shard::AutoShard;
 use folkmoot_sdk::rebalancer::prelude::*;
 use folkmoot_test_kernel::TestCluster;
@@ -209,6 +211,20 @@ fn partitions_are_placed_evenly_within_uneven_zones() {
         "{:?}",
         cluster.counts()
     );
+}
+
+#[test]
+fn the_partitions_of_a_member_have_different_followers() {
+    for (members, ranges, least) in [(30, 60, 50), (6, 96, 15), (100, 1000, 800)] {
+        let cluster = TestCluster::vacant(members, ranges).replicas(2);
+        let cluster = cluster.check(&AutoShard::default());
+        let pairs = (0..ranges).map(|it| BTreeSet::from_iter(cluster.members_of(it)));
+        let pairs = BTreeSet::from_iter(pairs).len();
+        assert!(pairs >= least, "{members} members form {pairs} pairs");
+        for (name, count) in cluster.counts() {
+            assert!(count.abs_diff(2 * ranges / members) <= 1, "{name}: {count}");
+        }
+    }
 }
 
 #[test]
