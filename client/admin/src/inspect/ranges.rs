@@ -183,7 +183,11 @@ impl RangeNotes {
             (range.first <= key.hash).then(|| PlacedKey {
                 hash: KeyHash(key.hash),
                 partition: range.id,
-                load: key.load,
+                // The report is renewed only after a large change.
+                load: range
+                    .load
+                    .filter(|_| range.first == range.last)
+                    .unwrap_or(key.load),
                 reason: key.reason.clone(),
             })
         });
@@ -269,6 +273,7 @@ mod tests {
             (near.ranges.len(), near.hot_keys[0].partition.0),
             (3, 99_499)
         );
+        assert_eq!(Some(near.hot_keys[0].load), near.ranges[1].load);
         assert!(notes.ranges(&full, 5001..=6000, 3).hot_keys.is_empty());
     }
 
