@@ -83,6 +83,9 @@ fn partitions_split_and_merge_by_command() {
         "bad-map",
     );
     assert_eq!(map()["range_limits"], json!({"min": 2, "max": 9}));
+    for command in ["partition map g", "partition explain g 0"] {
+        assert!(text(command).contains("no effect without a policy"));
+    }
     text("partition configure g --fixed-ranges");
     assert_eq!(map()["range_limits"], Value::Null);
 
@@ -113,7 +116,10 @@ fn partitions_split_and_merge_by_command() {
     };
     let merge = format!("partition merge g {from} {into}");
     b.signal(Signal::STOP);
+    text("member cordon g b");
     let waiting = cli.start(&words(&merge));
+    waiting.note("the cordon", |line| line.contains("b, which is cordoned"));
+    text("member uncordon g b");
     waiting.note("progress", |line| line.contains("waiting for b"));
     assert!(text("partition explain g 1").contains("is being merged"));
     text(&format!("partition cancel g {from}"));
@@ -125,6 +131,7 @@ fn partitions_split_and_merge_by_command() {
     b.signal(Signal::CONT);
     assert_eq!(cli.ask(&words(&merge))["partitions"], json!([5]));
     assert!(text("partition explain g 5").contains("merged from 4 and 1"));
+    assert!(text("partition split g 5").contains("into 6, 7"));
     count_all_keys();
     counter.type_in("");
     let _ = counter.end().succeeded();

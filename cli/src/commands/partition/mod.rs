@@ -477,10 +477,11 @@ async fn explain(
         ranges,
     };
     let document = with_former_key(&explained, "reasons_against", "not");
-    out.print_lines(explanation_text(group, &explained), &document)
+    let has_policy = changes.read(|full| Some(full.map.as_ref()?.config.policy.is_some()))?;
+    out.print_lines(explanation_text(group, &explained, has_policy), &document)
 }
 
-fn explanation_text(group: &str, explained: &Explained) -> Vec<String> {
+fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec<String> {
     let (explanation, waits) = (&explained.explanation, &explained.waits);
     let (partition, members) = (&explanation.partition, &explanation.members);
     let (id, key) = (partition.partition, key(&partition.key));
@@ -510,7 +511,7 @@ fn explanation_text(group: &str, explained: &Explained) -> Vec<String> {
     let weights: Vec<String> = partition.weights.iter().map(u64::to_string).collect();
     let (weights, cost) = (weights.join(","), partition.move_cost);
     lines.push(format!("weight    {weights}, move cost {cost}"));
-    lines.extend(range_text::explanation(&explained.ranges));
+    lines.extend(range_text::explanation(&explained.ranges, has_policy));
     if !partition.label.is_empty() {
         lines.push(format!("label     {}", partition.label));
     }

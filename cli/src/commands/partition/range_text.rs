@@ -7,8 +7,8 @@ use folkmoot_client::RangeLimits;
 pub(super) const ROWS: usize = 64;
 
 /// Lists the ranges below a map, if a policy can change them or they have changed.
-pub(super) fn below_map(ranges: &Ranges) -> Vec<String> {
-    let mut lines = Vec::from_iter(ranges.range_limits.map(limits));
+pub(super) fn below_map(ranges: &Ranges, has_policy: bool) -> Vec<String> {
+    let mut lines = Vec::from_iter(ranges.range_limits.map(|it| limits(it, has_policy)));
     let spans = &ranges.ranges;
     if ranges.range_limits.is_some() || spans.iter().any(|span| span.origin.is_some()) {
         let headings = [
@@ -79,7 +79,7 @@ fn row(span: &Span) -> [String; 6] {
 }
 
 /// Describes the only range of `ranges`.
-pub(super) fn explanation(ranges: &Ranges) -> Vec<String> {
+pub(super) fn explanation(ranges: &Ranges, has_policy: bool) -> Vec<String> {
     let mut facts = Vec::new();
     for span in &ranges.ranges {
         facts.extend(span.load.map(|load| ("load", load.to_string())));
@@ -92,14 +92,21 @@ pub(super) fn explanation(ranges: &Ranges) -> Vec<String> {
             .map(|it| ("merging", merging_text(it))),
     );
     facts.extend(ranges.hot_keys.iter().map(|it| ("hot key", hot(it))));
-    facts.extend(ranges.range_limits.map(|it| ("limits", limits(it))));
+    facts.extend(
+        ranges
+            .range_limits
+            .map(|it| ("limits", limits(it, has_policy))),
+    );
     facts
         .iter()
         .map(|(heading, text)| format!("{heading:10}{text}"))
         .collect()
 }
 
-fn limits(RangeLimits { min, max }: RangeLimits) -> String {
+fn limits(RangeLimits { min, max }: RangeLimits, has_policy: bool) -> String {
+    if !has_policy {
+        return format!("the limits of {min} to {max} partitions have no effect without a policy");
+    }
     format!("the policy can split and merge, between {min} and {max} partitions")
 }
 

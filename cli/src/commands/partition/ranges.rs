@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use folkmoot_admin::inspect::ranges::hashes;
-use folkmoot_client::{MapView, Merging, PartitionId, PartitionMap, RangeLimits, Session};
+use folkmoot_client::{Group, MapView, Merging, PartitionId, PartitionMap, RangeLimits, Session};
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -62,10 +62,19 @@ pub(super) async fn split(
 ) -> Result<(), Failure> {
     let group = &chosen.group;
     let map = PartitionMap::new(session, group);
-    let partition = choice::id(&map.view().await?, chosen.partition)?;
+    let before = map.view().await?;
+    let partition = choice::id(&before, chosen.partition)?;
     if at.is_empty() {
         let zxid = map.split(partition).await?;
-        return print_change(group, &format!("split partition {partition}"), zxid, out);
+        // The split has succeeded, even if its halves cannot be read.
+        let after = map.view().await.ok();
+        let text = match after.and_then(|after| successors(&before, partition, &after)) {
+            Some([lower, upper]) if lower != upper => {
+                format!("split partition {partition} into {lower}, {upper}")
+            }
+            _ => format!("split partition {partition}"),
+        };
+        return print_change(group, &text, zxid, out);
     }
     let points = BTreeSet::from_iter(at.iter().map(|hash| hash.0));
     let split = map.split_at(partition, Vec::from_iter(points)).await?;
@@ -84,7 +93,21 @@ pub(super) async fn merge(session: &Session, arguments: Merge, out: Output) -> R
     let both = format!("partitions {partition} and {into}");
     let map = PartitionMap::new(session, group);
     let before = map.view().await?;
+    let members = Group::new(session, group).members().await?;
     let zxid = map.merge(partition, into).await?;
+    for member in members.iter().filter(|it| it.record.why == "cordoned") {
+        let holds = |id| {
+            before
+                .partition(id)
+                .is_some_and(|it| it.replicas.iter().any(|it| it.member == member.id))
+        };
+        if holds(into) && !holds(partition) {
+            note(format!(
+                "partition {partition} moves to {}, which is cordoned",
+                member.id
+            ));
+        }
+    }
     if arguments.no_wait {
         return print_change(group, &format!("merging {both}"), zxid, out);
     }
@@ -106,23 +129,28 @@ pub(super) async fn merge(session: &Session, arguments: Merge, out: Output) -> R
         tokio::time::sleep(POLL_EVERY).await;
     }
     let after = map.view().await?;
-    match [partition, into].map(|id| successor(&before, id, &after)) {
-        [Some(whole), other] if other == Some(whole) => {
+    match [partition, into].map(|id| successors(&before, id, &after)) {
+        [Some([whole, _]), Some([other, _])] if other == whole => {
             let text = format!("{group}: merged {both} into {whole}");
             let partitions = &[whole];
             out.print_at(&text, after.layout, Created { group, partitions })
         }
         _ => Err(Code::PartitionBusy.because(format!(
-            "the merge of {both} was abandoned, because its move did not succeed or a range has \
-             changed: see `folkmoot partition map {group}`, and try again"
+            "the merge of {both} was abandoned, because a member was lost, a range has changed, or the \
+             move did not succeed. Partition {partition} may still have moved: see `folkmoot \
+             partition map {group}`, and try again"
         ))),
     }
 }
 
-/// Returns the range of `after` with the first hash that `id` had `before`.
-fn successor(before: &MapView, id: PartitionId, after: &MapView) -> Option<PartitionId> {
-    let first = *hashes(&before.partition(id)?.key)?.start();
-    let mut partitions = after.partitions.iter();
-    let found = partitions.find(|it| hashes(&it.key).is_some_and(|hashes| hashes.contains(&first)));
-    found.map(|it| it.partition)
+/// Returns the ranges of `after` with the first and the last hash that `id` had `before`.
+fn successors(before: &MapView, id: PartitionId, after: &MapView) -> Option<[PartitionId; 2]> {
+    let (first, last) = hashes(&before.partition(id)?.key)?.into_inner();
+    let find = |hash: u64| {
+        let mut partitions = after.partitions.iter();
+        let found =
+            partitions.find(|it| hashes(&it.key).is_some_and(|hashes| hashes.contains(&hash)));
+        found.map(|it| it.partition)
+    };
+    Some([find(first)?, find(last)?])
 }

@@ -159,7 +159,10 @@ impl Drawing<'_> {
             return out.print("", &self.document());
         }
         let mut lines = terminal::draw(&self.picture(terminal::COLUMNS));
-        lines.extend(range_text::below_map(&self.ranges));
+        lines.extend(range_text::below_map(
+            &self.ranges,
+            self.view.config.policy.is_some(),
+        ));
         let is_cleared = arguments.watch && out.clear()?;
         if again && !is_cleared {
             lines.insert(0, String::new());
