@@ -79,6 +79,7 @@ def calls(session: str) -> list[Call]:
         Call("getGroup", group),
         Call("getMap", group),
         Call("getMapOverview", group),
+        Call("getMapRanges", group),
         Call("followMap", {**group, "duration_ms": 0}),
         Call("routeKey", {**group, "key": "user:17"}),
         Call("explainPartition", {**group, "partition": 1}),
