@@ -93,7 +93,10 @@ pub(super) async fn merge(session: &Session, arguments: Merge, out: Output) -> R
     let both = format!("partitions {partition} and {into}");
     let map = PartitionMap::new(session, group);
     let before = map.view().await?;
-    let members = Group::new(session, group).members().await?;
+    let members = Group::new(session, group)
+        .members()
+        .await
+        .unwrap_or_default();
     let zxid = map.merge(partition, into).await?;
     for member in members.iter().filter(|it| it.record.why == "cordoned") {
         let holds = |id| {
