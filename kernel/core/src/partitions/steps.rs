@@ -457,14 +457,24 @@ impl<V: View> Steps<'_, V> {
     /// Returns a later deadline for members that catch up with the last copies, if no other member would
     /// get the partition now. Without their replicas, they would free the data for nothing (rule R38).
     fn reprieve(&mut self, assignment: &Assignment, movement: &Move) -> Option<LogTime> {
+        let now = self.stamp.log_time;
+        let latest = now.plus_millis(self.map.config.prepare_timeout_ms);
+        // A ready target only waits for the former owner's lease, and may have the last copy.
+        if assignment.owner.is_some()
+            && !self.owns(assignment.owner)
+            && movement
+                .target
+                .iter()
+                .any(|it| self.ready_member(assignment, *it))
+        {
+            return Some(latest);
+        }
         if movement.reason != MoveReason::Rejoin
             || self.best_ready(assignment).is_some()
             || mutation::is_on(Mutation::DropSlowCopy)
         {
             return None;
         }
-        let now = self.stamp.log_time;
-        let latest = now.plus_millis(self.map.config.prepare_timeout_ms);
         let awaited = assignment.replicas.iter().filter_map(|replica| {
             let facts = self.facts(replica.member);
             facts

@@ -269,7 +269,19 @@ pub(in crate::execution::tests) fn r36_a_move_that_revokes_cannot_be_cancelled()
 
 #[test]
 fn r36_a_cancel_does_not_drop_a_ready_target_for_a_lost_owner() {
-    let mut shards = Shards::running(MapConfig::default(), 1, 2);
+    a_ready_target_follows_a_fenced_owner(MapConfig::default());
+}
+
+#[test]
+fn r38_a_timeout_does_not_drop_a_ready_target_for_a_lost_owner() {
+    a_ready_target_follows_a_fenced_owner(MapConfig {
+        prepare_timeout_ms: 5_000,
+        ..MapConfig::default()
+    });
+}
+
+fn a_ready_target_follows_a_fenced_owner(config: MapConfig) {
+    let mut shards = Shards::running(config, 1, 2);
     let (name, _) = shards.owner(0).expect("an owner");
     let other = other_than(&name);
     shards.obedient = false;
