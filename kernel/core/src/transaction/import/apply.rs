@@ -180,7 +180,7 @@ impl Writer<'_> {
                 check_node(self.draft, &node)?;
                 let here = present(self.draft.view(), &node);
                 let Some(mut here) = here.filter(|here| !here.is_ephemeral) else {
-                    return Err(Refusal::NoNode { path: node.path });
+                    return Err(self.replaced(node.path));
                 };
                 check_seen(&node.path, &here, seen)?;
                 let data = node.data.clone().unwrap_or_default();
@@ -218,10 +218,18 @@ impl Writer<'_> {
             Step::Limit { path, ctime, life } => {
                 let node = self.draft.view().node(&path);
                 if !node.is_some_and(|node| node.stat.ctime == ctime && !node.is_ephemeral()) {
-                    return Err(Refusal::NoNode { path });
+                    return Err(self.replaced(path));
                 }
                 change_attributes(self.draft, &path, |attributes| attributes.life = life)
             }
+        }
+    }
+
+    /// Returns the refusal for a step whose node is gone. Another node can have its path.
+    fn replaced(&self, path: String) -> Refusal {
+        match self.draft.view().node(&path) {
+            Some(_) => Refusal::NodeExists { path },
+            None => Refusal::NoNode { path },
         }
     }
 
