@@ -102,7 +102,7 @@ mutations! {
     ImportIgnoresRival = "R65",
     /// A merged range keeps the token of one of its parts.
     MergeKeepsToken = "R66",
-    /// Ranges are merged without a move, whoever owns them.
+    /// The leader merges ranges without a move, even if their owners differ.
     MergeAcrossOwners = "R66",
     /// Ranges with the same owner are merged, although their followers differ.
     MergeHalfReady = "R66",
