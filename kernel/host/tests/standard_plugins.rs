@@ -1,21 +1,21 @@
 //! The standard plugins pass the same scenarios in WebAssembly as natively. Here the cluster has an
 //! access document, so that they know only the sessions of their mount (rule R56).
 
-#[path = "../../../plugins/barrier/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/barrier.rs"]
 mod barrier;
-#[path = "../../../plugins/counter/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/counter.rs"]
 mod counter;
-#[path = "../../../plugins/election/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/election.rs"]
 mod election;
-#[path = "../../../plugins/latch/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/latch.rs"]
 mod latch;
-#[path = "../../../plugins/lock/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/lock.rs"]
 mod lock;
-#[path = "../../../plugins/queue/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/queue.rs"]
 mod queue;
-#[path = "../../../plugins/rate-limit/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/rate_limit.rs"]
 mod rate_limit;
-#[path = "../../../plugins/semaphore/tests/scenarios/mod.rs"]
+#[path = "../../../tests/plugins/tests/recipes/semaphore.rs"]
 mod semaphore;
 
 fn mount(name: &str) -> folkmoot_test_kernel::Mount {

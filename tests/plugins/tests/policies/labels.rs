@@ -7,7 +7,7 @@ use folkmoot_sticky_balanced::StickyBalanced;
 use folkmoot_test_kernel::TestCluster;
 use proptest::prelude::*;
 
-use crate::invariants::stories;
+use super::stories;
 
 fn spreading() -> StickyBalanced {
     let mut policy = StickyBalanced::default();

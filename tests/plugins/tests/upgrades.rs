@@ -1,7 +1,7 @@
 //! The counter is upgraded to a version with another layout of its nodes, and goes back.
 
 #[allow(unreachable_pub, reason = "it is public in its own crate")]
-#[path = "../../../tests/hostile/examples/next_counter.rs"]
+#[path = "../../hostile/examples/next_counter.rs"]
 mod next_counter;
 
 use folkmoot_counter::Counter;

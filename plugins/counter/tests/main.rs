@@ -1,7 +1,0 @@
-//! All integration tests of the crate, in one program that is linked once.
-
-#![cfg(test)]
-
-mod native;
-mod scenarios;
-mod upgrades;

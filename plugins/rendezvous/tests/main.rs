@@ -1,6 +1,0 @@
-//! All integration tests of the crate, in one program that is linked once.
-
-#![cfg(test)]
-
-mod invariants;
-mod targets;
