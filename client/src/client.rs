@@ -136,6 +136,7 @@ impl Client {
 
 /// The status of one endpoint, as [`cluster_status`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct EndpointStatus {
     /// The endpoint, as `HOST:PORT`.
     pub endpoint: String,

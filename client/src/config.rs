@@ -26,6 +26,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// assert_eq!(config.endpoints.len(), 2);
 /// ```
 #[derive(Clone)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ClientConfig {
     /// Addresses of servers, as `HOST:PORT`. One reachable server is enough, because it reports the
     /// others.
@@ -199,6 +200,7 @@ impl ClientConfig {
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ContextChoice {
     /// Addresses of servers, as `HOST:PORT`. If empty, those of the context file are used.
     pub endpoints: Vec<String>,
@@ -265,6 +267,7 @@ impl ContextChoice {
 /// file.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Context {
     /// Addresses of servers, as `HOST:PORT`.
     pub endpoints: Vec<String>,

@@ -45,6 +45,8 @@
 //! ```
 
 #![warn(missing_docs)]
+// A released exhaustive type can never get another field or variant.
+#![deny(clippy::exhaustive_enums, clippy::exhaustive_structs)]
 
 pub mod access;
 mod cache;

@@ -24,6 +24,7 @@ use crate::session::{Session, check, clock};
 /// let one_node = WatchOptions::node("/config");
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct WatchOptions {
     /// The path to watch.
     pub path: String,
@@ -81,6 +82,7 @@ impl WatchOptions {
 
 /// The changes that one transaction made to the watched nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Transaction {
     /// The zxid of the transaction.
     pub zxid: Zxid,
@@ -90,6 +92,7 @@ pub struct Transaction {
 
 /// The watched nodes, as of one zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Snapshot {
     /// The zxid of the snapshot. The watch reports every change after it.
     pub zxid: Zxid,

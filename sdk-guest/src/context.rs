@@ -9,6 +9,7 @@ use crate::rejection::Rejection;
 
 /// The transaction in which a call runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct CallContext {
     /// The calling session; `None` for events.
     pub session: Option<SessionId>,

@@ -77,6 +77,7 @@ pub fn assess_tables<D: FailureDetector>(
 
 /// The sessions at one instant, and what is known about their surroundings.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Assessment {
     /// The sessions.
     pub subjects: Vec<Subject>,
@@ -90,6 +91,7 @@ pub struct Assessment {
 
 /// A session as the leader sees it. All times are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Subject {
     /// The id of the session.
     pub key: u64,
@@ -126,6 +128,7 @@ pub struct Subject {
 /// The result of earlier verdicts about a session. The discriminants are the values of
 /// `subjects.state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum State {
     /// It is neither suspected nor held.
     #[default]
@@ -139,6 +142,7 @@ pub enum State {
 /// The state of a client's connection. The discriminants are the values of `subjects.connection`;
 /// other values are read as [`Connection::Unknown`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Connection {
     /// The server has not reported it.
     #[default]
@@ -154,6 +158,7 @@ pub enum Connection {
 /// Statistics of the intervals between a session's heartbeats, measured at the server that received
 /// them. Recent intervals count more.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Arrivals {
     /// The number of intervals.
     pub n: u32,
@@ -167,6 +172,7 @@ pub struct Arrivals {
 
 /// An interval between two heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Sample {
     /// The row of its session in [`Assessment::subjects`].
     pub subject: u32,
@@ -176,6 +182,7 @@ pub struct Sample {
 
 /// A location whose clients can fail together, such as a data centre.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Zone {
     /// The name of the zone.
     pub name: String,
@@ -189,6 +196,7 @@ pub struct Zone {
 
 /// The health of the leader, which observes the sessions. Silence can be the leader's fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Observer {
     /// The time since it was elected.
     pub since_elected_ms: u64,
@@ -206,6 +214,7 @@ pub struct Observer {
 
 /// The policy's assessment of a session.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Verdict {
     /// The id of the session, from [`Subject::key`].
     pub key: u64,

@@ -5,6 +5,7 @@ use crate::ids::{LogTime, SessionId, Ticket};
 /// An event. It is delivered until the handler succeeds, so the tree can have changed since it
 /// occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Event {
     /// A session that the mount follows has ended. The kernel has already deleted its ephemeral
     /// nodes.
@@ -76,6 +77,7 @@ impl Event {
 
 /// The reason for which the kernel ended a wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum WaitEndCause {
     /// Its deadline has passed.
     Deadline,

@@ -313,6 +313,7 @@ pub trait FairQueue {
 /// null for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "Option<u64>")]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum MaxWait {
     /// There is no limit.
     #[default]
@@ -330,6 +331,7 @@ impl From<Option<u64>> for MaxWait {
 /// The result of [`FairQueue::enter`].
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Entered {
     /// The request was granted, or waits.
     Done(Outcome),

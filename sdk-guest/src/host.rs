@@ -117,6 +117,7 @@ pub trait HostCalls {
 
 /// A node, as this point of the transaction sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Node {
     /// Its value.
     pub data: Vec<u8>,
@@ -126,6 +127,7 @@ pub struct Node {
 
 /// The metadata of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Stat {
     /// The transaction that created the node. For a node that represents a grant, this is the
     /// fencing token.
@@ -146,6 +148,7 @@ pub struct Stat {
 
 /// A node that was created under a name chosen by the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Created {
     /// The zxid of the transaction, which is the node's `czxid`.
     pub zxid: Zxid,
@@ -158,6 +161,7 @@ pub struct Created {
 ///
 /// The `?` operator converts it to a [`Rejection`] whose code is [`TreeError::code`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum TreeError {
     /// The path is malformed, or is not below the mount.
     BadPath,

@@ -11,6 +11,7 @@ macro_rules! position {
             Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
         )]
         #[serde(transparent)]
+        #[expect(clippy::exhaustive_structs, reason = "released")]
         pub struct $name(pub u64);
 
         impl fmt::Display for $name {

@@ -39,6 +39,8 @@
 //! The interface to the kernel is the WIT packages `folkmoot:plugin` and `folkmoot:access`, in `wit/`.
 
 #![warn(missing_docs)]
+// A released exhaustive type can never get another field or variant.
+#![deny(clippy::exhaustive_enums, clippy::exhaustive_structs)]
 
 pub mod callers;
 pub mod context;

@@ -104,6 +104,7 @@ impl<'a> Operation<'a> {
 
 /// The outcome of a successful call.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Outcome {
     /// An immediate reply, as JSON.
     Reply(Vec<u8>),

@@ -7,6 +7,7 @@ use crate::host::TreeError;
 /// A plugin's typed "no". It is logged and sent to the caller like any reply, and everything that
 /// the call wrote is undone.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Rejection {
     /// The code that programs check, in kebab-case, such as `held`.
     pub code: String,

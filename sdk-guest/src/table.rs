@@ -32,6 +32,7 @@ pub const NONE: u32 = u32::MAX;
 
 /// A table, as in the WIT.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Table {
     /// The name, in kebab-case.
     pub name: String,
@@ -43,6 +44,7 @@ pub struct Table {
 
 /// A column, as in the WIT.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Column {
     /// The name, in kebab-case.
     pub name: String,
@@ -52,6 +54,7 @@ pub struct Column {
 
 /// The cells of a column, as in the WIT.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Data {
     /// Rows of other tables, small counts, and flags.
     U32s(Vec<u32>),
@@ -325,6 +328,7 @@ impl<'a, C> Lists<'a, C> {
 
 /// The name of a column and of its table.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Place {
     /// The table.
     pub table: String,
@@ -340,6 +344,7 @@ impl fmt::Display for Place {
 
 /// Why a table is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum TableError {
     /// The table is missing.
     NoTable(String),

@@ -19,6 +19,8 @@ use crate::wasm_rebalancer::bindings::folkmoot::plugin::tables;
     unsafe_code,
     unreachable_pub,
     clippy::all,
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
     reason = "generated: lifts and lowers values across the boundary"
 )]
 pub mod bindings {

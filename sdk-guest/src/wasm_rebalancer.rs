@@ -18,6 +18,8 @@ use crate::wasm::log_panics;
     unsafe_code,
     unreachable_pub,
     clippy::all,
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
     reason = "generated: lifts and lowers values across the boundary"
 )]
 pub mod bindings {

@@ -14,6 +14,7 @@ const LABEL_BYTES_MAX: usize = 63;
 
 /// A server of a new cluster, as text `ID=HOST:PEERPORT/CLIENTPORT`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ServerSpec {
     pub id: ServerId,
     pub addresses: Addresses,

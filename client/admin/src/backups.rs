@@ -13,6 +13,7 @@ use crate::{Code, Failure, Notes};
 
 /// A backup that was written or verified.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Summary {
     pub file: String,
     pub zxid: Zxid,
@@ -27,6 +28,7 @@ pub struct Summary {
 
 /// The end of the log from which a state was rescued, and the damage that was found.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Rescue {
     pub last_term: Term,
     pub last_index: LogIndex,
@@ -35,6 +37,7 @@ pub struct Rescue {
 
 /// A state that was found in backups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Found {
     pub nodes: u64,
     pub restored_zxid: Zxid,
@@ -46,6 +49,7 @@ pub struct Found {
 
 /// A cluster to create from a state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Restore {
     pub plan: Plan,
     pub directory: PathBuf,
@@ -57,6 +61,7 @@ pub struct Restore {
 
 /// A restored cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Restored {
     pub cluster: ClusterId,
     pub directory: PathBuf,

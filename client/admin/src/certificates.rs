@@ -22,6 +22,7 @@ const ROOT_VALID_FOR: Duration = Duration::from_secs(600);
 /// The owner of a certificate.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Owner {
     Client,
     Server(ServerId),
@@ -57,6 +58,7 @@ impl FromStr for Owner {
 
 /// The files of a new certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Issued {
     pub certificate: PathBuf,
     pub key: PathBuf,
@@ -67,6 +69,7 @@ pub struct Issued {
 
 /// The certificate of a new client.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct NewClient {
     /// Its identity. Without one, it is `client`, which all such certificates share.
     pub name: Option<String>,

@@ -24,6 +24,7 @@ const PARTIAL: &str = "partial";
 
 /// A cluster to create.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Plan {
     pub servers: Vec<ServerSpec>,
     pub segment_bytes: u64,

@@ -19,6 +19,7 @@ pub(crate) const FILE: &str = "issued.jsonl";
 
 /// A certificate in the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Listed {
     /// The identity of a client, `server ID`, or `issuer of server ID` for a join token.
     pub identity: String,

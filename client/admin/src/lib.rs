@@ -4,6 +4,9 @@
 //! Every result is a type whose JSON is that of `--output json`. Nothing here prints, parses
 //! arguments or exits.
 
+// A released exhaustive type can never get another field or variant.
+#![deny(clippy::exhaustive_enums, clippy::exhaustive_structs)]
+
 pub mod access;
 pub mod addresses;
 pub mod backups;
@@ -34,6 +37,7 @@ pub use errors::{Code, Failure};
 pub type Notes<'a> = &'a (dyn Fn(String) + Sync);
 
 /// An operator's access to a running cluster.
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Admin<'a> {
     /// Its `connect_timeout` also limits the wait for a change.
     pub config: ClientConfig,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Multi {
     pub operations: Vec<Step>,
     #[serde(default)]
@@ -15,6 +16,7 @@ pub struct Multi {
 /// An operation on a node.
 #[derive(Deserialize)]
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Step {
     Check {
         path: String,
@@ -127,6 +129,7 @@ pub fn value(text: Option<String>, hex: Option<String>) -> Result<Option<Vec<u8>
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Guard {
     pub path: String,
     pub token: Zxid,
@@ -134,6 +137,7 @@ pub struct Guard {
 
 /// The field `guards`.
 #[derive(Default, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Guards(pub Vec<Guard>);
 
 impl From<Guards> for Vec<folkmoot_client::Guard> {

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 /// A document with the zxid of its write, or of the state that it describes.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct At<T> {
     pub zxid: Zxid,
     #[serde(flatten)]
@@ -16,6 +17,7 @@ pub struct At<T> {
 /// The subject of a write.
 #[derive(Serialize)]
 #[serde(untagged)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Changed<'a> {
     Node { path: &'a str },
     Value { path: &'a str, version: u64 },
@@ -49,6 +51,7 @@ pub fn written_path(operation: &TreeOperation, outcome: &TreeOutcome) -> String 
 
 /// A value as text if it is UTF-8, or else in hexadecimal digits.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Data {
     #[serde(rename = "data")]
     Text(String),
@@ -75,6 +78,7 @@ impl Data {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Metadata<'a> {
     pub path: &'a str,
     #[serde(flatten)]
@@ -97,6 +101,7 @@ impl<'a> Content<'a> {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Children<'a> {
     pub path: &'a str,
     pub children: &'a [String],
@@ -104,6 +109,7 @@ pub struct Children<'a> {
 
 /// A change that a watch reports, or a node of its snapshot.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Change<'a> {
     pub path: &'a str,
     pub change: &'static str,
@@ -137,6 +143,7 @@ impl<'a> Change<'a> {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Changes<'a> {
     pub changes: &'a [Change<'a>],
 }

@@ -21,6 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// A server to add.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct NewServer {
     pub addresses: Addresses,
     pub observer: bool,
@@ -37,6 +38,7 @@ pub struct NewServer {
 /// The result of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Changed {
     Removed(ServerId),
     Moved(ServerId),

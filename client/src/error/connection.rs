@@ -18,6 +18,7 @@ const CLOSED_PORT_NANOS: u32 = 1;
 
 /// The reason a connection to one endpoint failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum AttemptError {
     /// The host name has no address.
     #[error("cannot resolve the host name: {reason}")]
@@ -152,6 +153,7 @@ impl AttemptError {
 
 /// A failed attempt to connect to one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Attempt {
     /// The endpoint, as `HOST:PORT`.
     pub endpoint: String,
@@ -170,6 +172,7 @@ fn list(attempts: &[Attempt]) -> String {
 
 /// The reason a client could not connect, or could not open a session.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum ConnectError {
     /// The configuration is not usable.
     #[error(transparent)]

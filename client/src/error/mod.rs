@@ -27,6 +27,7 @@ pub use self::operator::{BackupError, ChangeError, RenewError};
 /// The reason a client configuration is not usable. Retrying does not help: correct the
 /// configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum ConfigError {
     /// The list of endpoints is empty.
     #[error("no endpoints are configured: give the address of at least one server, as HOST:PORT")]
@@ -74,6 +75,7 @@ pub enum ConfigError {
 
 /// The reason a request has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum NoResponse {
     /// The session ended before the reply arrived. Open a new session.
     #[error("the session {}{}", if *.expired { "expired" } else { "was closed" }, unknown(*.sent))]
@@ -134,6 +136,7 @@ impl NoResponse {
 
 /// The error of a write: the cluster refused it, or no reply arrived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum WriteError {
     /// The cluster refused the write. Nothing changed.
     #[error(transparent)]
@@ -195,6 +198,7 @@ impl WriteError {
 
 /// The error of a call to a plugin: it was rejected, it failed, or no reply arrived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum CallError {
     /// The plugin rejected the call. Nothing changed. The plugin's documentation lists its codes.
     #[error("{code}: {message}")]
@@ -276,6 +280,7 @@ impl CallError {
 
 /// The reason a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum ReadError {
     /// The server refused the read.
     #[error(transparent)]
@@ -340,6 +345,7 @@ impl ReadError {
 
 /// The reason a partition map cannot be read or watched.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum MapError {
     /// The server refused to send the map: the group's name is not valid, the session watches too
     /// many maps, or its identity may not read the group.
@@ -427,6 +433,7 @@ impl From<NoResponse> for MapError {
 
 /// The reason a component was not installed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum InstallError {
     /// The component is larger than any cluster accepts. Nothing was sent.
     #[error("the component has {bytes} bytes, and the limit is {limit}")]

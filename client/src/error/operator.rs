@@ -6,6 +6,7 @@ use super::{AttemptError, ConfigError};
 
 /// The reason a backup was not copied.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum BackupError {
     /// The client configuration is not usable.
     #[error(transparent)]
@@ -29,6 +30,7 @@ pub enum BackupError {
 
 /// The reason the servers of the cluster were not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum ChangeError {
     /// The client configuration is not usable.
     #[error(transparent)]
@@ -65,6 +67,7 @@ impl ChangeError {
 
 /// The reason a server keeps its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum RenewError {
     /// The client configuration is not usable.
     #[error(transparent)]

@@ -11,6 +11,7 @@ use crate::session::{Session, unexpected_reply};
 
 /// The failure detector that is configured for a group.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct DetectorInfo {
     /// The name of the group. Empty for the default detector, which serves groups without their own
     /// detector, and sessions without a group.

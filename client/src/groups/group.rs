@@ -54,6 +54,7 @@ pub struct Member {
 
 /// A member and its state.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MemberInfo {
     /// The id of the member.
     pub id: String,
@@ -330,6 +331,7 @@ impl Member {
 
 /// The members of a group, as of one zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct GroupView {
     /// The last transaction that the view reflects.
     pub zxid: Zxid,

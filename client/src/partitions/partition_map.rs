@@ -45,6 +45,7 @@ pub struct PartitionMap {
 
 /// Permission to stop members (rule R42).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct StopPermit {
     /// The id of the permit.
     pub permit: Zxid,

@@ -12,6 +12,7 @@ use crate::partitions::map_watch::MapWatch;
 
 /// A member that has a replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct RouteMember {
     /// The id of the member.
     pub id: String,
@@ -23,6 +24,7 @@ pub struct RouteMember {
 
 /// The partition of a key, and the members that have it.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Route {
     /// The id of the partition.
     pub partition: PartitionId,

@@ -23,6 +23,7 @@ pub struct Call {
 
 /// The result of cancelling a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum CancelOutcome {
     /// The wait was cancelled. The plugin granted nothing.
     Cancelled,

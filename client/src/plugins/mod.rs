@@ -32,6 +32,7 @@ const MOUNTS: &str = "/folkmoot/mounts";
 
 /// An installed component.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct PluginInfo {
     /// The SHA-256 hash of the component.
     pub digest: Digest,
@@ -46,6 +47,7 @@ pub struct PluginInfo {
 
 /// A plugin that is mounted at a path.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MountInfo {
     /// The id of the mount, which an upgrade keeps.
     pub id: MountId,

@@ -39,6 +39,7 @@ pub struct Election {
 
 /// The leader of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Leader {
     /// The id that the candidate has given itself.
     pub id: String,

@@ -75,6 +75,7 @@ type Turn = Option<Arc<OwnedMutexGuard<()>>>;
 
 /// The reason something was not granted or not released.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum GrantError {
     /// The session no longer has the grant. The work that relied on it may have overlapped with
     /// that of the next holder, except for guarded writes.

@@ -45,6 +45,7 @@ pub struct Queue {
 
 /// How items are put into a [`Queue`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct PutOptions {
     /// Items with a higher priority are delivered first.
     pub priority: u32,

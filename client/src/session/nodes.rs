@@ -15,6 +15,7 @@ use crate::session::multi::{Multi, MultiResult};
 
 /// The value and the metadata of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Node {
     /// The value.
     pub data: Vec<u8>,
@@ -26,6 +27,7 @@ pub struct Node {
 
 /// The children of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Children {
     /// The names, sorted.
     pub names: Vec<String>,
@@ -37,6 +39,7 @@ pub struct Children {
 
 /// The result of creating a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Created {
     /// The path, including the number that was appended to a sequential node.
     pub path: String,
@@ -46,6 +49,7 @@ pub struct Created {
 
 /// The result of setting a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct SetResult {
     /// The node's new version.
     pub version: u64,

@@ -14,6 +14,7 @@ const READ_BYTES: usize = 64 * 1024;
 /// The reason a stream is no longer usable.
 #[derive(Clone, Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum StreamLost {
     #[error("the stream ended")]
     Ended,

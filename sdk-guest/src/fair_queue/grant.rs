@@ -12,6 +12,7 @@ use crate::rejection::Rejection;
 /// client library work with every recipe that has these two operations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Grant {
     /// The fencing token: the `czxid` of the node `guard`.
     pub token: Zxid,

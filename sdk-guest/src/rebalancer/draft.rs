@@ -44,6 +44,7 @@ pub struct Draft<'a> {
 
 /// The replicas that a member would hold after the plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Held {
     /// The number of replicas.
     pub count: u32,

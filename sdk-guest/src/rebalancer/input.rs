@@ -28,6 +28,7 @@ const FROZEN: u32 = 1;
 
 /// Whether a member is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Liveness {
     /// It has failed, and its replicas are lost.
     Gone,
@@ -40,6 +41,7 @@ pub enum Liveness {
 
 /// An operator's request for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Intent {
     /// It serves normally.
     Serve,
@@ -51,6 +53,7 @@ pub enum Intent {
 
 /// A member of the group.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Member {
     /// The name of the member.
     pub name: String,
@@ -105,6 +108,7 @@ impl Member {
 
 /// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Role {
     /// It is the owner, which serves the partition. [`Role::Owner`] is the same.
     Leader,
@@ -120,6 +124,7 @@ impl Role {
 
 /// A replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Replica {
     /// The member that holds it.
     pub member: MemberRow,
@@ -131,6 +136,7 @@ pub struct Replica {
 
 /// The measured load of a partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Load {
     /// The load, in the unit of the group's reports.
     pub value: f64,
@@ -140,6 +146,7 @@ pub struct Load {
 
 /// The properties of a partition, without its replicas.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct PartitionSpec {
     /// The id of the partition in its group.
     pub id: u64,
@@ -188,6 +195,7 @@ impl PartitionSpec {
 
 /// A partition and its replicas.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Partition<'a> {
     /// The row of the partition.
     pub row: PartitionRow,
@@ -233,6 +241,7 @@ pub(super) fn allows(allowed: &[MemberRow], member: MemberRow) -> bool {
 
 /// The state of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum MoveState {
     /// It is in progress.
     UnderWay,
@@ -242,6 +251,7 @@ pub enum MoveState {
 
 /// The move of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Move {
     /// The zxid of the transaction that began the move.
     pub id: u64,
@@ -257,6 +267,7 @@ pub struct Move {
 
 /// The scope of the plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Mode {
     /// Plan all partitions.
     #[default]
@@ -267,6 +278,7 @@ pub enum Mode {
 
 /// The reason and the conditions of a request for a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Request {
     /// The event that caused the request, such as `join`, `leave`, `drain`, `load` or `request`.
     pub trigger: String,

@@ -34,6 +34,7 @@ pub struct Plan {
 
 /// The members that should hold a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Assignment<'a> {
     /// The partition.
     pub partition: PartitionRow,
@@ -47,6 +48,7 @@ pub struct Assignment<'a> {
 
 /// A partition that has fewer replicas than it should.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Unplaced<'a> {
     /// The partition.
     pub partition: PartitionRow,
@@ -58,6 +60,7 @@ pub struct Unplaced<'a> {
 
 /// A figure that the policy minimises, before and after the plan.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Score {
     /// The name, in kebab-case.
     pub name: Cow<'static, str>,

@@ -16,6 +16,7 @@ macro_rules! row {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[expect(clippy::exhaustive_structs, reason = "released")]
         pub struct $name(pub u32);
 
         impl Row for $name {

@@ -39,6 +39,8 @@
 //! kernel does.
 
 #![warn(missing_docs)]
+// A released exhaustive type can never get another field or variant.
+#![deny(clippy::exhaustive_enums, clippy::exhaustive_structs)]
 
 mod cluster;
 mod mount;

@@ -40,6 +40,7 @@ pub struct Mount {
 
 /// The answer to a client's call.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Answer {
     /// An immediate reply, as JSON.
     Reply(Value),
@@ -53,6 +54,7 @@ pub enum Answer {
 
 /// The result of a wait.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Completion {
     /// The plugin has replied, with JSON.
     Reply(Value),

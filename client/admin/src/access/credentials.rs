@@ -16,6 +16,7 @@ use crate::{Admin, Code, Failure};
 
 /// A new token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct NewToken {
     /// Its text, which the cluster does not store.
     pub token: String,
@@ -26,6 +27,7 @@ pub struct NewToken {
 
 /// The open sessions of one identity with one key or token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct InUse {
     pub identity: String,
     pub proof: Proof,

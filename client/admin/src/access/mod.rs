@@ -32,6 +32,7 @@ use crate::{Admin, Code, Failure};
 
 /// A change of the document, and its consequences.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Report {
     /// The version that the cluster has now.
     pub version: u64,

@@ -19,6 +19,7 @@ use crate::{Failure, join};
 
 /// A key, a token or an identity to revoke.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Revocable {
     /// The key of a client.
     Key(Digest),

@@ -19,6 +19,7 @@ macro_rules! codes {
     (@all $($title:literal { $($code:ident $name:literal [$($exit:expr),+] $meaning:literal)* })*) => {
         /// The kind of a failure, for programs. A released name never changes.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[expect(clippy::exhaustive_enums, reason = "released")]
         pub enum Code {
             $($(#[doc = $meaning] #[serde(rename = $name)] $code,)*)*
             /// The code with which a plugin has rejected a call, or a further code of the manual.

@@ -16,6 +16,7 @@ pub use codes::Code;
 
 /// A failed operation. [`Code::because`] creates one.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Failure {
     #[serde(rename = "error")]
     pub code: Code,

@@ -17,6 +17,7 @@ use crate::Failure;
 const CANDIDATES_MAX: u32 = 100;
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Explained {
     #[serde(flatten)]
     pub explanation: Explanation,

@@ -17,6 +17,7 @@ use super::plugins::with_digest;
 use crate::{Code, Failure};
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Summary {
     pub group: String,
     pub partitions: usize,
@@ -68,6 +69,7 @@ pub(super) fn next_owner(record: &PartitionRecord) -> Option<MemberIndex> {
 
 /// The partitions of one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Share {
     pub owned: usize,
     /// Its ready replicas of partitions that it does not own.
@@ -106,6 +108,7 @@ pub fn shares(full: &FullMap) -> BTreeMap<String, Share> {
 /// A choice of partitions.
 #[derive(Default)]
 #[cfg_attr(test, derive(serde::Deserialize), serde(default))]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Filter {
     /// The member that owns them, has a replica, or gets one.
     pub member: Option<String>,
@@ -156,6 +159,7 @@ pub(super) fn named_members(partition: &PartitionView) -> impl Iterator<Item = &
 
 /// A page of a map's partitions, and the members that they name.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Page {
     #[serde(flatten)]
     pub view: MapView,
@@ -260,6 +264,7 @@ pub fn key(key: &PartitionKey) -> String {
 
 /// A key and its route.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Routed<'a> {
     pub routed: &'a str,
     #[serde(flatten)]

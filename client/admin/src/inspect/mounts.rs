@@ -20,6 +20,7 @@ const TOP_NODES_MIN: u32 = 100;
 
 /// A page of the mounts.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Mounts {
     pub mounts: Vec<Counted>,
     pub total: usize,
@@ -28,6 +29,7 @@ pub struct Mounts {
 
 /// A mount, and the numbers of its grants and waiting requests.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Counted {
     #[serde(flatten)]
     pub mount: MountInfo,
@@ -65,6 +67,7 @@ pub async fn list(session: &Session, after: Option<&str>, limit: u32) -> Result<
 }
 
 /// The part of a mount's tables to read.
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Extent {
     /// The number of rows in each table.
     pub limit: u32,
@@ -92,6 +95,7 @@ impl Extent {
 }
 
 /// A mount, and perhaps one name in it, such as that of a lock.
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MountedName {
     pub mount: MountInfo,
     pub name: Option<String>,

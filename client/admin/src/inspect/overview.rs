@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::maps::{Filter, FullMap, Summary, live_owner, next_owner, summary};
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Overview {
     /// The totals of the whole map.
     #[serde(flatten)]
@@ -23,6 +24,7 @@ pub struct Overview {
 
 /// Partitions that follow each other.
 #[derive(Debug, PartialEq, Eq, Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Cell {
     pub first: PartitionId,
     pub last: PartitionId,

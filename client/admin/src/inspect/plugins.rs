@@ -38,6 +38,7 @@ pub fn label(plugin: &PluginInfo) -> String {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Listed<'a> {
     #[serde(flatten)]
     pub plugin: &'a PluginInfo,
@@ -57,6 +58,7 @@ impl<'a> Listed<'a> {
 }
 
 /// The leader's figures at one time. They start from zero with each leader.
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Sample {
     pub leader: ServerId,
     pub term: Term,
@@ -89,6 +91,7 @@ pub fn sample(endpoints: Vec<EndpointStatus>) -> Result<Sample, Failure> {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Totals {
     pub leader: ServerId,
     pub term: Term,
@@ -96,6 +99,7 @@ pub struct Totals {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Total {
     /// `None` for a policy.
     pub mount: Option<String>,
@@ -121,6 +125,7 @@ pub fn totals(sample: &Sample, names: &Names) -> Totals {
     }
 }
 
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Names {
     pub mounts: Vec<MountInfo>,
     pub plugins: Vec<PluginInfo>,

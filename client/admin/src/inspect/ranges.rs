@@ -20,10 +20,12 @@ const LOADS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The hash of a key. Its text and its JSON are 16 hexadecimal digits, which JavaScript does not round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct KeyHash(pub u64);
 
 #[derive(Debug, thiserror::Error)]
 #[error("a hash has 16 hexadecimal digits, such as 4000000000000000")]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct InvalidHash;
 
 impl FromStr for KeyHash {

@@ -50,6 +50,7 @@ impl Filter {
 
 /// A page of sessions.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Sessions<T, Key> {
     pub sessions: Vec<T>,
     pub next: Option<Key>,
@@ -114,6 +115,7 @@ pub async fn list_ended(
 
 /// An open session, and the meaning of its nodes.
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct OpenSession {
     #[serde(flatten)]
     pub info: SessionInfo,
@@ -135,6 +137,7 @@ pub struct MountNode {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Membership {
     pub group: String,
     pub member: String,

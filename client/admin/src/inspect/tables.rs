@@ -80,6 +80,7 @@ fn fields(row: &Row, pattern: Option<&str>, is_queue: bool) -> Map<String, Value
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ShownMount {
     pub mount: String,
     pub name: Option<String>,
@@ -91,6 +92,7 @@ pub struct ShownMount {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ShownTable {
     pub title: String,
     pub directory: String,
@@ -102,6 +104,7 @@ pub struct ShownTable {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ShownRow {
     pub path: String,
     #[serde(serialize_with = "verbatim")]

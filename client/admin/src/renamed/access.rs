@@ -12,6 +12,7 @@ use crate::{Admin, Failure, Notes};
 
 /// A key or token to revoke. [`Revocable`] also has identities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Secret {
     Key(Digest),
     Token(Digest),

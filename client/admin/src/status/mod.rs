@@ -31,6 +31,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The answers of all servers of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ClusterStatus {
     pub endpoints: Vec<Endpoint>,
     /// The endpoints that were asked, but whose servers have left the cluster.
@@ -38,6 +39,7 @@ pub struct ClusterStatus {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Endpoint {
     pub endpoint: String,
     #[serde(flatten)]
@@ -46,6 +48,7 @@ pub struct Endpoint {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Answer {
     Server(Box<Server>),
     Unreachable { error: String },
@@ -99,6 +102,7 @@ pub struct Server {
 
 /// An entry in the list of a cluster's servers. [`ListedServer`] describes its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Listed {
     pub server: ServerId,
     pub role: Reported<ServerRole>,
@@ -120,6 +124,7 @@ pub struct Peer {
 
 /// The releases that the servers of a cluster run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Versions {
     pub versions: BTreeMap<ServerId, String>,
 }

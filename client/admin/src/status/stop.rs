@@ -8,6 +8,7 @@ use super::{ClusterStatus, ConsensusRole, Listed, Reported, Server, ServerRole};
 
 /// A server of the cluster, whether it answers or not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Standing {
     pub server: ServerId,
     pub endpoint: String,
@@ -17,6 +18,7 @@ pub struct Standing {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Stop {
     pub safe: bool,
     /// The reasons against stopping the server. Empty if it is safe.

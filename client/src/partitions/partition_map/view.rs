@@ -14,6 +14,7 @@ use crate::groups::group::MemberInfo;
 
 /// A partition map as of one zxid.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MapView {
     /// The name of the group.
     pub group: String,
@@ -35,6 +36,7 @@ pub struct MapView {
 
 /// A member of the map's group.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MapMember {
     /// The id of the member.
     pub id: String,
@@ -48,6 +50,7 @@ pub struct MapMember {
 
 /// A partition, its properties and its location.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct PartitionView {
     /// The id of the partition.
     pub partition: PartitionId,
@@ -79,6 +82,7 @@ pub struct PartitionView {
 
 /// The recorded owner of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct OwnerView {
     /// The id of the member.
     pub member: String,
@@ -92,6 +96,7 @@ pub struct OwnerView {
 
 /// A replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ReplicaView {
     /// The id of the member.
     pub member: String,
@@ -103,6 +108,7 @@ pub struct ReplicaView {
 
 /// A move in progress.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MoveView {
     /// The zxid of the transaction that began the move.
     pub id: Zxid,
@@ -119,6 +125,7 @@ pub struct MoveView {
 
 /// The reasons for a partition's location.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Explanation {
     /// The zxid of the map's layout.
     pub layout: Zxid,
@@ -130,6 +137,7 @@ pub struct Explanation {
 
 /// Whether a member can own a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Candidate {
     /// The id of the member.
     pub member: String,

@@ -5,6 +5,7 @@ use crate::table::{Table, TableError, table};
 
 /// The hashes of the keys of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct HashRange {
     /// The lowest hash.
     pub first: u64,
@@ -35,6 +36,7 @@ impl HashRange {
 
 /// A step in the distribution of a range's load. The steps of a range add up to its load.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Sample {
     /// The hash of a key that the owner has served.
     pub hash: u64,
@@ -46,6 +48,7 @@ pub struct Sample {
 
 /// The numbers of partitions between which a policy can split and merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct RangeLimits {
     /// No merge leads below this number.
     pub min: u32,

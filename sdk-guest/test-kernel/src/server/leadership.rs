@@ -10,6 +10,7 @@ use super::{SERVER, Server};
 
 /// A client's heartbeat, which another server forwards to the leader.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Heartbeat {
     /// The client's session.
     pub session: SessionId,
