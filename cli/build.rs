@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs, io};
 
+use xtask::name_of;
+
 /// The packed crates, and their directories in the repository.
 const CRATES: [(&str, &str); 8] = [
     ("folkmoot-sdk", "sdk-guest"),
@@ -75,7 +77,7 @@ fn pack() -> xtask::Result<()> {
 /// Builds the standard plugins, and returns the directory of their components.
 fn build_plugins(root: &Path, output: &Path) -> xtask::Result<PathBuf> {
     // The SDK, its interfaces and the workspace's manifest are watched as packed files.
-    for file in ["Cargo.lock", ".cargo/config.toml"] {
+    for file in ["Cargo.lock", ".cargo/config.toml", "plugins/components"] {
         watch(&root.join(file));
     }
     for guest in xtask::standard_guests() {
@@ -118,11 +120,6 @@ fn version_of(manifest: &Path) -> xtask::Result<String> {
     let version = lines.find_map(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
     let missing = || format!("{} has no version of its own", manifest.display());
     Ok(version.ok_or_else(missing)?.to_owned())
-}
-
-/// Returns the name of a guest without its directory.
-fn name_of(guest: &str) -> &str {
-    guest.rsplit('/').next().unwrap_or(guest)
 }
 
 /// Makes cargo run this script again when a file, or any file in a directory, changes.

@@ -14,50 +14,39 @@ pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const WASM: &str = "wasm32-unknown-unknown";
 /// The cargo profile of guests, in the workspace's `Cargo.toml`.
 const PROFILE: &str = "guest";
-/// The guests: package, target, and the name of the component. All are standard plugins, except
-/// those in the directories `examples` and `for-tests`.
-const GUESTS: &[(&str, &str, &str)] = &[
-    ("folkmoot-lock", LIB, "lock"),
-    ("folkmoot-counter", LIB, "counter"),
-    ("folkmoot-semaphore", LIB, "semaphore"),
-    ("folkmoot-election", LIB, "election"),
-    ("folkmoot-queue", LIB, "queue"),
-    ("folkmoot-barrier", LIB, "barrier"),
-    ("folkmoot-latch", LIB, "latch"),
-    ("folkmoot-rate-limit", LIB, "rate-limit"),
-    ("folkmoot-fixed-timeout", LIB, "policies/fixed-timeout"),
-    ("folkmoot-phi-accrual", LIB, "policies/phi-accrual"),
-    ("folkmoot-sticky-balanced", LIB, "policies/sticky-balanced"),
-    ("folkmoot-rendezvous", LIB, "policies/rendezvous"),
-    ("folkmoot-bounded-load", LIB, "policies/bounded-load"),
-    ("folkmoot-load-aware", LIB, "policies/load-aware"),
-    ("folkmoot-auto-shard", LIB, "policies/auto-shard"),
-    (
-        "example-custom-rebalancer",
-        LIB,
-        "examples/custom-rebalancer",
-    ),
-    ("example-newest-first", LIB, "examples/newest-first"),
-    ("example-local-health", LIB, "examples/local-health"),
-    ("example-four-eyes", LIB, "examples/four-eyes"),
-    ("example-reboot-permits", LIB, "examples/reboot-permits"),
-    ("folkmoot-hostile", "--example=recipe", "for-tests/hostile"),
-    (
-        "folkmoot-hostile",
-        "--example=policy",
-        "for-tests/hostile-policy",
-    ),
-    (
-        "folkmoot-hostile",
-        "--example=next_counter",
-        "for-tests/next-counter",
-    ),
-    ("folkmoot-hostile", "--example=permits", "for-tests/permits"),
+/// The packages whose examples are the guests.
+const PACKAGES: [&str; 2] = ["folkmoot-components", "folkmoot-hostile"];
+/// The names of the guests. All are standard plugins, except those in the directories `examples` and
+/// `for-tests`.
+const GUESTS: &[&str] = &[
+    "lock",
+    "counter",
+    "semaphore",
+    "election",
+    "queue",
+    "barrier",
+    "latch",
+    "rate-limit",
+    "policies/fixed-timeout",
+    "policies/phi-accrual",
+    "policies/sticky-balanced",
+    "policies/rendezvous",
+    "policies/bounded-load",
+    "policies/load-aware",
+    "policies/auto-shard",
+    "examples/custom-rebalancer",
+    "examples/newest-first",
+    "examples/local-health",
+    "examples/four-eyes",
+    "examples/reboot-permits",
+    "for-tests/hostile",
+    "for-tests/hostile-policy",
+    "for-tests/next-counter",
+    "for-tests/permits",
 ];
-const LIB: &str = "--lib";
 
-/// The variable that tells tests that all guests are current. Asking cargo takes seconds, and nextest
-/// runs each test in a process of its own.
+/// The variable that tells tests that all guests are current. Nextest runs each test in a process of
+/// its own, and each would wait for cargo.
 pub const GUESTS_BUILT: &str = "FOLKMOOT_GUESTS_BUILT";
 
 /// Returns whether a guest is a standard plugin, which the program `folkmoot` contains.
@@ -68,8 +57,13 @@ pub fn is_standard(guest: &str) -> bool {
 
 /// Returns the names of the standard plugins' guests, such as `lock` and `policies/rendezvous`.
 pub fn standard_guests() -> impl Iterator<Item = &'static str> {
-    let names = GUESTS.iter().map(|(_, _, name)| *name);
-    names.filter(|name| is_standard(name))
+    GUESTS.iter().copied().filter(|name| is_standard(name))
+}
+
+/// Returns the name of a guest without its directory.
+#[must_use]
+pub fn name_of(guest: &str) -> &str {
+    guest.rsplit('/').next().unwrap_or(guest)
 }
 
 /// Builds the guests whose names are `wanted`, and copies their components to
@@ -93,25 +87,26 @@ pub fn build_guests_in(
 ) -> Result<()> {
     add_target(root)?;
     let build = build_directory(root, target);
-    let built = build.join(WASM).join(PROFILE);
-    for (package, target, name) in GUESTS.iter().copied().filter(|(_, _, name)| wanted(name)) {
-        // Build only the `cdylib`: with an `rlib` as well, cargo ignores the profile's `lto`.
-        let mut cargo = cargo(&["rustc", "--locked", "--package", package, target]);
-        cargo
-            .args(["--crate-type", "cdylib", "--target", WASM])
-            .args(["--profile", PROFILE])
-            .current_dir(root)
-            .env("CARGO_TARGET_DIR", &build)
-            .env("CARGO_BUILD_BUILD_DIR", &build)
-            // The flags for the host, and clippy, must neither change the guests nor rebuild them.
-            .env("CARGO_ENCODED_RUSTFLAGS", "")
-            .env_remove("RUSTC_WORKSPACE_WRAPPER")
-            .env_remove("CARGO_INCREMENTAL");
-        run(&mut cargo)?;
-        let file = match target.strip_prefix("--example=") {
-            Some(example) => format!("examples/{example}.wasm"),
-            None => format!("{}.wasm", package.replace('-', "_")),
-        };
+    let guests = Vec::from_iter(GUESTS.iter().filter(|name| wanted(name)));
+    let example = |guest| name_of(guest).replace('-', "_");
+    let mut cargo = cargo(&["build", "--locked", "--target", WASM, "--profile", PROFILE]);
+    for name in &guests {
+        cargo.args(["--example", &example(name)]);
+    }
+    cargo
+        // With both packages, the libraries have the same features for any choice of guests.
+        .args(PACKAGES.iter().flat_map(|name| ["--package", name]))
+        .current_dir(root)
+        .env("CARGO_TARGET_DIR", &build)
+        .env("CARGO_BUILD_BUILD_DIR", &build)
+        // The flags for the host, and clippy, must neither change the guests nor rebuild them.
+        .env("CARGO_ENCODED_RUSTFLAGS", "")
+        .env_remove("RUSTC_WORKSPACE_WRAPPER")
+        .env_remove("CARGO_INCREMENTAL");
+    run(&mut cargo)?;
+    let built = build.join(WASM).join(PROFILE).join("examples");
+    for name in guests {
+        let file = format!("{}.wasm", example(name));
         let component = directory.join(format!("{name}.wasm"));
         let partial = component.with_extension(format!("{}.new", std::process::id()));
         fs::create_dir_all(component.parent().unwrap_or(directory))?;
@@ -179,12 +174,14 @@ pub fn cargo(arguments: &[&str]) -> Command {
 
 /// Runs a command that must succeed, with its output on the terminal.
 pub fn run(command: &mut Command) -> Result<()> {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
     let status = command
         .status()
-        .map_err(|error| format!("{command:?} did not start: {error}"))?;
+        .map_err(|error| format!("`{line}` did not start: {error}"))?;
     match status.success() {
         true => Ok(()),
-        false => Err(format!("{command:?} failed ({status})").into()),
+        false => Err(format!("`{line}` failed ({status})").into()),
     }
 }
 

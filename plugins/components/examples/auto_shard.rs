@@ -1,0 +1,1 @@
+use folkmoot_auto_shard as _;

@@ -1,0 +1,1 @@
+use folkmoot_bounded_load as _;

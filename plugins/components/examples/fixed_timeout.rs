@@ -1,0 +1,1 @@
+use folkmoot_fixed_timeout as _;

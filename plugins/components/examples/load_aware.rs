@@ -1,0 +1,1 @@
+use folkmoot_load_aware as _;

@@ -1,0 +1,1 @@
+use folkmoot_phi_accrual as _;

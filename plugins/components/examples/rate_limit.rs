@@ -1,0 +1,1 @@
+use folkmoot_rate_limit as _;

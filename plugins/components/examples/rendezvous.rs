@@ -1,0 +1,1 @@
+use folkmoot_rendezvous as _;

@@ -1,0 +1,1 @@
+use folkmoot_sticky_balanced as _;

@@ -1,0 +1,1 @@
+use example_custom_rebalancer as _;

@@ -1,0 +1,1 @@
+use example_four_eyes as _;

@@ -1,0 +1,1 @@
+use example_local_health as _;

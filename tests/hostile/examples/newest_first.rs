@@ -1,0 +1,1 @@
+use example_newest_first as _;

@@ -1,0 +1,1 @@
+use example_reboot_permits as _;
