@@ -4,11 +4,9 @@ use std::process::Command;
 
 use xtask::{Result, root, run, target_directory};
 
-use crate::{HELP, build, build_for_speed};
+use crate::{HELP, PROGRAM, build, build_for_speed, given_program};
 
 const TESTS: &str = "tests/dashboard";
-/// The variable that names a built `folkmoot`.
-const PROGRAM: &str = "FOLKMOOT_PROGRAM";
 
 pub(crate) fn check(arguments: &[String]) -> Result<()> {
     let (mut build, profile, scripts) = match arguments {
@@ -16,8 +14,8 @@ pub(crate) fn check(arguments: &[String]) -> Result<()> {
         [only] if only == "--scale" => (build_for_speed("folkmoot"), "release", &["scale"][..]),
         _ => return Err(format!("`dashboard` takes only --scale\n\n{HELP}").into()),
     };
-    let program = match std::env::var_os(PROGRAM) {
-        Some(program) => std::path::absolute(program)?,
+    let program = match given_program()? {
+        Some(program) => program,
         None => {
             run(&mut build)?;
             target_directory().join(profile).join("folkmoot")

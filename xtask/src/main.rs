@@ -1,11 +1,13 @@
 //! The commands for developing this project, run as `cargo xtask COMMAND`.
 
+mod api;
 mod dashboard;
 mod package;
 mod release;
 mod test;
 
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use xtask::{Result, build_guests, cargo, is_standard, root, run, target_directory};
@@ -13,16 +15,21 @@ use xtask::{Result, build_guests, cargo, is_standard, root, run, target_director
 /// Selects the cargo profile that builds the fastest programs, and takes longest.
 const OPTIMISED: &str = "--profile=optimised";
 
+/// The variable that names a `folkmoot` to use in place of a build.
+const PROGRAM: &str = "FOLKMOOT_PROGRAM";
+
 const HELP: &str = "\
 Build, test, demonstrate and measure Folkmoot.
 
 Usage: cargo xtask COMMAND [ARGUMENTS]
 
-  demo [--workers N]     Run three servers on loopback, workers that compete for a lock, and faults
+  demo [--workers N]     Run three servers on loopback, workers that compete for a lock, and faults.
+                         With FOLKMOOT_PROGRAM=folkmoot, use the installed binary, and build only the workers
   demo partitions        Show only partitions, in detail, while workers fail and policies change
   demo hot-keys          Show for two minutes how ranges split and merge under a skewed load
-  test [ARGUMENTS]       Build everything and run all tests, with nextest if it is installed.
-                         An argument selects the tests whose names contain it, and only their targets are built
+  test [--all | --long]  Run every kind of test with few seeds, with nextest if it is installed. --all adds
+                         the long tests: many worlds, the mutants and plugin projects. --long runs only these
+  test NAME...           Run the tests whose names contain NAME, also long ones, and build only their targets
   dev [ARGUMENTS]        Run `folkmoot dev` with the standard plugins
   dashboard [--scale]    Lint and type-check the dashboard, and test it in chromium. With --scale, time
                          its pages with a million nodes, 10,000 sessions and 100,000 partitions instead
@@ -32,6 +39,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          the network, and check the clients' histories; with --alerts, the alerts of a Prometheus
   conformance [CASE]     Run the same cases against the Rust, Python and Go clients. With --wrong, check
                          that each case fails with a wrong client
+  api                    Check that the public crates keep the API of the last release. Without
+                         `cargo-semver-checks` in PATH, install it below `target` first
   upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
                          gateway: kazoo, zk-shell, tooz, tools. `trips [--seeds 0..2]` takes random
@@ -74,10 +83,23 @@ fn execute(arguments: &[String]) -> Result<()> {
     };
     let mut last = match command.as_str() {
         "demo" => {
-            run(&mut build(&["folkmoot", "demo", "sharded-kv"]))?;
-            program("demo")
+            let (mut programs, mut demo) = (vec!["demo"], program("demo"));
+            if let Some(given) = given_program()? {
+                demo.env(PROGRAM, given);
+            } else {
+                demo.env_remove(PROGRAM);
+                programs.push("folkmoot");
+            }
+            if arguments.iter().any(|argument| argument == "hot-keys") {
+                programs.push("sharded-kv");
+            }
+            run(&mut build(&programs))?;
+            demo
         }
-        "test" => test::prepare(arguments)?,
+        "test" if matches!(arguments, [only] if only == "--help" || only == "-h") => {
+            return execute(arguments);
+        }
+        "test" => return test::execute(arguments),
         "dev" => {
             let guests = build_guests(is_standard)?;
             run(&mut build(&["folkmoot"]))?;
@@ -109,14 +131,14 @@ fn execute(arguments: &[String]) -> Result<()> {
             program("conformance")
         }
         "upgrade" => {
-            run(&mut build(&["folkmoot", "upgrade"]))?;
+            run(build(&["folkmoot", "upgrade"]).arg("--lib"))?;
             program("upgrade")
         }
         "compat" | "schemathesis" => {
             run(&mut build(&["folkmoot"]))?;
             let mut python = Command::new("python3");
             python.arg(root().join("tests").join(command).join("run.py"));
-            python.env("FOLKMOOT_PROGRAM", program("folkmoot").get_program());
+            python.env(PROGRAM, program("folkmoot").get_program());
             python
         }
         "soak" => cargo(&["run", OPTIMISED, "--package", "folkmoot-sim", "--", "soak"]),
@@ -148,13 +170,14 @@ fn execute(arguments: &[String]) -> Result<()> {
             compare
         }
         // Otherwise, `release --help` would start a long build.
-        "release" | "manual" if !arguments.is_empty() => {
+        "api" | "release" | "manual" if !arguments.is_empty() => {
             return Err(format!("`{command}` takes no arguments\n\n{HELP}").into());
         }
         "release" => {
             println!("{}", release::build_optimised()?.display());
             return Ok(());
         }
+        "api" => return api::check(),
         "manual" => return xtask::manual::build(),
         "package" => return package::execute(arguments),
         "kubernetes" => {
@@ -178,6 +201,20 @@ fn execute(arguments: &[String]) -> Result<()> {
     };
     let error = last.args(arguments).exec();
     Err(format!("{last:?} did not start: {error}").into())
+}
+
+/// Returns the file that [`PROGRAM`] names, by its path or as a program in `PATH`.
+fn given_program() -> Result<Option<PathBuf>> {
+    let Some(name) = std::env::var_os(PROGRAM).filter(|name| !name.is_empty()) else {
+        return Ok(None);
+    };
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let installed = std::env::split_paths(&path).map(|directory| directory.join(&name));
+    let mut files = std::iter::once(PathBuf::from(&name)).chain(installed);
+    let file = files.find(|file| file.is_file()).ok_or_else(|| {
+        format!("{PROGRAM} is {name:?}, which is neither a file nor in PATH: correct or unset it")
+    })?;
+    Ok(Some(std::path::absolute(file)?))
 }
 
 /// Returns whether a guest is one of the standard recipes.

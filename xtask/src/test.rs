@@ -1,9 +1,11 @@
 //! `cargo xtask test`.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::process::Command;
 
 use xtask::targets::{self, Kind, Target};
-use xtask::{GUESTS_BUILT, Result, build_guests, cargo, run};
+use xtask::{GUESTS_BUILT, Result, build_guests, cargo, run, target_directory};
 
 use crate::build;
 
@@ -16,55 +18,144 @@ const TOOLS: [&str; 5] = [
     "write-fixtures",
 ];
 
-/// Builds what the tests need, and returns the command that runs them, even if some fail.
-pub(crate) fn prepare(arguments: &[String]) -> Result<Command> {
+/// The part of a test's name that puts it into the second tier.
+const LONG: &str = "long::";
+/// The variable that names the file in which `tests/needs` records the skipped tests.
+const SKIPS: &str = "FOLKMOOT_SKIPS";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tiers {
+    Default,
+    Long,
+    All,
+}
+
+/// The tests that the command line selects.
+struct Selection<'a> {
+    tiers: Tiers,
+    names: Vec<&'a str>,
+    /// The options of `cargo test`, and after `--` those of the test programs.
+    options: Vec<&'a str>,
+}
+
+impl<'a> Selection<'a> {
+    fn parse(arguments: impl Iterator<Item = &'a str>) -> Result<Self> {
+        let (flags, mut names): (Vec<_>, Vec<_>) =
+            arguments.partition(|word| ["--all", "--long"].contains(word));
+        let first_option = names.iter().position(|word| word.starts_with('-'));
+        let options = names.split_off(first_option.unwrap_or(names.len()));
+        let tiers = match (flags.as_slice(), names.is_empty()) {
+            ([], true) => Tiers::Default,
+            ([] | ["--all"], _) => Tiers::All,
+            (["--long"], true) => Tiers::Long,
+            _ => return Err("pass only one of --all, --long, or names of tests".into()),
+        };
+        Ok(Self {
+            tiers,
+            names,
+            options,
+        })
+    }
+
+    /// Returns the last arguments for the runner.
+    fn arguments(&self, is_nextest: bool) -> Vec<&str> {
+        let mut arguments = self.options.clone();
+        if !is_nextest && !arguments.contains(&"--") {
+            arguments.push("--");
+        }
+        match self.tiers {
+            Tiers::Default if is_nextest => arguments.extend(["-E", "not test(long::)"]),
+            Tiers::Default => arguments.extend(["--skip", LONG]),
+            Tiers::Long => arguments.push(LONG),
+            Tiers::All => arguments.extend(&self.names),
+        }
+        arguments
+    }
+}
+
+/// Builds and runs the tests, even if some fail. Then lists what was skipped.
+pub(crate) fn execute(arguments: &[String]) -> Result<()> {
+    let selection = Selection::parse(arguments.iter().map(String::as_str))?;
+    let mut commands = prepare(&selection)?;
+    let file = target_directory().join(format!("skips-{}.txt", std::process::id()));
+    fs::create_dir_all(target_directory())?;
+    fs::write(&file, "")?;
+    let mut passed = true;
+    for command in &mut commands {
+        passed &= command.env(SKIPS, &file).status()?.success();
+    }
+    print!(
+        "\n{}",
+        skipped(&fs::read_to_string(&file)?, selection.tiers)
+    );
+    fs::remove_file(file)?;
+    match passed {
+        true => Ok(()),
+        false => Err("the tests failed: see the output above".into()),
+    }
+}
+
+/// Returns the last lines of the output. Each record is a line with a test, a tab and a reason.
+fn skipped(records: &str, tiers: Tiers) -> String {
+    let mut reasons: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (test, reason) in records.lines().filter_map(|line| line.split_once('\t')) {
+        reasons.entry(reason).or_default().insert(test);
+    }
+    let mut text = String::new();
+    for (reason, tests) in reasons {
+        text += &format!("Skipped wholly or in part: {reason}\n");
+        text.extend(tests.iter().map(|test| format!("    {test}\n")));
+    }
+    if text.is_empty() {
+        text += "No test lacked a tool or a permission.\n";
+    }
+    if tiers == Tiers::Default {
+        text += "Skipped the long tests: `cargo xtask test --all` adds many worlds, the mutants and \
+                 plugin projects.\n";
+    }
+    text
+}
+
+/// Builds what the tests need, and returns the commands that run them.
+fn prepare(selection: &Selection) -> Result<Vec<Command>> {
     let nextest = cargo(&["nextest", "--version"]).output();
-    let has_nextest = nextest.is_ok_and(|output| output.status.success());
-    // Options are those of `cargo test`, and nextest does not have all of them.
-    let has_options = arguments.iter().any(|argument| argument.starts_with('-'));
-    let runner: &[&str] = match has_nextest && !has_options {
+    // Nextest does not have all options of `cargo test`.
+    let is_nextest =
+        selection.options.is_empty() && nextest.is_ok_and(|output| output.status.success());
+    let runner: &[&str] = match is_nextest {
         true => &["nextest", "run", "--no-fail-fast"],
         false => &["test", "--no-fail-fast"],
     };
     let all = targets::all()?;
-    let names = arguments.iter().take_while(|word| !word.starts_with('-'));
-    let has_test = |target: &&Target| names.clone().any(|name| target.has_test(name));
+    let has_test = |target: &&Target| selection.names.iter().any(|name| target.has_test(name));
     let selected: Vec<&Target> = all.iter().filter(has_test).collect();
-    if selected.is_empty() {
-        if names.count() > 0 {
-            eprintln!("no source file names such a test, so all packages are built");
-        }
-        return prepare_all(runner, arguments);
-    }
     if selected.iter().any(|target| target.starts_programs()) {
         build_programs(&all, &selected)?;
     }
     let mut commands: Vec<Command> = selected.iter().map(|of| select(runner, of)).collect();
-    let (mut last, mut results) = (commands.pop().ok_or("no tests")?, Vec::new());
+    if selected.is_empty() {
+        if !selection.names.is_empty() {
+            eprintln!("no source file names such a test, so all packages are built");
+        }
+        commands.push(build_all(runner)?);
+    }
     for command in &mut commands {
-        results.push(run(command.args(arguments)));
+        command.args(selection.arguments(is_nextest));
     }
-    if let Some(error) = results.into_iter().find_map(Result::err) {
-        let _ = run(last.args(arguments));
-        return Err(error);
+    if selected.is_empty() && is_nextest && selection.tiers != Tiers::Long {
+        // Nextest does not run the examples in comments.
+        let mut examples = cargo(&["test", "--workspace", "--doc", "--quiet", "--"]);
+        examples.args(&selection.names);
+        commands.insert(0, examples);
     }
-    Ok(last)
+    Ok(commands)
 }
 
-fn prepare_all(runner: &[&str], arguments: &[String]) -> Result<Command> {
+/// Builds the whole workspace, and returns the command that runs its tests.
+fn build_all(runner: &[&str]) -> Result<Command> {
     build_guests(|_| true)?;
     // The programs that tests start get the same features as the tests.
-    run(&mut cargo(&[
-        "build",
-        "--workspace",
-        "--lib",
-        "--bins",
-        "--tests",
-    ]))?;
-    if runner.contains(&"nextest") {
-        // Nextest does not run the examples in comments.
-        run(cargo(&["test", "--workspace", "--doc", "--quiet"]).args(arguments))?;
-    }
+    run(cargo(&["build", "--workspace"]).args(["--lib", "--bins", "--tests"]))?;
     let mut tests = cargo(runner);
     tests.arg("--workspace").env(GUESTS_BUILT, "1");
     Ok(tests)
@@ -97,4 +188,43 @@ fn select(runner: &[&str], target: &Target) -> Command {
         Kind::Tests => command.args(["--workspace", "--test", &target.name]),
     };
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_run_without_flags_and_names_leaves_out_the_second_tier() {
+        for (line, is_nextest, expected) in [
+            ("", true, Some("-E not test(long::)")),
+            ("", false, Some("-- --skip long::")),
+            (
+                "-- --nocapture",
+                false,
+                Some("-- --nocapture --skip long::"),
+            ),
+            ("--all", true, Some("")),
+            ("--long", true, Some("long::")),
+            ("--quiet --long", false, Some("--quiet -- long::")),
+            ("a b", true, Some("a b")),
+            ("--all a b --quiet", false, Some("--quiet -- a b")),
+            ("--long a", true, None),
+            ("--long --all", true, None),
+        ] {
+            let selection = Selection::parse(line.split_whitespace()).ok();
+            let arguments = selection.map(|it| it.arguments(is_nextest).join(" "));
+            assert_eq!(arguments.as_deref(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_last_lines_list_each_skipped_test_once_under_its_reason() {
+        assert_eq!(
+            skipped("b\tno Go\nc\tno Helm\na\tno Go\nb\tno Go\n", Tiers::All),
+            "Skipped wholly or in part: no Go\n    a\n    b\n\
+             Skipped wholly or in part: no Helm\n    c\n"
+        );
+        assert!(skipped("", Tiers::Default).contains("--all"));
+    }
 }

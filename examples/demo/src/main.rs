@@ -71,6 +71,10 @@ fn main() -> ExitCode {
 /// Starts a cluster, runs the demo on it, and prints the checks.
 fn demonstrate(demo: impl FnOnce(&mut Cluster) -> Vec<Row>) -> ExitCode {
     let began = now();
+    if let Some(program) = std::env::var_os("FOLKMOOT_PROGRAM") {
+        log(&format!("using {}", program.display()));
+        folkmoot_e2e::use_folkmoot(program.as_ref());
+    }
     log("starting three servers on loopback, with their own CA");
     let cluster = Cluster::init(3);
     cluster.serve_http("anonymous = 'client'");

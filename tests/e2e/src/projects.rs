@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::{Cli, POLL_EVERY, Process, program};
+use crate::{Cli, PAUSE_MIN, Process, program};
 
 /// The time limit for building everything that a plugin needs, on a busy machine.
 pub const BUILD: Duration = Duration::from_secs(1200);
@@ -60,6 +60,6 @@ pub fn attempt(dev: &mut Process, number: usize) -> String {
             "`plugin dev` did not finish attempt {number}:\n{}",
             dev.stderr()
         );
-        std::thread::sleep(POLL_EVERY);
+        std::thread::sleep(PAUSE_MIN);
     }
 }

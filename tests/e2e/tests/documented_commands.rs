@@ -131,7 +131,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
 ];
 const RUNNING: &str =
     "each document has a server, and `tests/standard_plugins.rs` starts a new one";
-const PROJECTS: &str = "it builds the template, which `tests/projects.rs` does";
+const PROJECTS: &str = "it builds the template, which `tests/long/projects.rs` does";
 const ZOOKEEPER: &str = "it needs a client of ZooKeeper, as `tests/zookeeper` has";
 const BUILT: &str = "it needs a plugin that an earlier command has built";
 const SERVERS: &str = "it needs three machines, which `tests/cluster.rs` simulates";
@@ -185,6 +185,15 @@ impl Command {
     fn is_in_background(&self) -> bool {
         let (command, _comment) = self.text.split_once(" #").unwrap_or((&self.text, ""));
         command.trim_end().ends_with('&')
+    }
+
+    /// Returns whether the command compiles the project of a plugin.
+    fn builds(&self) -> bool {
+        let words = Vec::from_iter(self.text.split_whitespace());
+        matches!(
+            words[..],
+            ["folkmoot", "plugin", "build" | "test" | "dev", ..]
+        )
     }
 
     fn is_read(&self) -> bool {
@@ -530,17 +539,16 @@ fn documents() -> Vec<(String, String)> {
     found
 }
 
-/// The documents for plugin authors, whose commands take the most time.
-const EXTEND: &str = "docs/extend/";
-
 #[test]
-fn the_commands_for_plugin_authors_work() {
-    check(|name| name.starts_with(EXTEND));
+fn the_documents_that_build_nothing_work() {
+    check(|commands| !commands.iter().any(Command::builds));
 }
 
-#[test]
-fn all_other_commands_work() {
-    check(|name| !name.starts_with(EXTEND));
+mod long {
+    #[test]
+    fn the_documents_that_build_plugins_work() {
+        super::check(|commands| commands.iter().any(super::Command::builds));
+    }
 }
 
 #[test]
@@ -581,8 +589,8 @@ fn exception(
     })
 }
 
-/// Runs the commands of the documents whose names are `wanted`.
-fn check(wanted: fn(&str) -> bool) {
+/// Runs the commands of the documents that are `wanted`.
+fn check(wanted: fn(&[Command]) -> bool) {
     let mut problems = Vec::new();
     let folder = tempfile::tempdir().unwrap();
     let (home, prepared) = (folder.path().join("home"), folder.path().join("prepared"));
@@ -596,7 +604,7 @@ fn check(wanted: fn(&str) -> bool) {
     for (name, text) in documents() {
         let mut commands = commands(&text);
         commands.retain(|command| exception(&name, command).is_none());
-        if wanted(&name) && !commands.is_empty() {
+        if wanted(&commands) && !commands.is_empty() {
             // Installing the plugins again would take much longer than a copy.
             let mut copy = std::process::Command::new("cp");
             let copied = copy.arg("-a").args([&prepared, &home]).status();

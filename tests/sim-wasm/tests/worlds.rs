@@ -14,10 +14,9 @@ const NATIVE: Options = Options {
 
 /// Each call is compared with the native code. Equal trace hashes also show that the host keeps and
 /// discards instances as the rules require.
-#[test]
-fn plugins_as_wasm_make_the_same_worlds() {
+fn compare_worlds(seeds: u64) -> Seen {
     let mut seen = Seen::default();
-    for seed in 0..12 {
+    for seed in 0..seeds {
         let native = run_seed(seed, &NATIVE);
         let guests = Some(make_guests as folkmoot_sim::MakeGuests);
         let wasm = run_seed(seed, &Options { guests, ..NATIVE });
@@ -25,16 +24,31 @@ fn plugins_as_wasm_make_the_same_worlds() {
         assert_eq!(wasm.trace_hash, native.trace_hash, "seed {seed}");
         seen.add(&wasm.seen);
     }
-    for event in [
-        Event::InstanceDropped,
-        Event::PluginFault,
-        Event::OverlayDropped,
-        Event::SessionExpired,
-    ] {
-        assert!(
-            seen.of(event) > 0,
-            "none of these worlds has any {}:\n{seen}",
-            event.name()
-        );
+    seen
+}
+
+#[test]
+fn plugins_as_wasm_make_the_same_world() {
+    assert!(compare_worlds(1).of(Event::LockAcquired) > 0);
+}
+
+mod long {
+    use super::{Event, compare_worlds};
+
+    #[test]
+    fn plugins_as_wasm_make_the_same_worlds() {
+        let seen = compare_worlds(12);
+        for event in [
+            Event::InstanceDropped,
+            Event::PluginFault,
+            Event::OverlayDropped,
+            Event::SessionExpired,
+        ] {
+            assert!(
+                seen.of(event) > 0,
+                "none of these worlds has any {}:\n{seen}",
+                event.name()
+            );
+        }
     }
 }

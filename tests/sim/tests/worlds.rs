@@ -1,13 +1,14 @@
-//! Runs the worlds of many seeds.
+//! Runs the scenarios, and the worlds of a few seeds.
 
 #![cfg(test)]
 
+mod long;
+
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 
 use folkmoot_core::mutation::Mutation;
-use folkmoot_sim::{Event, Layers, Options, Reached, Seen, run_seed, run_seeds};
+use folkmoot_sim::{Layers, Options, Report, run_seed};
 
 const WORLD: Options = Options {
     seconds: 60,
@@ -15,217 +16,6 @@ const WORLD: Options = Options {
     verbose: false,
     guests: None,
 };
-
-/// Lowers the priority of this test. Otherwise, it starves the compilers of other tests' servers,
-/// which have a low one.
-fn give_way() {
-    rustix::process::nice(19).expect("a lower priority");
-}
-
-/// Runs at least `worlds` worlds, and further ones until each of the events has happened. Whole
-/// servers must also reach every operation and refusal.
-fn run_until_seen(worlds: u64, options: &Options, events: &[Event]) {
-    give_way();
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let (mut seen, mut failures) = (Seen::default(), Vec::new());
-    let (mut reached, is_whole) = (Reached::default(), options.layers == Layers::Whole);
-    let missing = |seen: &Seen| events.iter().find(|event| seen.of(**event) == 0);
-    run_seeds(0..3 * worlds, options, threads, |report| {
-        seen.add(&report.seen);
-        reached.add(&report.reached);
-        let seed = report.seed;
-        if let Some(violation) = report.violation {
-            failures.push(format!(
-                "{violation}\nreproduce: cargo xtask sim --seed {seed}"
-            ));
-        }
-        seed + 1 < worlds || missing(&seen).is_some() || (is_whole && !reached.missing().is_empty())
-    });
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    if let Some(event) = missing(&seen) {
-        panic!("none of these worlds has any {}:\n{seen}", event.name());
-    }
-    assert!(!is_whole || reached.missing().is_empty(), "{reached}");
-    assert_eq!(reached.wrongly_excluded(), [""; 0]);
-}
-
-#[test]
-fn whole_clusters_keep_every_promise() {
-    run_until_seen(
-        100,
-        &WORLD,
-        &[
-            Event::Elected,
-            Event::Deposed,
-            Event::ConflictRepaired,
-            Event::SnapshotInstalled,
-            Event::SnapshotOutlasted,
-            Event::SegmentDropped,
-            Event::WritesLost,
-            Event::WriteTorn,
-            Event::BitRot,
-            Event::DamageFound,
-            Event::MajorityDamaged,
-            Event::AllDisksSlow,
-            Event::SyncFailed,
-            Event::DiskFull,
-            Event::RequestPanicked,
-            Event::OwnWorkPanicked,
-            Event::Wiped,
-            Event::WipeDetected,
-            Event::Restored,
-            Event::ServersChanged,
-            Event::EarlyCommit,
-            Event::JointPhase,
-            Event::EarlyCommitWhileJoint,
-            Event::ElectedWhileJoint,
-            Event::ReadWhileJoint,
-            Event::ChangeUndone,
-            Event::OlderProtocol,
-            Event::Pause,
-            Event::Partition,
-            Event::ProposeRefused,
-            Event::RefusedUnderLoad,
-            Event::OverlayDropped,
-            Event::InstanceDropped,
-            Event::PluginFault,
-            Event::SessionOpened,
-            Event::SessionMoved,
-            Event::SessionExpired,
-            Event::ResumedDuringExpiry,
-            Event::SessionClosed,
-            Event::Rewind,
-            Event::NotAdmitted,
-            Event::Overloaded,
-            Event::Retried,
-            Event::Refused,
-            Event::LinearizableRead,
-            Event::LocalRead,
-            Event::ReadRetried,
-            Event::WaitBegun,
-            Event::WaitCompleted,
-            Event::WaitSurvived,
-            Event::WaitCancelled,
-            Event::LockAcquired,
-            Event::GrantShortened,
-            Event::RevokedGrantReleased,
-            Event::RevokedSessionExpired,
-            Event::PermitsAcquired,
-            Event::CandidateElected,
-            Event::MountChecked,
-            Event::CallsCompared,
-            Event::BarrierEntered,
-            Event::BarrierPassed,
-            Event::LatchOpened,
-            Event::PermitsAwaited,
-            Event::ItemDelivered,
-            Event::ItemRedelivered,
-            Event::StaleTokenRefused,
-            Event::Jeopardy,
-            Event::VisitorLocked,
-            Event::VisitorEvent,
-            Event::VisitorMissedEvent,
-            Event::VisitorWrote,
-            Event::VisitorRefused,
-            Event::VisitorSynced,
-            Event::VisitorExpired,
-            Event::HttpSessionOpened,
-            Event::HttpSessionExpired,
-            Event::HttpSessionClosed,
-            Event::HttpReplied,
-            Event::HttpRepeatedElsewhere,
-            Event::HttpLateWriteRefused,
-            Event::HttpDetached,
-            Event::HttpNotRenewed,
-            Event::HttpHeartbeatOvertaken,
-            Event::HttpLockAwaited,
-            Event::HttpWaitCancelled,
-            Event::HttpCancelledTooLate,
-            Event::HttpLockRevoked,
-            Event::HttpGuardHeld,
-            Event::HttpGuardFailed,
-            Event::HttpPartitionGained,
-            Event::HttpPartitionReleased,
-            Event::HttpMapBehind,
-            Event::WatchEvents,
-            Event::WatchResumed,
-            Event::WatchCompacted,
-            Event::WatchTooSlow,
-            Event::Resync,
-            Event::CapReached,
-            Event::MemberJoined,
-            Event::MemberTakenOver,
-            Event::MemberLeft,
-            Event::MapUpdate,
-            Event::PartitionGained,
-            Event::PartitionReleased,
-            Event::PartitionForced,
-            Event::PartitionRecovered,
-            Event::PartitionLabelled,
-            Event::PartitionAdded,
-            Event::PartitionDropped,
-            Event::MemberRemoved,
-            Event::MovedForBalance,
-            Event::LoadsShown,
-            Event::SplitAtPoints,
-            Event::SplitByPolicy,
-            Event::MergedByOperator,
-            Event::MergedByPolicy,
-            Event::MergedAfterWait,
-            Event::MergedAfterFailover,
-            Event::MergedWithFollowers,
-            Event::MergeAbandoned,
-            Event::ReplicaMerged,
-            Event::FormerRangeRefused,
-            Event::SamplesShown,
-            Event::Permitted,
-            Event::DocumentChanged,
-            Event::WriteDenied,
-            Event::ReadDenied,
-            Event::WatchDenied,
-            Event::MapDenied,
-            Event::VisitorDenied,
-            Event::KeyReplaced,
-            Event::ResumedWithNewKey,
-            Event::CutSessionExpired,
-            Event::ResumeRefused,
-            Event::QuotaExceeded,
-            Event::SessionQuotaReached,
-            Event::ComponentShared,
-            Event::ComponentInherited,
-            Event::TimeToLivePassed,
-            Event::ContainerDeleted,
-            Event::ZxidJumped,
-            Event::ExpiredInSteps,
-            Event::ClosedInSteps,
-            Event::DeltaInSteps,
-            Event::LockReentered,
-            Event::LockDelayed,
-            Event::ClockJump,
-        ],
-    );
-}
-
-#[test]
-fn consensus_and_log_alone_keep_the_promises_of_raft() {
-    for layers in [Layers::Consensus, Layers::Log] {
-        run_until_seen(
-            16,
-            &Options { layers, ..WORLD },
-            &[
-                Event::Elected,
-                Event::Deposed,
-                Event::ConflictRepaired,
-                Event::SnapshotInstalled,
-                Event::WritesLost,
-                Event::Partition,
-                Event::ProposeRefused,
-                Event::ReadRetried,
-                Event::LevelRaised,
-            ],
-        );
-    }
-}
 
 #[test]
 fn scenarios_hold() {
@@ -260,28 +50,32 @@ fn every_rule_has_a_mutant_or_names_a_test() {
     assert!(unknown.is_empty(), "the page lacks the rules {unknown:?}");
 }
 
+/// Runs the world of a seed, which must have no violation.
+fn sound_world(seed: u64, options: &Options) -> Report {
+    let report = run_seed(seed, options);
+    assert_eq!(report.violation, None, "seed {seed}, {:?}", options.layers);
+    report
+}
+
+/// Among these seeds are worlds with HTTP clients, access documents and tenants.
 #[test]
-fn a_scenario_or_a_world_finds_every_mutant() {
-    give_way();
-    let mut search = Command::new(env!("CARGO_BIN_EXE_folkmoot-sim"));
-    let output = search
-        .args(["mutants", "--check"])
-        .output()
-        .expect("the simulator");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
+fn a_few_worlds_keep_every_promise() {
+    for layers in [Layers::Consensus, Layers::Log, Layers::Whole] {
+        for seed in 1..7 {
+            sound_world(seed, &Options { layers, ..WORLD });
+        }
+    }
+}
+
+fn repeat_world(seed: u64) {
+    assert_eq!(
+        sound_world(seed, &WORLD),
+        sound_world(seed, &WORLD),
+        "something in the world of seed {seed} does not depend on the seed"
     );
 }
 
 #[test]
 fn one_seed_gives_one_world() {
-    for seed in 0..3 {
-        let (first, second) = (run_seed(seed, &WORLD), run_seed(seed, &WORLD));
-        assert_eq!(
-            first, second,
-            "something in the world of seed {seed} does not depend on the seed"
-        );
-    }
+    repeat_world(0);
 }

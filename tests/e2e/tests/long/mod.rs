@@ -1,0 +1,3 @@
+//! The tests that only `cargo xtask test --all` runs.
+
+mod projects;
