@@ -1,4 +1,5 @@
-# Runs `.ci/run` for each pull request, and on main, which fills the cache for the pull requests.
+# Runs the jobs of `.ci/run` in parallel, and `cargo xtask api`. Runs on main fill the caches for the pull
+# requests.
 name: ci
 
 on:
@@ -15,6 +16,10 @@ concurrency:
 
 jobs:
   run:
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [tests, checks, long]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # `.ci/run` installs Debian's packages as root, and its chaos test creates network namespaces.
@@ -43,7 +48,26 @@ jobs:
       # Keeps the compiled dependencies and the programs of `cargo install`.
       - uses: Swatinem/rust-cache@v2
         with:
+          key: ${{ matrix.job }}
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo install --locked cargo-nextest --version 0.9.143
+        if: matrix.job != 'checks'
       - run: cargo install --locked mdbook --version 0.5.2
-      - run: bash .ci/run
+        if: matrix.job == 'checks'
+      - run: bash .ci/run ${{ matrix.job }}
+
+  api:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The comparison needs the commit of the last release.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install
+      - uses: actions/cache@v4
+        with:
+          path: target/cargo-semver-checks
+          key: semver-checks-${{ hashFiles('xtask/src/api.rs') }}
+      - run: cargo xtask api
