@@ -1,6 +1,8 @@
 //! Compiles components in a child process with low priority and limits. A large component takes
 //! half a minute and hundreds of megabytes, and a bug in the compiler must not stop the server.
 
+mod test_cache;
+
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Read as _, Write as _};
@@ -97,9 +99,11 @@ pub(crate) fn file_failed(what: &'static str, path: &Path, source: io::Error) ->
 pub(crate) fn compile(component: &[u8]) -> Result<Vec<u8>, CompileError> {
     // The world determines the engine.
     let world = world_of(component).map_err(refused)?;
-    compiling_engine(world)
-        .and_then(|engine| engine.precompile_component(component))
-        .map_err(refused)
+    let engine = compiling_engine(world).map_err(refused)?;
+    match test_cache::directory() {
+        Some(directory) => test_cache::code(&directory, &engine, component),
+        None => engine.precompile_component(component).map_err(refused),
+    }
 }
 
 /// The main function of the child process. It compiles the component in the file `input` into the
@@ -128,7 +132,10 @@ const REFUSED: u8 = 3;
 
 fn limit_this_process() {
     // Limits that cannot be set are skipped. The parent still limits the time.
-    let _ = rustix::process::nice(CHILD_NICE);
+    // Many tests wait for the process that fills their cache, so that one keeps its priority.
+    if test_cache::directory().is_none() {
+        let _ = rustix::process::nice(CHILD_NICE);
+    }
     // Without memory, the system then ends this process and not the server.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let limit = |value| Rlimit {

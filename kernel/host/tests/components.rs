@@ -23,8 +23,10 @@ pub(crate) fn compiler(program: &str, arguments: &[&str]) -> Compiler {
     }
 }
 
+/// The compiler as a server has it, without the machine code that the tests share.
 fn child() -> Compiler {
-    compiler(env!("CARGO_BIN_EXE_folkmoot-compile-component"), &[])
+    let program = env!("CARGO_BIN_EXE_folkmoot-compile-component");
+    compiler("env", &["-u", "TEST_FOLKMOOT_CODE_CACHE", program])
 }
 
 /// A compiler that fails if it is used.

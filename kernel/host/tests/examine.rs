@@ -1,13 +1,14 @@
 //! Data that cannot be a plugin is refused with the reason, before any of its code runs.
 
 use crate::support;
-use std::time::Instant;
+use std::time::Duration;
 
 use crate::support::{component, sandbox};
 use folkmoot_host::compile::CompileError;
 use folkmoot_host::examine::gate;
 use folkmoot_host::{CallLimits, Compiler, Components, ExamineError, Manifest, World};
 use folkmoot_proto::Digest;
+use rustix::time::{ClockId, clock_gettime};
 use wasm_encoder::{
     Component, ComponentExportKind, ComponentExportSection, ComponentImportSection,
     ComponentInstanceSection, ComponentTypeRef, ComponentTypeSection, ComponentValType,
@@ -19,7 +20,7 @@ use wasm_encoder::{
 const BYTES_MAX: usize = 1024 * 1024;
 
 fn examine(bytes: &[u8]) -> Result<Manifest, ExamineError> {
-    Components::in_memory(sandbox()).examine(Digest::sha256(bytes), bytes, BYTES_MAX, &|| false)
+    support::components().examine(Digest::sha256(bytes), bytes, BYTES_MAX, &|| false)
 }
 
 /// Creates a component that imports an instance with the function `write`, which takes a value of
@@ -196,11 +197,12 @@ fn the_maximum_size_is_accepted_and_one_byte_more_refused() {
 #[test]
 fn the_gate_compiles_nothing() {
     let bytes = component("lock");
-    let (begun, looks) = (Instant::now(), 100);
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("a time");
+    let (begun, looks) = (cpu_time(), 100);
     for _ in 0..looks {
         gate(&bytes, BYTES_MAX).expect("a plugin");
     }
-    let look = begun.elapsed() / looks;
+    let look = (cpu_time() - begun) / looks;
     // Measured: 20 to 65 µs. A compilation takes a hundred milliseconds.
     assert!(look.as_millis() < 10, "a look took {look:?}");
 }

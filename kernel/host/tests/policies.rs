@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::support::{component, sandbox};
+use crate::support::{component, components};
 use folkmoot_core::policy::{Cells, PolicyAnswer, PolicyCall, PolicyFailure, PolicyWorld, Table};
 use folkmoot_host::{Components, Policies, PolicyLimits};
 use folkmoot_proto::Digest;
@@ -24,7 +24,7 @@ impl Asked {
     fn with_limits(name: &str, limits: PolicyLimits) -> Self {
         let bytes = component(name);
         let digest = Digest::sha256(&bytes);
-        let components = Arc::new(Components::in_memory(sandbox()));
+        let components = components();
         let prepared = components.prepare(digest, &bytes, &|| false);
         prepared.expect("a component that compiles");
         let stop = Arc::new(AtomicBool::new(false));

@@ -1,6 +1,6 @@
 //! The plugin host, for the kernel in memory.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginRuntime, TxnView};
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
@@ -8,7 +8,7 @@ use folkmoot_host::{CallLimits, Components, Policies, PolicyLimits, WasmRuntime}
 use folkmoot_proto::Digest;
 use folkmoot_test_kernel::{Mount, PluginHost, Server};
 
-use super::{component, sandbox};
+use super::{component, components};
 
 /// The time limit of a policy's call, in milliseconds. It is short, so that endless loops end soon.
 const POLICY_MILLIS: u64 = 250;
@@ -38,10 +38,8 @@ struct Wasm {
 }
 
 impl Wasm {
-    /// Creates a host. The hosts of a test process compile each component only once.
     fn new() -> Self {
-        static COMPONENTS: OnceLock<Arc<Components>> = OnceLock::new();
-        let components = COMPONENTS.get_or_init(|| Arc::new(Components::in_memory(sandbox())));
+        let components = &components();
         let limits = PolicyLimits {
             millis: POLICY_MILLIS,
             ..PolicyLimits::default()

@@ -4,17 +4,29 @@ pub(crate) mod host;
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use folkmoot_host::Sandbox;
+use folkmoot_host::{Compiler, Components, Sandbox};
+use tempfile::TempDir;
 use wasmparser::{Parser, Payload};
 
-/// The sandbox of this test process.
+/// Returns the sandbox of this test. Under `cargo test`, many tests together would exhaust the pools
+/// of a shared one.
 pub(crate) fn sandbox() -> Sandbox {
-    static SANDBOX: OnceLock<Sandbox> = OnceLock::new();
-    SANDBOX
-        .get_or_init(|| Sandbox::new().expect("a sandbox"))
-        .clone()
+    thread_local!(static SANDBOX: Sandbox = Sandbox::new().expect("a sandbox"));
+    SANDBOX.with(Sandbox::clone)
+}
+
+/// Returns the components of this test. They are on disk, because only those use the machine code
+/// that all tests share.
+pub(crate) fn components() -> Arc<Components> {
+    fn create() -> (Arc<Components>, TempDir) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let components = Components::in_directory(sandbox(), Compiler::Here, directory.path());
+        (Arc::new(components.expect("a directory")), directory)
+    }
+    thread_local!(static COMPONENTS: (Arc<Components>, TempDir) = create());
+    COMPONENTS.with(|(components, _)| Arc::clone(components))
 }
 
 /// Returns the component of a guest, which is built on demand.
