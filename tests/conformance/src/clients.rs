@@ -1,12 +1,12 @@
 //! Builds and starts the programs of each language.
 
 use std::ffi::OsString;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use folkmoot_e2e::{Process, program};
+use folkmoot_test_needs::{Need, available};
 use tempfile::TempDir;
 
 use crate::proxy::Transport;
@@ -33,22 +33,13 @@ impl Language {
             .collect()
     }
 
-    /// Returns whether the tools are installed. Panics in CI if they are not.
+    /// Returns whether the tools are installed. If not, records a skip, or panics in CI.
     #[must_use]
     pub fn is_installed(self) -> bool {
-        let (tool, argument) = match self {
-            Self::Rust => return true,
-            Self::Python => ("python3", "--version"),
-            Self::Go => ("go", "version"),
-        };
-        match Command::new(tool).arg(argument).output() {
-            Err(error)
-                if error.kind() == ErrorKind::NotFound && std::env::var_os("CI").is_none() =>
-            {
-                eprintln!("the {self:?} client is not tested: install `{tool}`");
-                false
-            }
-            output => output.expect(tool).status.success(),
+        match self {
+            Self::Rust => true,
+            Self::Python => available(Need::Python),
+            Self::Go => available(Need::Go),
         }
     }
 

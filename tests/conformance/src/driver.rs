@@ -8,10 +8,12 @@ use folkmoot_e2e::{PATIENCE, Process, Signal};
 use serde_json::{Value, json};
 
 use crate::proxy::Proxy;
-use crate::verdict::{Fault, Verdict, ensure, given_time, same};
+use crate::verdict::{Fault, Verdict, ensure, same};
 
-/// The time between two checks of a condition.
-const POLL_EVERY: Duration = Duration::from_millis(10);
+/// The bounds of the pause between two checks of a condition. It grows with the wait, because many
+/// checks send a request.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The characters of a line that a transcript keeps.
 const LINE_MAX: usize = 300;
@@ -47,12 +49,14 @@ pub(crate) fn eventually<T>(
     rule: &str,
     mut look: impl FnMut() -> Verdict<Option<T>>,
 ) -> Verdict<T> {
-    let deadline = Instant::now() + PATIENCE;
+    let begun = Instant::now();
     loop {
         match look()? {
             Some(found) => return Ok(found),
-            None if Instant::now() > deadline => return Err(Fault::new(rule, "it never happened")),
-            None => std::thread::sleep(POLL_EVERY),
+            None if begun.elapsed() > PATIENCE => {
+                return Err(Fault::new(rule, "it never happened"));
+            }
+            None => std::thread::sleep((begun.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
     }
 }
@@ -208,10 +212,8 @@ impl Driver {
     /// Checks that a grant is safe, and always was. Otherwise, a later `stop` would prove nothing.
     pub(crate) fn undisturbed(&mut self, grant: Id) -> Verdict {
         const RULE: &str = "heartbeats keep a grant safe";
-        given_time(|| {
-            same(RULE, self.safe(grant)?, true)?;
-            same(RULE, self.events(grant, "stop")?.len(), 0)
-        })
+        same(RULE, self.safe(grant)?, true)?;
+        same(RULE, self.events(grant, "stop")?.len(), 0)
     }
 }
 

@@ -8,13 +8,10 @@ use crate::clients::{Api, Program};
 use crate::matrix::Cell;
 use crate::proxy::Transport;
 use crate::stage::{Stage, World};
-use crate::verdict::{Fault, Kind};
+use crate::verdict::Fault;
 
 /// The cases that run at the same time on one cluster. They mostly wait.
 const PARALLEL: usize = 16;
-
-/// The session timeouts of a case's attempts, in seconds. See [`Kind`].
-const TIMEOUTS: [u64; 4] = [3, 3, 9, 27];
 
 /// A case, and the adapter that it tests.
 #[derive(Clone, Copy, Debug)]
@@ -37,12 +34,11 @@ impl Trial<'_> {
 pub(crate) struct Outcome {
     pub(crate) fault: Option<Fault>,
     pub(crate) took: Duration,
-    /// The commands, replies and events of the last attempt.
+    /// The commands, replies and events.
     pub(crate) transcript: String,
 }
 
 /// Runs the cases, prints the results, and returns whether all passed.
-/// The clients share their clusters, because compiling the plugins costs more than the cases.
 #[must_use]
 pub fn check(cells: &[Cell], verbose: bool) -> bool {
     let adapters = Api::ALL.map(|_| OnceLock::<Program>::new());
@@ -101,36 +97,22 @@ fn run_on(servers: Servers, waiting: Vec<(&Trial, &OnceLock<Outcome>)>) {
         for _ in 0..PARALLEL {
             scope.spawn(|| {
                 while let Some((trial, outcome)) = next() {
-                    outcome.get_or_init(|| attempt(world, trial, &TIMEOUTS));
+                    outcome.get_or_init(|| run_one(world, trial));
                 }
             });
         }
     });
     for (trial, outcome) in alone {
-        outcome.get_or_init(|| attempt(world, trial, &TIMEOUTS));
+        outcome.get_or_init(|| run_one(world, trial));
     }
 }
 
-fn attempt(world: &World, trial: &Trial, timeouts: &[u64]) -> Outcome {
+fn run_one(world: &World, trial: &Trial) -> Outcome {
     let begun = Instant::now();
-    let stage = Stage::new(
-        world,
-        trial.adapter,
-        trial.transport,
-        Duration::from_secs(timeouts[0]),
-    );
-    match (trial.case.run)(&stage).err() {
-        Some(fault) if fault.kind != Kind::Certain && timeouts.len() > 1 => {
-            println!(
-                "again   {} with a timeout of {} s: it {fault}",
-                trial.case.name, timeouts[1]
-            );
-            attempt(world, trial, &timeouts[1..])
-        }
-        fault => Outcome {
-            fault,
-            took: begun.elapsed(),
-            transcript: stage.transcript.text(),
-        },
+    let stage = Stage::new(world, trial.adapter, trial.transport);
+    Outcome {
+        fault: (trial.case.run)(&stage).err(),
+        took: begun.elapsed(),
+        transcript: stage.transcript.text(),
     }
 }

@@ -25,6 +25,10 @@ use crate::verdict::{Verdict, same};
 /// A session timeout that no case reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(120);
 
+/// The session timeout for cases in which a lease ends. They tell a right client from a wrong one by a
+/// twentieth of it, which must be far longer than the delays of a busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+
 /// The events that each of three servers keeps, so few that a case can exceed them.
 pub(crate) const HISTORY_BYTES: usize = 64 * 1024;
 
@@ -102,26 +106,18 @@ pub(crate) struct Stage<'a> {
     transport: Transport,
     /// A name that no other run has: that of its node, and of its group.
     pub(crate) name: String,
-    /// The session timeout for cases in which a lease ends.
-    pub(crate) timeout: Duration,
     pub(crate) direct: Session,
     pub(crate) transcript: Transcript,
 }
 
 impl<'a> Stage<'a> {
-    pub(crate) fn new(
-        world: &'a World,
-        adapter: &'a Program,
-        transport: Transport,
-        timeout: Duration,
-    ) -> Self {
+    pub(crate) fn new(world: &'a World, adapter: &'a Program, transport: Transport) -> Self {
         let session = world.runtime.block_on(world.direct.open_session());
         let this = Self {
             world,
             adapter,
             transport,
             name: format!("case-{}", world.stages.fetch_add(1, Ordering::Relaxed)),
-            timeout,
             direct: session.expect("a session"),
             transcript: Transcript::new(),
         };
@@ -133,7 +129,7 @@ impl<'a> Stage<'a> {
     pub(crate) fn sibling(&self) -> Self {
         Self {
             transcript: self.transcript.clone(),
-            ..Self::new(self.world, self.adapter, self.transport, self.timeout)
+            ..Self::new(self.world, self.adapter, self.transport)
         }
     }
 

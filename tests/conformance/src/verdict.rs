@@ -10,17 +10,8 @@ pub(crate) struct Fault {
     /// What must hold, in a few words.
     pub(crate) rule: String,
     detail: String,
-    pub(crate) kind: Kind,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Certain,
-    /// A correct client breaks the rule too if the machine stalls it for a part of the session timeout.
-    /// The case runs again, and fails if no attempt is left.
-    NeedsTime,
-    /// The client broke no rule, but a wrong one could have passed too. The same follows.
-    Inconclusive,
+    /// The client broke no rule, but a wrong one could have passed too. The case fails all the same.
+    is_inconclusive: bool,
 }
 
 impl Fault {
@@ -28,16 +19,16 @@ impl Fault {
         Self {
             rule: rule.to_owned(),
             detail: detail.to_string(),
-            kind: Kind::Certain,
+            is_inconclusive: false,
         }
     }
 }
 
 impl Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.kind {
-            Kind::Inconclusive => write!(f, "proved nothing: {}", self.detail),
-            _ => write!(f, "broke the rule \"{}\": {}", self.rule, self.detail),
+        match self.is_inconclusive {
+            true => write!(f, "proved nothing: {}", self.detail),
+            false => write!(f, "broke the rule \"{}\": {}", self.rule, self.detail),
         }
     }
 }
@@ -55,18 +46,10 @@ where
     ensure(rule, actual == expected, detail)
 }
 
-/// Runs steps that can fail only because the machine is too slow for the session timeout.
-pub(crate) fn given_time<T>(steps: impl FnOnce() -> Verdict<T>) -> Verdict<T> {
-    steps().map_err(|fault| Fault {
-        kind: Kind::NeedsTime,
-        ..fault
-    })
-}
-
 /// Checks that a case has forced the situation that it is about.
 pub(crate) fn conclusive(is_forced: bool, otherwise: &str) -> Verdict {
     let fault = || Fault {
-        kind: Kind::Inconclusive,
+        is_inconclusive: true,
         ..Fault::new("", otherwise)
     };
     is_forced.then_some(()).ok_or_else(fault)

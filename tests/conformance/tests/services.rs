@@ -65,7 +65,7 @@ fn a_cache_outlives_its_session_and_ages_during_an_outage() {
     let mut cluster = start_cluster(1);
     let runtime = Runtime::new().unwrap();
     let cache = finish(&runtime, async {
-        let client = connect(&cluster, Duration::from_secs(3)).await;
+        let client = connect(&cluster, Duration::from_secs(10)).await;
         let other = open_session(&cluster).await;
         for path in ["/a", "/a/old"] {
             other.create(path, "", NodeKind::PERSISTENT).await.unwrap();

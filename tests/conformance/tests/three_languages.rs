@@ -114,7 +114,7 @@ fn workers_in_three_languages_share_a_map() {
                 None => shell.env_remove(name),
             };
         }
-        Process::start(shell.args([id, "8"]).current_dir(cluster.folder()))
+        Process::start(shell.args([id, "10"]).current_dir(cluster.folder()))
     };
     let share = |workers: &[(&str, &Process)]| {
         let is_even = || {

@@ -1,6 +1,6 @@
 //! Grants that are cancelled, revoked or deleted while their session lives.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use folkmoot_client::{Guard, Lock, Zxid};
 use serde_json::json;
@@ -8,8 +8,8 @@ use serde_json::json;
 use super::{acquire, cancel, cancellable, granted, holder, release, touch};
 use crate::driver::{Driver, Id, eventually, number};
 use crate::proxy::Traffic;
-use crate::stage::Stage;
-use crate::verdict::{Verdict, ensure, given_time, same};
+use crate::stage::{Stage, TIMEOUT};
+use crate::verdict::{Verdict, ensure, same};
 
 const NO_LEAK: &str = "a cancelled request leaves no grant behind";
 
@@ -120,54 +120,49 @@ pub(super) fn lost_grant_reply(stage: &Stage) -> Verdict {
 /// Waits until the holder of the first of two grants is asked to stop, after `end` has run.
 fn end_one_of_two(stage: &Stage, mount: &str, end: impl FnOnce(Guard)) -> Verdict<(Driver, Id)> {
     const RULE: &str = "a holder is notified when its grant is taken away";
+    let mut client = stage.client_with(TIMEOUT)?;
+    let (ended, token) = granted(&mut client, acquire(mount, "a"))?;
+    let (other, _) = granted(&mut client, acquire(mount, "b"))?;
+    client.undisturbed(ended)?;
+    let begun = Instant::now();
+    end(Guard {
+        path: holder(mount, "a"),
+        token: Zxid(token),
+    });
     // A client that ignores the end notices nothing for a whole timeout.
-    let timeout = (stage.timeout * 3).min(Duration::from_secs(50));
-    given_time(|| {
-        let mut client = stage.client_with(timeout)?;
-        let (ended, token) = granted(&mut client, acquire(mount, "a"))?;
-        let (other, _) = granted(&mut client, acquire(mount, "b"))?;
-        client.undisturbed(ended)?;
-        let begun = Instant::now();
-        end(Guard {
-            path: holder(mount, "a"),
-            token: Zxid(token),
-        });
-        eventually(RULE, || {
-            ensure(
-                RULE,
-                begun.elapsed() < timeout / 2,
-                "two heartbeats have passed",
-            )?;
-            Ok(client.events(ended, "stop")?.pop())
-        })?;
-        same(RULE, client.safe(ended)?, false)?;
-        // Jeopardy of the session would have stopped both.
-        client.undisturbed(other)?;
-        Ok((client, ended))
-    })
+    eventually(RULE, || {
+        ensure(
+            RULE,
+            begun.elapsed() < TIMEOUT / 2,
+            "two heartbeats have passed",
+        )?;
+        Ok(client.events(ended, "stop")?.pop())
+    })?;
+    same(RULE, client.safe(ended)?, false)?;
+    // Jeopardy of the session would have stopped both.
+    client.undisturbed(other)?;
+    Ok((client, ended))
 }
 
 pub(super) fn revoked_grant(stage: &Stage) -> Verdict {
     let (mount, node) = (stage.mount("lock", ""), stage.node("resource", ""));
     let revoke = |grant| stage.must(stage.direct.revoke(&grant));
     let (mut client, grant) = end_one_of_two(stage, &mount, revoke)?;
-    given_time(|| {
-        let token = number(&client.finish(grant)?["token"])?;
-        let held = stage.created(&holder(&mount, "a"));
-        same(
-            "a revoked grant lasts until its release",
-            held,
-            Some(Zxid(token)),
-        )?;
-        client.ok(json!({"op": "set", "path": node, "data": "last", "under": grant}))?;
-        release(&mut client, grant)?;
-        same(
-            "a release frees the lock",
-            stage.created(&holder(&mount, "a")),
-            None,
-        )?;
-        is_open(stage, &client)
-    })
+    let token = number(&client.finish(grant)?["token"])?;
+    let held = stage.created(&holder(&mount, "a"));
+    same(
+        "a revoked grant lasts until its release",
+        held,
+        Some(Zxid(token)),
+    )?;
+    client.ok(json!({"op": "set", "path": node, "data": "last", "under": grant}))?;
+    release(&mut client, grant)?;
+    same(
+        "a release frees the lock",
+        stage.created(&holder(&mount, "a")),
+        None,
+    )?;
+    is_open(stage, &client)
 }
 
 /// The session lives, so that only the guard can fence the write.
@@ -178,7 +173,7 @@ pub(super) fn deleted_grant(stage: &Stage) -> Verdict {
     let (mut client, grant) = end_one_of_two(stage, &mount, delete)?;
     let _successor = stage.must(Lock::new(&stage.direct, &mount, "a").acquire());
     let write = json!({"op": "set", "path": node, "data": "late", "under": grant});
-    let refused = given_time(|| client.refused(FENCED, write, "guard-failed"));
+    let refused = client.refused(FENCED, write, "guard-failed");
     same(FENCED, stage.value(&node), "before")?;
     refused
 }

@@ -15,8 +15,8 @@ use super::groups::{Owner, STEADY, map_of_one};
 use super::{acquire, granted};
 use crate::driver::{Driver, Id};
 use crate::proxy::Traffic;
-use crate::stage::Stage;
-use crate::verdict::{Verdict, conclusive, ensure, given_time, same};
+use crate::stage::{Stage, TIMEOUT};
+use crate::verdict::{Verdict, conclusive, ensure, same};
 
 const IN_JEOPARDY: &str =
     "a grant is unsafe two thirds of a timeout after its last heartbeat was sent";
@@ -27,25 +27,17 @@ fn sleep_until(time: Instant) {
 
 /// Starts a client with a short timeout, which holds the lock `a`.
 fn hold(stage: &Stage, mount: &str) -> Verdict<(Driver, Id)> {
-    given_time(|| {
-        let mut client = stage.client_with(stage.timeout)?;
-        let (grant, _) = granted(&mut client, acquire(mount, "a"))?;
-        Ok((client, grant))
-    })
+    let mut client = stage.client_with(TIMEOUT)?;
+    let (grant, _) = granted(&mut client, acquire(mount, "a"))?;
+    Ok((client, grant))
 }
 
 /// Checks that a grant is unsafe in time, after its client's requests were cut off.
 ///
 /// Returns whether that is exact: the last acknowledged heartbeat was sent less than `age` before the
 /// cut, and the client has answered before a grant that is `excess` too long would have ended.
-fn ends_in_time(
-    stage: &Stage,
-    client: &mut Driver,
-    grant: Id,
-    age: Duration,
-    excess: Duration,
-) -> Verdict<bool> {
-    let jeopardy = Instant::now() + stage.timeout * 2 / 3;
+fn ends_in_time(client: &mut Driver, grant: Id, age: Duration, excess: Duration) -> Verdict<bool> {
+    let jeopardy = Instant::now() + TIMEOUT * 2 / 3;
     sleep_until(jeopardy - age);
     let is_recent = client.safe(grant)? == true;
     sleep_until(jeopardy);
@@ -62,18 +54,18 @@ fn succeed(stage: &Stage, mount: &str) -> GrantGuard {
 }
 
 pub(super) fn grant_while_cut_off(stage: &Stage) -> Verdict {
-    let (mount, timeout) = (stage.mount("lock", ""), stage.timeout);
+    let mount = stage.mount("lock", "");
     let (mut client, grant) = hold(stage, &mount)?;
     // A question about a grant could wake a client that has no timer, so this one gets none.
-    let (unasked, _) = given_time(|| granted(&mut client, acquire(&mount, "b")))?;
-    sleep(timeout);
+    let (unasked, _) = granted(&mut client, acquire(&mount, "b"))?;
+    sleep(TIMEOUT);
     client.undisturbed(grant)?;
     client.proxy.cut();
     let cut = Instant::now();
-    let is_exact = ends_in_time(stage, &mut client, grant, timeout / 4, timeout * 32 / 100)?;
-    sleep_until(cut + timeout * 9 / 10);
+    let is_exact = ends_in_time(&mut client, grant, TIMEOUT / 4, TIMEOUT * 32 / 100)?;
+    sleep_until(cut + TIMEOUT * 9 / 10);
     let stops = client.events(unasked, "stop")?.len();
-    given_time(|| same("a holder is notified before its lease ends", stops, 1))?;
+    same("a holder is notified before its lease ends", stops, 1)?;
     let _successor = succeed(stage, &mount);
     same(IN_JEOPARDY, client.safe(grant)?, false)?;
     conclusive(is_exact, "a heartbeat or an answer was slow")
@@ -81,9 +73,9 @@ pub(super) fn grant_while_cut_off(stage: &Stage) -> Verdict {
 
 /// The last acknowledgement that the client receives is delayed.
 pub(super) fn late_acknowledgement(stage: &Stage) -> Verdict {
-    let (mount, timeout) = (stage.mount("lock", ""), stage.timeout);
+    let mount = stage.mount("lock", "");
     // After a fifth of the timeout, a client of HTTP gives a heartbeat up.
-    let (every, delay) = (timeout / 5, timeout / 6);
+    let (every, delay) = (TIMEOUT / 5, TIMEOUT / 6);
     let (mut client, grant) = hold(stage, &mount)?;
     // Over QUIC, a reply can also belong to a probe. So begin just before a heartbeat is due.
     sleep_until(client.opened + every * 3 - every / 8);
@@ -96,7 +88,7 @@ pub(super) fn late_acknowledgement(stage: &Stage) -> Verdict {
     )?;
     sleep(every / 4);
     client.proxy.requests(Traffic::Drop);
-    let is_exact = ends_in_time(stage, &mut client, grant, timeout / 10, delay)?;
+    let is_exact = ends_in_time(&mut client, grant, TIMEOUT / 10, delay)?;
     conclusive(
         is_exact,
         "the late acknowledgement did not arrive, or an answer was slow",
@@ -109,7 +101,7 @@ pub(super) fn pause_beyond_the_lease(stage: &Stage) -> Verdict {
     let (mount, node) = (stage.mount("lock", ""), stage.node("resource", ""));
     let (mut client, grant) = hold(stage, &mount)?;
     let write = |data| json!({"op": "set", "path": node, "data": data, "under": grant});
-    given_time(|| client.ok(write("in time")))?;
+    client.ok(write("in time"))?;
     client.undisturbed(grant)?;
     client.signal(Signal::STOP);
     let successor = succeed(stage, &mount);
@@ -147,24 +139,17 @@ pub(super) fn partition_revoked_while_cut_off(stage: &Stage) -> Verdict {
     };
     let (map, partition) = map_of_one(stage, config);
     let node = stage.node("resource", "");
-    let mut first = given_time(|| {
-        let mut first = Owner::join(stage, stage.client_with(stage.timeout)?, "first", false)?;
-        first.assigned()?;
-        Ok(first)
-    })?;
+    let mut first = Owner::join(stage, stage.client_with(TIMEOUT)?, "first", false)?;
+    let token = first.assigned()?;
     let mut next = Owner::join(stage, stage.client_with(STEADY)?, "next", false)?;
-    let token = given_time(|| {
-        let token = first.assigned()?;
-        same("an owner reports its token", first.token(partition)?, token)?;
-        let losses = first.client.events(first.owner, "lost")?;
-        same("heartbeats keep a partition", losses.len(), 0)?;
-        Ok(token)
-    })?;
+    same("an owner reports its token", first.token(partition)?, token)?;
+    let losses = first.client.events(first.owner, "lost")?;
+    same("heartbeats keep a partition", losses.len(), 0)?;
     first.client.proxy.cut();
     let cut = Instant::now();
     // The request fails if the session has expired already, which moves the partition too.
     let _ = stage.run(map.move_to(partition, vec!["next".to_owned()]));
-    sleep_until(cut + stage.timeout);
+    sleep_until(cut + TIMEOUT);
     same(STOPS, first.token(partition)?, Value::Null)?;
 
     let next_token = next.assigned()?;
@@ -174,7 +159,7 @@ pub(super) fn partition_revoked_while_cut_off(stage: &Stage) -> Verdict {
     first
         .client
         .event("an owner is notified of its loss", first.owner, "lost")?;
-    given_time(|| same("an owner is notified before the next one starts", lost, 1))?;
+    same("an owner is notified before the next one starts", lost, 1)?;
 
     next.client.ok(next.write(&node, partition, "next"))?;
     first.client.proxy.heal();

@@ -10,13 +10,14 @@ use super::groups::map_of_one;
 use super::{acquire, cancel, cancellable, holder, touch, with};
 use crate::driver::{Driver, Id, eventually, number};
 use crate::proxy::Traffic;
-use crate::stage::{LONG, Stage, open};
-use crate::verdict::{Verdict, conclusive, ensure, given_time, same};
+use crate::stage::{LONG, Stage, TIMEOUT, open};
+use crate::verdict::{Verdict, conclusive, ensure, same};
 
 const ON_TIME: &str = "a timeout or a cancellation returns on time";
 
-/// The timeout of calls that are to give up.
-const WAIT_MS: u64 = 300;
+/// The timeout of calls that are to give up. A client must have sent its request by then.
+const WAIT_MS: u64 = 1500;
+const WAIT: Duration = Duration::from_millis(WAIT_MS);
 
 /// The time for which a client may wait for the cluster's answer after a timeout.
 const GRACE: Duration = Duration::from_secs(1);
@@ -25,20 +26,18 @@ const GRACE: Duration = Duration::from_secs(1);
 pub(super) fn read_after_an_unknown_outcome(stage: &Stage) -> Verdict {
     const RULE: &str = "a read sees the result of a write with an unknown outcome";
     let node = stage.node("resource", "before");
-    let limit = (stage.timeout / 3).as_millis();
+    let limit = (TIMEOUT / 3).as_millis();
     let open = with(open(LONG), "request_timeout_ms", json!(limit));
-    let mut client = given_time(|| stage.start(open, None))?;
-    given_time(|| touch(stage, &mut client))?;
+    let mut client = stage.start(open, None)?;
+    touch(stage, &mut client)?;
     client.proxy.requests(Traffic::Hold);
     let write = client.begin(json!({"op": "set", "path": node, "data": "written"}));
     let is_unknown = client.reply(write)?["error"]["outcome_unknown"].take();
-    given_time(|| {
-        same(
-            "a write without a reply has an unknown outcome",
-            is_unknown,
-            true,
-        )
-    })?;
+    same(
+        "a write without a reply has an unknown outcome",
+        is_unknown,
+        true,
+    )?;
 
     client.proxy.requests(Traffic::HoldOlder(Instant::now()));
     let get = json!({"op": "get", "path": node});
@@ -54,21 +53,17 @@ pub(super) fn read_after_an_unknown_outcome(stage: &Stage) -> Verdict {
     let is_right = early["ok"]["data"] == result || has_waited;
     ensure(RULE, is_right, early)?;
     let is_on_time = waited < limit + (3 * GRACE).as_millis();
-    given_time(|| ensure(ON_TIME, is_on_time, format!("the read took {waited} ms")))?;
-    same(RULE, given_time(|| client.ok(get))?["data"].take(), result)
+    ensure(ON_TIME, is_on_time, format!("the read took {waited} ms"))?;
+    same(RULE, client.ok(get)?["data"].take(), result)
 }
 
-/// Waits for the reply to a command that was cancelled or has begun its timeout, which must have no result.
-fn gives_up(client: &mut Driver, command: Id, since: Instant) -> Verdict {
-    // The limit does not grow with further attempts, so a client that is always late fails all of them.
-    let limit = Duration::from_millis(WAIT_MS) + 3 * GRACE;
-    let reply = given_time(|| {
-        eventually(ON_TIME, || {
-            let (waited, reply) = (since.elapsed(), client.reply_so_far(command)?);
-            let detail = format_args!("the command {command} still runs after {waited:?}");
-            ensure(ON_TIME, reply.is_some() || waited < limit, detail)?;
-            Ok(reply)
-        })
+/// Waits for the reply to a command that is cancelled or times out at `due`. It must have no result.
+fn gives_up(client: &mut Driver, command: Id, due: Instant) -> Verdict {
+    let reply = eventually(ON_TIME, || {
+        let (late, reply) = (due.elapsed(), client.reply_so_far(command)?);
+        let detail = format_args!("the command {command} is late by {late:?}");
+        ensure(ON_TIME, reply.is_some() || late < 3 * GRACE, detail)?;
+        Ok(reply)
     })?;
     let mut fields = reply["ok"].as_object().into_iter().flatten();
     let is_empty = fields.all(|(_, value)| value.is_null());
@@ -82,16 +77,16 @@ fn outage(stage: &Stage, client: &mut Driver, calls: &[Value]) -> Verdict {
     stage.must(stage.direct.sync());
     let mut watch = stage.must(stage.direct.watch(WatchOptions::recursive(&root)));
     client.proxy.requests(Traffic::Hold);
-    let mut since = Instant::now();
+    let mut due = Instant::now() + WAIT;
     let commands = Vec::from_iter(calls.iter().map(|call| client.begin(call.clone())));
     for (call, command) in calls.iter().zip(commands) {
         if call["cancellable"] == true {
-            // This caller has its own timeout, which grows with further attempts.
-            std::thread::sleep((stage.timeout / 10).saturating_sub(since.elapsed()));
-            since = Instant::now();
+            // This caller has its own timeout.
+            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            due = Instant::now();
             cancel(client, command)?;
         }
-        gives_up(client, command, since)?;
+        gives_up(client, command, due)?;
     }
 
     client.proxy.heal();
@@ -154,17 +149,15 @@ pub(super) fn abandoned_take(stage: &Stage) -> Verdict {
             false => with(take.clone(), "wait_ms", WAIT_MS),
         });
         eventually("an item is delivered", || {
-            conclusive(
-                begun.elapsed() < stage.timeout,
-                "the request did not arrive",
-            )?;
+            conclusive(begun.elapsed() < TIMEOUT, "the request did not arrive")?;
             Ok(is_delivered().then_some(()))
         })?;
-        let delivered = Instant::now();
-        if is_cancelled {
-            cancel(&mut client, command)?;
+        let mut due = Instant::now();
+        match is_cancelled {
+            true => cancel(&mut client, command)?,
+            false => due += WAIT,
         }
-        gives_up(&mut client, command, delivered)?;
+        gives_up(&mut client, command, due)?;
         client.proxy.heal();
         let again = stage.must(queue.try_take_for(PATIENCE));
         same(RULE, again.as_ref().map(|it| it.attempt()), Some(1))?;
@@ -183,7 +176,6 @@ struct Change {
 
 /// Returns whether a router and a watch have a change. The age of a copy without it must reach back to it.
 fn are_current(
-    stage: &Stage,
     client: &mut Driver,
     [router, watch]: [Id; 2],
     change: &Change,
@@ -194,7 +186,7 @@ fn are_current(
         // A client needs up to a session timeout to notice silence.
         ensure(
             &format!("{copy} is current, or reports its true age"),
-            is_current || behind < stage.timeout || age >= behind * 9 / 10,
+            is_current || behind < TIMEOUT || age >= behind * 9 / 10,
             format_args!("it is {behind:?} behind, and reports {age:?}"),
         )?;
         Ok(is_current)
@@ -234,28 +226,26 @@ pub(super) fn copies_at_silent_servers(stage: &Stage) -> Verdict {
             at: Instant::now(),
         })
     };
-    given_time(|| {
-        let mut client = stage.client_at(1, stage.timeout)?;
-        let router = client.object(json!({"op": "router", "group": stage.name}))?;
-        let watch = client.object(json!({"op": "watch", "path": stage.root()}))?;
-        eventually("a current watch reports an age of 0", || {
-            let age = client.ok(json!({"op": "age", "of": watch}))?;
-            Ok((age["age_ms"] == 0).then_some(()))
+    let mut client = stage.client_at(1, TIMEOUT)?;
+    let router = client.object(json!({"op": "router", "group": stage.name}))?;
+    let watch = client.object(json!({"op": "watch", "path": stage.root()}))?;
+    eventually("a current watch reports an age of 0", || {
+        let age = client.ok(json!({"op": "age", "of": watch}))?;
+        Ok((age["age_ms"] == 0).then_some(()))
+    })?;
+    for (others, id) in [([1, 3], "w1"), ([1, 2], "w2")] {
+        client.proxy.silence(others);
+        let change = change_to(id)?;
+        eventually(FOLLOWS, || {
+            let current = are_current(&mut client, [router, watch], &change)?;
+            let is_on_time = change.at.elapsed() < TIMEOUT * 2;
+            ensure(FOLLOWS, is_on_time, "one is behind")?;
+            Ok((current == [true; 2]).then_some(()))
         })?;
-        for (others, id) in [([1, 3], "w1"), ([1, 2], "w2")] {
-            client.proxy.silence(others);
-            let change = change_to(id)?;
-            eventually(FOLLOWS, || {
-                let current = are_current(stage, &mut client, [router, watch], &change)?;
-                let is_on_time = change.at.elapsed() < stage.timeout * 2;
-                ensure(FOLLOWS, is_on_time, "one is behind")?;
-                Ok((current == [true; 2]).then_some(()))
-            })?;
-        }
-        client.proxy.silence([1, 2, 3]);
-        let change = change_to("w3")?;
-        std::thread::sleep(stage.timeout);
-        let current = are_current(stage, &mut client, [router, watch], &change)?;
-        same("a client uses only its endpoints", current, [false; 2])
-    })
+    }
+    client.proxy.silence([1, 2, 3]);
+    let change = change_to("w3")?;
+    std::thread::sleep(TIMEOUT);
+    let current = are_current(&mut client, [router, watch], &change)?;
+    same("a client uses only its endpoints", current, [false; 2])
 }

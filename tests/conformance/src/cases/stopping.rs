@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::groups::{Owner, STEADY, map_of_one};
 use super::{acquire, granted, holder, with};
 use crate::driver::{Id, eventually};
-use crate::stage::Stage;
-use crate::verdict::{Kind, Verdict, ensure, given_time, same};
+use crate::stage::{Stage, TIMEOUT};
+use crate::verdict::{Verdict, ensure, same};
 
 const WAITS: &str = "a worker gives nothing up before its work has ended";
 const WITH_SESSION: &str = "a lock ends with its session";
@@ -159,11 +159,7 @@ pub(super) fn stop_with_endless_work(stage: &Stage) -> Verdict {
     std::thread::scope(|scope| {
         let closed = scope.spawn(|| keeps_the_lease(&stage.sibling(), Stop::Close));
         let interrupted = keeps_the_lease(stage, Stop::Signal(Signal::INT));
-        // Another attempt must not hide a certain fault.
-        match closed.join().expect("no panic") {
-            Err(fault) if fault.kind == Kind::Certain => Err(fault),
-            closed => interrupted.and(closed),
-        }
+        interrupted.and(closed.join().expect("no panic"))
     })
 }
 
@@ -178,12 +174,12 @@ fn keeps_the_lease(stage: &Stage, stop: Stop) -> Verdict {
         grant,
         begun,
         ..
-    } = given_time(|| begin(stage, stop, stage.timeout))?;
+    } = begin(stage, stop, TIMEOUT)?;
     let is_free = || stage.created(&lock).is_none();
     let kept = eventually("a lease ends after a stop", || {
         Ok((next.count("assigned")? > 0 || is_free()).then(|| begun.elapsed()))
     })?;
-    given_time(|| ensure(LEASE, kept >= stage.timeout, format!("only for {kept:?}")))?;
+    ensure(LEASE, kept >= TIMEOUT, format!("only for {kept:?}"))?;
     let token = next.assigned()?;
     same(LEASE, first.token(partition)?, Value::Null)?;
     eventually(WITH_SESSION, || Ok(is_free().then_some(())))?;
