@@ -18,16 +18,16 @@ def test_a_lock_survives_the_gil_being_held_for_three_timeouts(other: Session, n
                 ticks.append(time.monotonic())
                 time.sleep(0.01)
         threading.Thread(target=tick, daemon=True).start()
-        with folkmoot.connect(session_timeout=2) as session, session.lock("{name}") as grant:
+        with folkmoot.connect(session_timeout=8) as session, session.lock("{name}") as grant:
             print("locked")
             input()
             # Unlike `CDLL`, this keeps the GIL.
-            ctypes.PyDLL(None).sleep(6)
+            ctypes.PyDLL(None).sleep(24)
             grant.session.create("/{name}")
             while not grant.is_safe():
                 time.sleep(0.01)
             ticks.append(time.monotonic())
-            assert max(later - earlier for earlier, later in zip(ticks, ticks[1:])) >= 6
+            assert max(later - earlier for earlier, later in zip(ticks, ticks[1:])) >= 24
     """
     with Child(code) as child:
         assert child.line() == "locked"

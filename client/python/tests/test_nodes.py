@@ -128,9 +128,9 @@ def test_a_closed_session_refuses_everything(session: Session) -> None:
 
 
 def test_an_outage(session: Session, folkmoot_server: Server, name: str) -> None:
-    short = folkmoot.connect(session_timeout=2)
+    short = folkmoot.connect(session_timeout=10)
     grant = short.lock(name).acquire()
-    impatient = folkmoot.connect(request_timeout=1)
+    impatient = folkmoot.connect(request_timeout=5)
     watch = short.watch(f"/{name}")
     with paused(folkmoot_server):
         with pytest.raises(folkmoot.OutcomeUnknown) as unknown:

@@ -114,7 +114,7 @@ def test_a_cache_reads_again_after_its_session(
 def test_a_cache_ages_during_an_outage(
     session: folkmoot.Session, folkmoot_server: Server, name: str
 ) -> None:
-    with folkmoot.cache(f"/{name}", session_timeout=2) as cache:
+    with folkmoot.cache(f"/{name}", session_timeout=10) as cache:
         session.create(f"/{name}", "red")
         until(lambda: cache.get(f"/{name}"))
         with paused(folkmoot_server):

@@ -1,5 +1,5 @@
 //! Servers with full disks. Each server has a small file system in memory; mounting it requires
-//! root, or a user namespace.
+//! a user namespace.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -8,8 +8,10 @@ use std::process::Command;
 
 use crate::support::client::{Session, eventually, within};
 use crate::support::cluster::Cluster;
+use folkmoot_e2e::{PATIENCE, Process};
 use folkmoot_proto::client::{NodeKind, TreeOperation};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_test_needs::{Need, available};
 use tempfile::TempDir;
 
 /// Space for a few log segments, and for the values that a test writes.
@@ -19,22 +21,24 @@ const LARGE: usize = 768 * 1024;
 /// More values than fit into a log that gets no further space.
 const WRITES_MAX: usize = 40;
 
-/// Runs this test again in a user namespace if this user is not root. Returns whether it did.
-fn ran_as_root(test: &str) -> bool {
-    if rustix::process::geteuid().is_root() {
-        return false;
+/// Returns whether this process can mount. If not, runs the test again in a user namespace, or skips it.
+fn is_in_namespace(test: &str) -> bool {
+    const ISOLATED: &str = "FOLKMOOT_TEST_IS_ISOLATED";
+    if std::env::var_os(ISOLATED).is_some() {
+        return true;
     }
-    let program = std::env::current_exe().expect("a test program");
-    let status = Command::new("unshare")
-        .args(["--user", "--map-root-user", "--mount"])
-        .arg(program)
-        .args(["--exact", test])
-        .status();
-    assert!(
-        status.as_ref().is_ok_and(|status| status.success()),
-        "{test} mounts small file systems: run it as root, or allow user namespaces ({status:?})"
-    );
-    true
+    if available(Need::Mounts) {
+        let mut again = Command::new("unshare");
+        again.args(["--user", "--map-root-user", "--mount"]);
+        again.arg(std::env::current_exe().expect("a test program"));
+        again.args(["--exact", test]).env(ISOLATED, "1");
+        let ran = Process::start(&mut again).end_within(10 * PATIENCE);
+        assert!(
+            ran.succeeded().stdout.contains("1 passed"),
+            "no test {test}"
+        );
+    }
+    false
 }
 
 /// A file system with little space.
@@ -122,7 +126,7 @@ async fn write_again(session: &mut Session, path: &str) {
 /// accepts writes by itself as soon as there is space.
 #[tokio::test]
 async fn a_full_disk_refuses_writes_until_there_is_space() {
-    if ran_as_root("full_disk::a_full_disk_refuses_writes_until_there_is_space") {
+    if !is_in_namespace("full_disk::a_full_disk_refuses_writes_until_there_is_space") {
         return;
     }
     let (mut cluster, disks) = cluster(1);
@@ -163,7 +167,7 @@ async fn a_full_disk_refuses_writes_until_there_is_space() {
 /// none.
 #[tokio::test]
 async fn writes_continue_while_a_majority_has_room() {
-    if ran_as_root("full_disk::writes_continue_while_a_majority_has_room") {
+    if !is_in_namespace("full_disk::writes_continue_while_a_majority_has_room") {
         return;
     }
     let (cluster, disks) = cluster(3);

@@ -147,7 +147,7 @@ async fn the_sessions_of_a_replaced_cluster_end_and_their_client_names_the_new_o
     let (own, ca) = (cluster.authority.client(), cluster.authority.pem());
     let endpoints = [cluster.client_address(0).to_string()];
     let config = ClientConfig::new(endpoints, ca, &*own.certificate, &*own.key);
-    let config = config.session_timeout(Duration::from_secs(2));
+    let config = config.session_timeout(Duration::from_secs(10));
     let client = within(Client::connect(config)).await.expect("a connection");
     let session = within(client.open_session()).await.expect("a session");
 

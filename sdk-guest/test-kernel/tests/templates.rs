@@ -3,8 +3,9 @@
 
 #![allow(unreachable_pub, reason = "in a project, they are libraries")]
 
-use std::io::ErrorKind;
 use std::process::Command;
+
+use folkmoot_test_needs::{Need, available};
 
 #[path = "../../../cli/templates/rust-failure-detector/src/lib.rs"]
 mod failure_detector;
@@ -27,12 +28,8 @@ fn check_removal(program: &str, options: &[&str], script: &str) {
 }
 
 fn check_output(program: &str, options: &[&str], argument: &str, expected: &str) {
-    let output = match Command::new(program).args(options).arg(argument).output() {
-        Err(error) if error.kind() == ErrorKind::NotFound && std::env::var_os("CI").is_none() => {
-            return eprintln!("skipped: {program} is not installed");
-        }
-        output => output.unwrap(),
-    };
+    let output = Command::new(program).args(options).arg(argument).output();
+    let output = output.unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(
         String::from_utf8_lossy(&output.stdout),
@@ -43,6 +40,9 @@ fn check_output(program: &str, options: &[&str], argument: &str, expected: &str)
 
 #[test]
 fn a_draft_in_javascript_takes_a_replica_away() {
+    if !available(Need::Node) {
+        return;
+    }
     let library = include_str!("../../../cli/templates/javascript-rebalancer/draft.js");
     let library = library.replace("import { NONE, read, write } from './policy.js';", "");
     let script = format!(
@@ -59,6 +59,9 @@ fn a_draft_in_javascript_takes_a_replica_away() {
 
 #[test]
 fn a_draft_in_python_takes_a_replica_away() {
+    if !available(Need::Python) {
+        return;
+    }
     let library = include_str!("../../../cli/templates/python-rebalancer/draft.py");
     let library = library
         .replace("from wit_world.", "# ")
@@ -79,6 +82,9 @@ const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/template
 
 #[test]
 fn the_rebalancer_in_javascript_reads_facts_and_settles() {
+    if !available(Need::Node) {
+        return;
+    }
     let options = [
         "--input-type=module",
         "--eval",
@@ -89,6 +95,9 @@ fn the_rebalancer_in_javascript_reads_facts_and_settles() {
 
 #[test]
 fn the_rebalancer_in_python_reads_facts_and_settles() {
+    if !available(Need::Python) {
+        return;
+    }
     let options = ["-B", "-c", include_str!("rebalancer.py")];
     check_output("python3", &options, TEMPLATES, "ok\n");
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
+use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -124,6 +125,7 @@ impl Cluster {
     }
 
     fn create_at(folder: TempDir, addresses: &[Address], command: &[&str]) -> Self {
+        raise_file_limit();
         let servers = (1..).zip(addresses.iter().copied());
         let listing: Vec<_> = servers
             .clone()
@@ -418,6 +420,13 @@ impl Cluster {
         process.expect("the server is running")
     }
 
+    /// The servers that were started, and not stopped since.
+    #[must_use]
+    pub fn running(&self) -> Vec<u64> {
+        let running = self.servers.iter().filter(|it| it.process.is_some());
+        running.map(|server| server.id).collect()
+    }
+
     /// The status of each reachable server.
     #[must_use]
     pub fn statuses(&self) -> Vec<Status> {
@@ -452,7 +461,9 @@ impl Cluster {
     /// Waits until there is a leader and this number of servers is reachable. Returns the leader.
     pub fn leader_of(&self, servers: usize) -> u64 {
         self.wait_for("a leader", |statuses| {
-            let leader = statuses.iter().find(|status| status.role == "leader")?;
+            // A deposed leader reports its role until it receives the later term.
+            let leaders = statuses.iter().filter(|status| status.role == "leader");
+            let leader = leaders.max_by_key(|status| status.term)?;
             (statuses.len() >= servers).then_some(leader.server)
         })
     }
@@ -474,11 +485,7 @@ impl Cluster {
 
     /// Waits until all running servers have the same zxid and state hash, and returns these.
     pub fn wait_for_agreement(&self) -> (u64, String) {
-        let running = self
-            .servers
-            .iter()
-            .filter(|server| server.process.is_some());
-        let count = running.count();
+        let count = self.running().len();
         self.wait_for("agreement of all servers", |statuses| {
             let first = statuses.first()?;
             let equal = statuses.iter().all(|status| {
@@ -533,6 +540,14 @@ fn server_with(config: &Path, options: &[&str]) -> Process {
     let home = config.parent().expect("the configuration is a file");
     let config = config.to_string_lossy();
     Cli::at_home(home).start(&[&["server", "--config", &config], options].concat())
+}
+
+/// Under `cargo test`, all tests share one process, and the usual soft limit of 1024 descriptors.
+fn raise_file_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.unwrap_or(u64::MAX).min(65_536);
+    limit.current = limit.current.map(|current| current.max(wanted));
+    setrlimit(Resource::Nofile, limit).expect("a soft limit within the hard one");
 }
 
 /// Returns addresses for servers on loopback.

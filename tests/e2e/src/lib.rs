@@ -37,8 +37,10 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// priority, and so gets little of a core beside a build.
 pub const LOADING: Duration = Duration::from_secs(600);
 
-/// The time between two checks of a condition.
-const POLL_EVERY: Duration = Duration::from_millis(20);
+/// The bounds of the pause between two checks of a condition. It grows with the wait, because many
+/// checks start a process.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Calls `look` repeatedly until it returns a result. Panics after [`PATIENCE`], with the state
 /// that `describe` returns.
@@ -47,19 +49,19 @@ pub fn wait_until<T>(
     mut look: impl FnMut() -> Option<T>,
     describe: impl FnOnce() -> String,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let began = Instant::now();
     loop {
         if let Some(found) = look() {
             return found;
         }
-        if Instant::now() > deadline {
+        if began.elapsed() > PATIENCE {
             panic!(
                 "timed out after {} s waiting for {what}; {}",
                 PATIENCE.as_secs(),
                 describe()
             );
         }
-        std::thread::sleep(POLL_EVERY);
+        std::thread::sleep((began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, prlimit};
 use serde_json::Value;
 
 use crate::{PATIENCE, wait_until};
@@ -238,6 +238,14 @@ impl Process {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         kill_process(pid.expect("a process id"), signal)
             .unwrap_or_else(|error| panic!("cannot signal `{}`: {error}", self.what));
+    }
+
+    /// Sets the soft limit of the process's file descriptors.
+    pub fn limit_files(&self, files: u64) {
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = Some(files);
+        prlimit(Some(Pid::from_child(&self.child)), Resource::Nofile, limit)
+            .unwrap_or_else(|error| panic!("cannot limit `{}`: {error}", self.what));
     }
 
     pub fn has_ended(&mut self) -> bool {

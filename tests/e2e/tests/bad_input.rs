@@ -407,13 +407,13 @@ fn clients_that_cannot_connect_report_why() {
         .clone()
         .with("FOLKMOOT_CERTIFICATE", theirs("client.pem"))
         .with("FOLKMOOT_KEY", theirs("client.key"));
-    stranger.run(&["get", "/", "--timeout", "3"]).failed(
+    stranger.run(&["get", "/"]).failed(
         3,
         "no-server-reachable",
         "the server rejected this client's certificate",
     );
     let misled = cli.clone().with("FOLKMOOT_CA", theirs("ca.pem"));
-    misled.run(&["get", "/", "--timeout", "3"]).failed(
+    misled.run(&["get", "/"]).failed(
         3,
         "no-server-reachable",
         "the server's certificate is not trusted",
@@ -424,7 +424,7 @@ fn clients_that_cannot_connect_report_why() {
         .clone()
         .with("FOLKMOOT_CERTIFICATE", folder.join("server.pem"))
         .with("FOLKMOOT_KEY", folder.join("server.key"));
-    as_server.run(&["get", "/", "--timeout", "3"]).failed(
+    as_server.run(&["get", "/"]).failed(
         3,
         "no-server-reachable",
         "the server rejected this client's certificate",
@@ -435,12 +435,11 @@ fn clients_that_cannot_connect_report_why() {
         .find_map(|line| line.strip_prefix("listen = "))
         .unwrap();
     let peer = peer.trim_matches('"');
-    cli.run(&["get", "/", "--timeout", "3", "--endpoints", peer])
-        .failed(
-            3,
-            "no-server-reachable",
-            "this port does not accept clients",
-        );
+    cli.run(&["get", "/", "--endpoints", peer]).failed(
+        3,
+        "no-server-reachable",
+        "this port does not accept clients",
+    );
     // The cluster still works.
     assert_eq!(cli.ask(&["get", "/"])["path"], "/");
 }

@@ -26,7 +26,7 @@ fn start_all_with(bug: &str) -> Cluster {
 
 /// Returns the panics of all servers that run.
 fn panics(cluster: &mut Cluster) -> usize {
-    let running = cluster.statuses().into_iter().map(|status| status.server);
+    let running = cluster.running().into_iter();
     let logs = running.map(|id| cluster.process(id).stderr());
     logs.map(|log| log.matches("panicked at").count()).sum()
 }
@@ -41,7 +41,8 @@ fn r63_a_request_that_panics_stops_no_server() {
     cli.run_ok(&["create", "/after"]);
     assert_eq!(cli.children("/"), ["after", "before", "folkmoot"]);
     cluster.wait_for_agreement();
-    assert_eq!((cluster.statuses().len(), panics(&mut cluster)), (3, 1));
+    cluster.leader_of(3);
+    assert_eq!(panics(&mut cluster), 1);
 
     let counted = |id| {
         let (_, metrics) = monitor::get(&cluster.monitor(id), "/metrics").unwrap();

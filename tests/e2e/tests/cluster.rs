@@ -305,7 +305,7 @@ fn a_command_is_paused_and_killed_with_its_lock(cluster: &Cluster) {
         work.display()
     );
     let begin = || {
-        let holder = lock(&cli, &["--session-timeout", "2"], &script);
+        let holder = lock(&cli, &[], &script);
         let command: u32 = holder.line("the process id", |_| true).parse().unwrap();
         (holder, command)
     };
@@ -330,7 +330,7 @@ fn a_command_is_paused_and_killed_with_its_lock(cluster: &Cluster) {
     holder.signal(Signal::TSTP);
     wait_for_state(command, &[Some("T")]);
     let before = done();
-    let _ = lock(&cli, &["--wait", "30"], PRINT_TOKEN).end().succeeded();
+    let _ = lock(&cli, &[], PRINT_TOKEN).end().succeeded();
     holder.signal(Signal::CONT);
     let ran = holder.end();
     assert_eq!(ran.code, Some(75), "{ran}");
@@ -348,7 +348,7 @@ fn a_command_is_paused_and_killed_with_its_lock(cluster: &Cluster) {
 fn a_command_is_stopped_in_jeopardy(cluster: &mut Cluster) {
     let cli = cluster.cli();
     let script = "trap 'echo stopped; exit 0' TERM; echo held; while :; do sleep 0.1; done";
-    let holder = lock(&cli, &["--session-timeout", "2"], script);
+    let holder = lock(&cli, &[], script);
     holder.line("the lock", |line| line == "held");
     for server in 1..=3 {
         cluster.process(server).signal(Signal::STOP);
@@ -366,21 +366,17 @@ fn a_command_is_stopped_in_jeopardy(cluster: &mut Cluster) {
 
 fn an_expired_session_loses_its_nodes_and_locks(cluster: &Cluster) {
     let cli = cluster.cli();
-    let owner = cli.start(&["create", "--ephemeral", "--session-timeout", "1", "/mine"]);
+    let owner = cli.start(&["create", "--ephemeral", "/mine"]);
     owner.line("the node", |line| line.contains("/mine"));
-    let holder = lock(
-        &cli,
-        &["--session-timeout", "1"],
-        "echo held; exec sleep 5 >/dev/null 2>&1",
-    );
+    let holder = lock(&cli, &[], "echo held; exec sleep 300 >/dev/null 2>&1");
     holder.line("the lock", |line| line == "held");
     assert_eq!(cli.value("/mine"), "");
-    let mut paused = cli.start(&["create", "--ephemeral", "--session-timeout", "1", "/paused"]);
+    let mut paused = cli.start(&["create", "--ephemeral", "/paused"]);
     paused.line("the node", |line| line.contains("/paused"));
     paused.signal(Signal::STOP);
     owner.kill();
     holder.kill();
-    let _ = lock(&cli, &["--wait", "30"], PRINT_TOKEN).end().succeeded();
+    let _ = lock(&cli, &[], PRINT_TOKEN).end().succeeded();
     for node in ["/mine", "/paused"] {
         wait_until(
             "the deletion of an ephemeral node",

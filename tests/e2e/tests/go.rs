@@ -1,22 +1,18 @@
 //! The Go client, whose own tests are in `client/go`.
 
-use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 
 use folkmoot_client::key_hash;
 use folkmoot_e2e::{PATIENCE, Process, program};
+use folkmoot_test_needs::{Need, available};
 
 const MODULE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../client/go");
 
-/// Only CI must have Go.
 #[test]
 fn the_tests_of_the_go_client_pass() {
-    if let Err(error) = Command::new("go").arg("version").output()
-        && error.kind() == ErrorKind::NotFound
-        && std::env::var_os("CI").is_none()
-    {
-        return eprintln!("the Go client is not tested: install Go 1.23 or later");
+    if !available(Need::Go) {
+        return;
     }
     let mut go = Command::new("go");
     go.args(["test", "-count=1", "-vet=off", "-timeout=8m", "./..."]);

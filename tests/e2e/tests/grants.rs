@@ -190,7 +190,7 @@ fn guards_of_all_recipes_follow_their_nodes_with_the_right_to_call() {
 #[test]
 fn a_program_that_ignores_a_revocation_loses_only_that_grant() {
     let cluster = cluster_with(&[("lock", "/locks")]);
-    with_sessions(&cluster, Duration::from_secs(6), async |one, two| {
+    with_sessions(&cluster, Duration::from_secs(10), async |one, two| {
         let revoked = Lock::new(&one, "/locks", "a").acquire().await.unwrap();
         let other = Lock::new(&one, "/locks", "b").acquire().await.unwrap();
         two.revoke(&revoked.guard()).await.unwrap();
@@ -214,16 +214,16 @@ fn a_holder_stops_before_the_deadline_of_its_grant() {
     with_sessions(&cluster, PATIENCE, async |one, two| {
         let permit = |session| GrantRequest::new(session, "/permits").with("name", "p");
         let reply = one
-            .call("/permits", "acquire", r#"{"name": "p", "for_ms": 3000}"#)
+            .call("/permits", "acquire", r#"{"name": "p", "for_ms": 10000}"#)
             .await;
         let first = GrantGuard::new(&one, "/permits", &reply.unwrap()).unwrap();
-        assert!(first.time_until(SessionState::LeaseExpired) < Duration::from_secs(3));
+        assert!(first.time_until(SessionState::LeaseExpired) < Duration::from_secs(10));
         // It waits for longer than its grant lasts.
-        let second = permit(&two).with("for_ms", 2000).acquire().await.unwrap();
+        let second = permit(&two).with("for_ms", 5000).acquire().await.unwrap();
         assert_eq!(first.time_until(SessionState::LeaseExpired), Duration::ZERO);
         let left = second.time_until(SessionState::LeaseExpired);
         assert!(
-            Duration::ZERO < left && left < Duration::from_secs(2),
+            Duration::ZERO < left && left < Duration::from_secs(5),
             "{left:?}"
         );
     });
@@ -260,7 +260,7 @@ fn a_queue_with_slashes_in_its_name_keeps_its_dead_letters() {
 fn a_holder_that_knows_no_revocations_loses_its_session() {
     let cluster = cluster_with(&[]);
     let cli = cluster.cli();
-    let holder = cli.start(&["create", "--ephemeral", "/leader", "--session-timeout", "3"]);
+    let holder = cli.start(&["create", "--ephemeral", "/leader"]);
     let exists = || cli.run(&["get", "/leader"]).code == Some(0);
     wait_until("the node", || exists().then_some(()), || holder.stderr());
     cli.run_ok(&["revoke", "/leader"]);

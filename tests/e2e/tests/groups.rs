@@ -40,7 +40,7 @@ fn changes_of_members_are_visible_to_all_clients() {
         Value::Array(Vec::new())
     );
     // The first session expires soon. The other survives an election on the slowest machine.
-    let killed = worker(&cli, "w1", "a", "2");
+    let killed = worker(&cli, "w1", "a", "10");
     let mut stopped = worker(&cli, "w2", "b", "30");
     let watcher = cluster.cli_of(1).start(&["member", "watch", "workers"]);
     sees(&watcher, "w2", "alive");

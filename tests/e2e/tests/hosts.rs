@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use folkmoot_client::{Client, ContextChoice};
 use folkmoot_e2e::{Cluster, Process, Signal, monitor, program, wait_until};
+use folkmoot_test_needs::{Need, available};
+use rustix::process::geteuid;
 
 use crate::support::rebuild_files;
 
 /// Runs a command without the capabilities with which root ignores the modes of files.
 fn unprivileged() -> &'static [&'static str] {
-    match rustix::process::geteuid().is_root() {
+    match geteuid().is_root() {
         true => &["setpriv", "--bounding-set", "-all", "--inh-caps", "-all"],
         false => &["env"],
     }
@@ -197,16 +199,10 @@ fn r31_calls_do_not_wait_for_a_plugin_that_cannot_be_compiled() {
 fn a_server_without_a_free_file_waits_and_says_so() {
     let mut cluster = Cluster::start(1);
     let cli = cluster.cli();
-    let server = cluster.process(1).id().to_string();
-    let limit = |files: &str| {
-        let mut prlimit = std::process::Command::new("prlimit");
-        prlimit.args(["--pid", &server, &format!("--nofile={files}:")]);
-        let _ = Process::start(&mut prlimit).end().succeeded();
-    };
     let value = cluster.folder().join("value");
     fs::write(&value, vec![1; 1_000_000]).unwrap();
     cli.run_ok(&["create", "/a"]);
-    limit("3");
+    cluster.process(1).limit_files(3);
     assert!(
         cluster
             .wait_for_problem(1, "open-files", true)
@@ -224,13 +220,16 @@ fn a_server_without_a_free_file_waits_and_says_so() {
     let waited = (0..40).any(|_| cli.run(&set).code != Some(0));
     assert!(waited && !cluster.process(1).has_ended());
 
-    limit("500");
+    cluster.process(1).limit_files(500);
     cluster.wait_for_problem(1, "open-files", false);
     cli.run_ok(&["set", "/a", "small"]);
 }
 
 #[test]
 fn a_server_runs_with_a_read_only_configuration() {
+    if geteuid().is_root() && !available(Need::UtilLinux) {
+        return;
+    }
     let mut cluster = Cluster::init(1);
     let data = cluster.folder().join("elsewhere");
     cluster.configure(1, |config| config["data"] = data.to_str().unwrap().into());
@@ -246,6 +245,9 @@ fn a_server_runs_with_a_read_only_configuration() {
 
 #[test]
 fn a_file_without_rights_is_no_damage() {
+    if geteuid().is_root() && !available(Need::UtilLinux) {
+        return;
+    }
     let mut cluster = Cluster::start(1);
     cluster.cli().run_ok(&["create", "/kept", "1"]);
     let _ = cluster.stop(1);

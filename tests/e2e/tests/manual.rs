@@ -1,10 +1,10 @@
 //! The help, completions, man pages and errors of usage, which need no cluster.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::process::Command;
 
 use folkmoot_e2e::{Cli, Process};
+use folkmoot_test_needs::{Need, available};
 
 use crate::support::words;
 
@@ -63,15 +63,13 @@ fn each_command_has_a_man_page() {
     let files = written["files"].to_string();
     assert!(files.contains("man1/folkmoot-mount-add.1"), "{files}");
     assert!(!files.contains("compile-component"), "{files}");
+    if !available(Need::Groff) {
+        return;
+    }
     let mut groff = Command::new("groff");
     let groff = groff.args(["-man", "-Tascii", "-P-cbou", "-ww"]);
     let page = groff.arg(home.path().join("man1/folkmoot-txn.1")).output();
-    let page = match page {
-        Err(error) if error.kind() == ErrorKind::NotFound && std::env::var_os("CI").is_none() => {
-            return;
-        }
-        page => page.expect("groff"),
-    };
+    let page = page.expect("groff");
     assert_eq!(String::from_utf8_lossy(&page.stderr), "");
     let page = String::from_utf8_lossy(&page.stdout);
     for part in ["folkmoot txn [", "--guard", "{\"operations\": [\n"] {

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
 use folkmoot_e2e::{Cluster, wait_until};
+use folkmoot_test_needs::{Need, available};
 
 /// The tree stores a node's name and its value next to each other.
 const NAME: &str = "balance";
@@ -49,6 +50,9 @@ fn flip_a_bit(process: u32) {
 
 #[test]
 fn r27_a_server_with_another_state_stops_and_is_rebuilt() {
+    if !available(Need::Ptrace) {
+        return;
+    }
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli();
     let path = format!("/{NAME}");

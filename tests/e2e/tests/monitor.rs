@@ -1,13 +1,14 @@
 //! Metrics, probes and the log as JSON.
 
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc;
 
 use folkmoot_e2e::monitor::{get, value};
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, free_ports, wait_until};
+use folkmoot_test_needs::{Need, available};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
 
@@ -59,21 +60,15 @@ fn monitored(servers: usize) -> (Cluster, Vec<Monitor>) {
     (cluster, monitors)
 }
 
-/// Checks the names and the format with `promtool`. Only CI must have that program.
+/// Checks the names and the format with `promtool`.
 fn lint(metrics: &str) {
-    let mut promtool = Command::new("promtool");
-    promtool.args(["check", "metrics"]).stdin(Stdio::piped());
-    match promtool.spawn() {
-        Err(error) if error.kind() == ErrorKind::NotFound && std::env::var_os("CI").is_none() => {
-            eprintln!("the metrics are not checked: promtool is in Debian's package prometheus");
-        }
-        spawned => {
-            let mut child = spawned.expect("promtool");
-            let input = child.stdin.as_mut().unwrap();
-            input.write_all(metrics.as_bytes()).unwrap();
-            assert!(child.wait().unwrap().success(), "{metrics}");
-        }
+    if !available(Need::Promtool) {
+        return;
     }
+    let mut promtool = Process::start_waiting(Command::new("promtool").args(["check", "metrics"]));
+    promtool.type_in(metrics);
+    let ran = promtool.end();
+    assert_eq!(ran.code, Some(0), "{ran}\n{metrics}");
 }
 
 /// Stops one thread of a child process, as a debugger would, until the result is dropped.
@@ -147,6 +142,9 @@ fn a_server_answers_while_it_loads_and_without_a_leader() {
 
 #[test]
 fn a_follower_becomes_stale_while_it_hangs_or_is_cut_off() {
+    if !available(Need::Ptrace) {
+        return;
+    }
     let (cluster, monitors) = monitored(3);
     let mut cluster = cluster.start_all();
     let of = |server: u64| &monitors[server as usize - 1];

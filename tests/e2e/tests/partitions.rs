@@ -84,9 +84,9 @@ fn partitions_move_when_members_join_drain_and_fail() {
     let cli = cluster.cli();
     let (killed, drained, stays) = (
         // The first session expires soon. The others survive an election on a busy machine.
-        member(&cli, "w1", "a", "3"),
-        member(&cli, "w2", "b", "10"),
-        member(&cli, "w3", "c", "10"),
+        member(&cli, "w1", "a", "10"),
+        member(&cli, "w2", "b", "20"),
+        member(&cli, "w3", "c", "20"),
     );
     let created = cli.ask(&words(CREATE));
     assert_eq!(created["partitions"], 12);

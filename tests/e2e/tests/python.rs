@@ -6,16 +6,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use folkmoot_e2e::{Process, program};
+use folkmoot_test_needs::{Need, available};
 
 #[test]
 fn the_tests_of_the_python_client_pass() {
-    let python = || Command::new("python3");
-    let probe = "import sys, pytest; assert sys.version_info >= (3, 10)";
-    let probed = python().args(["-c", probe]).output();
-    if !probed.is_ok_and(|probed| probed.status.success()) {
-        let missing = "the Python client is not tested: it needs Python 3.10 or later, with pytest";
-        assert!(std::env::var_os("CI").is_none(), "{missing}");
-        return eprintln!("{missing}");
+    if !available(Need::Pytest) {
+        return;
     }
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../client/python");
     let directory = tempfile::tempdir().unwrap();
@@ -25,7 +21,7 @@ fn the_tests_of_the_python_client_pass() {
     let library = program(&format!("{DLL_PREFIX}_native{DLL_SUFFIX}"));
     std::fs::copy(library, directory.path().join("folkmoot/_native.abi3.so")).unwrap();
 
-    let mut pytest = python();
+    let mut pytest = Command::new("python3");
     pytest
         .args(["-m", "pytest", "-p", "no:cacheprovider"])
         // Only an installed package has the entry point.

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Barrier, CallError, Client, Latch, Multi, NodeKind, PutOptions, Queue, RateLimit, Session,
+    Barrier, CallError, Client, Digest, Latch, Multi, NodeKind, PutOptions, Queue, RateLimit,
+    Session,
 };
+use folkmoot_e2e::guest;
 
 use crate::support::{caller_config, client_config, cluster_with, runtime};
 
@@ -117,14 +119,17 @@ fn participants_enter_and_leave_a_barrier_together() {
 #[test]
 fn a_rate_limit_tells_when_to_try_again() {
     with_plugin(("rate-limit", "/rate-limits"), async |one, two| {
-        // By default, a bucket gets and contains ten permits per second.
-        let first = RateLimit::new(&one, "/rate-limits", "api");
-        let second = RateLimit::new(&two, "/rate-limits", "api");
-        first.take(10).await.unwrap();
-        let later = second.try_take(10).await.unwrap().unwrap_err();
-        assert!(later <= Duration::from_secs(1), "{later:?}");
+        // One permit returns at once, but all of them only after 100 s.
+        let plugin = Digest::sha256(&std::fs::read(guest("rate-limit")).unwrap());
+        let config = r#"{"permits": 10, "per_ms": 1000, "burst": 1000}"#;
+        one.mount("/large", plugin, config).await.unwrap();
+        let first = RateLimit::new(&one, "/large", "api");
+        let second = RateLimit::new(&two, "/large", "api");
+        first.take(1000).await.unwrap();
+        let later = second.try_take(1000).await.unwrap().unwrap_err();
+        assert!(later <= Duration::from_secs(100), "{later:?}");
         second.take(1).await.unwrap();
-        let error = first.take(11).await.unwrap_err();
+        let error = first.take(1001).await.unwrap_err();
         assert!(matches!(error, CallError::Rejected { code, .. } if code == "too-many"));
     });
 }

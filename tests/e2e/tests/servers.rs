@@ -276,7 +276,7 @@ fn certificates_are_replaced_without_a_restart() {
     trust(&cluster, &new);
     wait_for_certificates(&mut cluster, 3);
 
-    let refused = cluster.cli().run(&["ls", "/", "--timeout", "1"]);
+    let refused = cluster.cli().run(&["ls", "/"]);
     refused.failed(3, "no-server-reachable", "certificate");
     for file in ["ca.pem", "client.pem", "client.key"] {
         let (from, to) = (other.folder().join(file), cluster.folder().join(file));

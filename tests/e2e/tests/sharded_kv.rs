@@ -54,7 +54,7 @@ fn no_acknowledged_write_is_lost_and_no_read_is_wrong_while_shards_move() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli();
     // The first session expires soon. The others survive an election on a busy machine.
-    let killed = worker(&cli, "w1", "a", "3");
+    let killed = worker(&cli, "w1", "a", "10");
     let _stays = worker(&cli, "w2", "b", "15");
     let mut drained = worker(&cli, "w3", "c", "15");
     cli.run_ok(&words(

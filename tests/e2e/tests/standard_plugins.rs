@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use folkmoot_client::Digest;
 use folkmoot_client::{Client, Counter};
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Ran, Signal, free_ports, guest};
 use serde_json::{Value, json};
@@ -120,23 +121,35 @@ fn commands_that_start_together_install_and_mount_once() {
     assert_eq!(mount["version"], mount["id"]);
 }
 
+/// Starts a server whose compilation of a plugin waits until the returned file is dropped.
+fn held_up_by(plugin: &str) -> (Cluster, fs::File) {
+    let mut cluster = Cluster::init(1);
+    let cache = cluster.server_folder(1).join("cache");
+    fs::create_dir(&cache).unwrap();
+    let digest = Digest::sha256(&fs::read(guest(plugin)).unwrap());
+    let lock = fs::File::create(cache.join(format!("{digest}.lock"))).unwrap();
+    lock.lock().unwrap();
+    cluster.start_server_after(1, &[], "export TEST_FOLKMOOT_CODE_CACHE=cache");
+    cluster.leader();
+    (cluster, lock)
+}
+
 #[test]
 fn a_rival_keeps_its_node_and_its_mount() {
-    let cluster = Cluster::start(1);
+    let (cluster, compilation) = held_up_by("counter");
     let cli = cluster.cli();
     let installs = |command: &Process| {
         command.note("its installation", |line| line.starts_with("installing"));
     };
 
-    // The command has found the path unused, and is paused while the server compiles.
-    let mut call = cli.start(&["call", "/counter", "add", r#"{"amount": 1}"#]);
+    // The command has found the path unused, and waits while the server compiles.
+    let call = cli.start(&["call", "/counter", "add", r#"{"amount": 1}"#]);
     installs(&call);
-    call.signal(Signal::STOP);
-    let created = cli.run(&["create", "/counter", "mine"]);
-    call.signal(Signal::CONT);
+    cli.run_ok(&["create", "/counter", "mine"]);
+    drop(compilation);
     let call = call.end();
-    assert_ne!(created.code == Some(0), call.code == Some(0), "{call}");
-    assert_eq!(created.code == Some(0), mount(&cli, "/counter").is_null());
+    assert_ne!(call.code, Some(0), "{call}");
+    assert!(mount(&cli, "/counter").is_null());
 
     // Both commands wait for the same installation.
     let hold = cli.start(&words(r#"hold /semaphores acquire {"name":"a"} -- true"#));
@@ -150,11 +163,12 @@ fn a_rival_keeps_its_node_and_its_mount() {
 
 #[test]
 fn a_killed_command_does_not_block_the_next_one() {
-    let cluster = Cluster::start(1);
+    let (cluster, compilation) = held_up_by("lock");
     let cli = cluster.cli();
-    let killed = cli.start(&words("--session-timeout 2 lock /locks/a -- true"));
+    let killed = cli.start(&words("lock /locks/a -- true"));
     killed.note("its installation", |line| line.starts_with("installing"));
     killed.kill();
+    drop(compilation);
     cli.run_ok(&words("lock /locks/a -- true"));
 
     cli.run_ok(&["create", "/folkmoot-installing-latch"]);

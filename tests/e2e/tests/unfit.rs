@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use folkmoot_client::{Client, ClientConfig, Session, SessionState};
-use folkmoot_e2e::{Cluster, PATIENCE, Process, Signal, monitor, wait_until};
+use folkmoot_e2e::{Cluster, PATIENCE, Signal, monitor, wait_until};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::client_config;
@@ -78,11 +78,7 @@ fn a_follower_whose_log_waits_sends_its_clients_to_the_others() {
     let follower = leader % 3 + 1;
     let (session, runtime) = session_at(&cluster, follower, client_config(&cluster));
     let socket = zookeeper_session(&gateways[follower as usize - 1]);
-    let mut prlimit = std::process::Command::new("prlimit");
-    let process = cluster.process(follower).id().to_string();
-    let _ = Process::start(prlimit.args(["--pid", &process, "--nofile=3:"]))
-        .end()
-        .succeeded();
+    cluster.process(follower).limit_files(3);
 
     // The log needs a new file after some of these. Heartbeats pass all the while.
     cluster.cli_of(leader).run_ok(&["create", "/a"]);

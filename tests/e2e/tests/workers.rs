@@ -4,6 +4,7 @@
 //! last process of that work has ended, so a worker that cannot take it has seen two owners.
 
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
+use folkmoot_test_needs::{Need, available};
 use serde_json::Value;
 
 use crate::support::{idle_member, start_script, wait_for_member, words};
@@ -65,6 +66,9 @@ fn run(cli: &Cli, command: &str) {
 
 #[test]
 fn partitions_move_between_commands() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
     run(&cli, "create /data none");
@@ -186,10 +190,13 @@ fn a_command_follows_the_life_of_its_replica() {
 
 #[test]
 fn work_has_ended_before_the_next_owner_begins() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let mut cluster = Cluster::start(1);
     let cli = cluster.cli();
     // The grace period is longer than the lease, so only the lease can end the work in time.
-    let options = "--session-timeout 4 --grace 300";
+    let options = "--grace 300";
     let cases = ["hung", "paused", "paused-in-release", "cut-off"].map(|group| {
         let map = "--name p --offline-delay 0 --revoke-timeout 0";
         run(&cli, &format!("partition create {group} {map}"));
@@ -250,7 +257,7 @@ fn a_command_that_breaks_the_format_gets_advice() {
         run(&cli, &format!("partition create {group} --ranges 1"));
     }
     let deaf = idle_member(&cli, "deaf --id a --partitions --read-timeout 0.5");
-    let join = "member join mute --id a --partitions --session-timeout 4";
+    let join = "member join mute --id a --partitions";
     let mute = start_script(&cli, join, "cat <&3");
     let plain = idle_member(&cli, "plain --id a");
     is_stopped(deaf, "not-reading", "--read-timeout");
@@ -264,10 +271,13 @@ fn a_command_that_breaks_the_format_gets_advice() {
 
 #[test]
 fn a_restart_takes_its_place_again() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
     run(&cli, "partition create g --name p --offline-delay 3600");
-    let first = worker(&cli, "g --id a --session-timeout 4", "");
+    let first = worker(&cli, "g --id a --session-timeout 12", "");
     let (token, _) = works(&first, "p");
     let other = worker(&cli, "g --id b", "");
     wait_until_joined(&cli, "g", "b");
@@ -277,7 +287,10 @@ fn a_restart_takes_its_place_again() {
     twin.failed(1, "member-in-use", &format!("process {}", first.id()));
 
     let mut second = worker(&cli, "g --id a --restart-delay 3600 --grace 0.1", "");
-    second.note("progress", |line| line.contains("waiting up to 12 s"));
+    // This is the rest of three timeouts of the first session. Three of its own would be 30 s.
+    second.note("progress", |line| {
+        (31..=36).any(|left| line.contains(&format!("waiting up to {left} s")))
+    });
     first.kill();
     let (next, _) = works(&second, "p");
     assert!(next > token);

@@ -16,7 +16,6 @@ pub enum Need {
     Node,
     Helm,
     Groff,
-    Jq,
     Promtool,
     /// It can be outside the user's `PATH`: see [`path_with_sbin`].
     Nginx,
@@ -29,8 +28,8 @@ pub enum Need {
     Mounts,
     /// A user namespace with its own network and packet filter. See [`path_with_sbin`].
     Firewall,
-    /// A hard limit of file descriptors that is enough for floods of connections.
-    ManyFiles,
+    /// The permission to stop the threads of a child process, and to change its memory.
+    Ptrace,
 }
 
 impl Need {
@@ -56,7 +55,6 @@ impl Need {
             ),
             Self::Helm => ("Helm 3 or later", "helm version --short | grep '^v[3-9]'"),
             Self::Groff => ("groff", "groff -man -Tutf8 /dev/null"),
-            Self::Jq => ("jq", "jq --version"),
             Self::Promtool => ("promtool, of Prometheus", "promtool --version"),
             Self::Nginx => ("nginx 1.19.5 or later", "nginx -e stderr -v"),
             Self::UtilLinux => (
@@ -78,9 +76,9 @@ impl Need {
                  unshare --user --map-root-user --net --mount --pid --fork --mount-proc \
                  sh -c 'ip link set lo up && nft add table inet probe'",
             ),
-            Self::ManyFiles => (
-                "a hard limit of 4096 file descriptors (ulimit -Hn)",
-                "ulimit -Sn 4096",
+            Self::Ptrace => (
+                "ptrace of child processes (kernel.yama.ptrace_scope below 2)",
+                "! grep -s '[23]' /proc/sys/kernel/yama/ptrace_scope",
             ),
         }
     }

@@ -124,7 +124,7 @@ fn tcp_begins_soon_and_a_slow_reader_or_link_costs_no_connection() {
     );
 
     let forwarder = Forwarder::new(&cluster.endpoint(1));
-    let config = config(&cluster, &forwarder).session_timeout(Duration::from_secs(6));
+    let config = config(&cluster, &forwarder).session_timeout(Duration::from_secs(10));
     let client = connect(&runtime, &config, Transport::Tcp, PROMISED);
     let session = runtime.block_on(client.open_session()).unwrap();
     let large = || vec![7; 500_000];

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::{env, fs, thread};
 
 use folkmoot_e2e::{Cluster, PATIENCE, Process, free_ports, network, wait_until};
+use folkmoot_test_needs::{Need, available, path_with_sbin};
 use serde_json::{Value, json};
 
 use super::sessions::{LONG_MS, Session, with_lock};
@@ -74,12 +75,13 @@ fn r64_a_session_needs_no_affinity() {
         network::run("ip link set lo up", "").unwrap();
         return behind_nginx();
     }
-    if Command::new("nginx").arg("-v").output().is_err() && env::var_os("CI").is_none() {
-        return eprintln!("skipped: nginx is not installed");
+    if !available(Need::Nginx) || !available(Need::Firewall) {
+        return;
     }
     // The firewall's rules must affect only this test.
     let mut again = network::isolated();
     again.arg(env::current_exe().unwrap()).env(ISOLATED, "1");
+    again.env("PATH", path_with_sbin());
     again.args(["--exact", "http::balancer::r64_a_session_needs_no_affinity"]);
     let ran = Process::start(&mut again)
         .end_within(5 * PATIENCE)

@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use folkmoot_e2e::{Cluster, PATIENCE, Process, free_ports, wait_until};
+use folkmoot_test_needs::{Need, available};
 use serde_json::{Value, json};
 
 use super::support::{Http, cluster, token};
@@ -56,7 +57,8 @@ fn certificates_and_tokens_prove_identities_until_they_are_revoked() {
     };
     let refusal = |options: &str| curl(options)["error"]["message"].to_string();
     let api = "--cert api/client.pem --key api/client.key";
-    for version in ["--http1.1", "--http2", "--tls-max 1.2"] {
+    let http2 = available(Need::CurlWithHttp2).then_some("--http2");
+    for version in ["--http1.1", "--tls-max 1.2"].into_iter().chain(http2) {
         assert_eq!(curl(&format!("{api} {version}"))["identity"], "pay/api");
     }
     let bearer = format!("--oauth2-bearer {}", token(&cluster, "pay/ann"));
@@ -247,10 +249,7 @@ fn the_clients_of_all_listeners_together_leave_the_server_its_own_files() {
     cluster.serve_http("anonymous = 'client'");
     let gateway = cluster.serve_zookeeper().remove(0);
     let mut cluster = cluster.start_all();
-    let server = cluster.process(1).id().to_string();
-    let mut prlimit = Command::new("prlimit");
-    prlimit.args(["--pid", &server, "--nofile=400:"]);
-    let _ = Process::start(&mut prlimit).end().succeeded();
+    cluster.process(1).limit_files(400);
 
     let crowd = Vec::from_iter((0..320).map(|_| TcpStream::connect(&gateway).unwrap()));
     let problem = cluster.wait_for_problem(1, "connections", true);

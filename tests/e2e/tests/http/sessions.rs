@@ -165,8 +165,8 @@ fn r58_a_session_lives_only_by_the_heartbeats_of_its_client() {
     assert_eq!(holder.heartbeat(asked.clone())["revoked"], grants);
 
     // The session that beats is older, and so would expire first.
-    let beating = Session::open(&http, 3000);
-    let mut silent = Session::open(&http, 3000);
+    let beating = Session::open(&http, 10_000);
+    let mut silent = Session::open(&http, 10_000);
     let wait = format!("{}?wait_ms=100", silent.queue());
     let look = || {
         beating.heartbeat(json!({}));

@@ -1,11 +1,9 @@
 //! A team that fills the ports of a server, while another one continues.
 
-use std::process::Command;
-
 use folkmoot_e2e::zookeeper::{
     CREATE, Connection, EXISTS, NEW, NO_NODE, body, command, dial, session,
 };
-use folkmoot_e2e::{Cluster, Process, wait_until};
+use folkmoot_e2e::{Cluster, wait_until};
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -55,10 +53,7 @@ fn r55_a_team_has_one_share_of_the_connections_at_all_ports() {
     apply(&cluster, TEAMS);
     let over_http = |identity| Http::of(&cluster, 1).with_token(&token(&cluster, identity));
     let [shop, pay] = ["shop/web", "pay/api"].map(over_http);
-    let server = cluster.process(1).id().to_string();
-    let mut prlimit = Command::new("prlimit");
-    prlimit.args(["--pid", &server, "--nofile=256:"]);
-    let _ = Process::start(&mut prlimit).end().succeeded();
+    cluster.process(1).limit_files(256);
 
     let (open, mut crowd) = (|hello| Connection::open(dial(&gateway), hello), Vec::new());
     let fill = || {

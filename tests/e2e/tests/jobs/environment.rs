@@ -6,6 +6,9 @@ use super::*;
 
 #[test]
 fn a_job_starts_in_the_state_of_its_wrapper() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     let probes = [
         "grep -E '^(Sig(Blk|Ign)|NoNewPrivs|NSpid.*[0-9]\\s)' /proc/self/status",
@@ -29,6 +32,9 @@ fn a_job_starts_in_the_state_of_its_wrapper() {
 
 #[test]
 fn a_job_gets_the_reply_and_the_cluster() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     let ran = site.wrap(
         "lock /locks/a",

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, program, wait_until};
+use folkmoot_test_needs::{Need, available};
 use rustix::process::{Pid, kill_process, kill_process_group};
 
 use crate::support::{cluster_with, stat};

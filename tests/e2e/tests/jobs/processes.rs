@@ -24,6 +24,9 @@ fn escaping_job() -> String {
 
 #[test]
 fn the_grant_lasts_until_the_last_process_has_ended() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     let _ = site.sh("mkfifo go").end().succeeded();
     let go = || drop(site.sh("echo > go").end().succeeded());
@@ -69,6 +72,9 @@ fn the_grant_lasts_until_the_last_process_has_ended() {
 
 #[test]
 fn no_process_survives_a_kill_of_its_supervisors() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     let job = escaping_job();
 
@@ -117,6 +123,9 @@ fn no_process_survives_a_kill_of_its_supervisors() {
 
 #[test]
 fn a_child_that_the_wrapper_inherits_is_not_part_of_the_job() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     site.write("job", &escaping_job());
     let bystander = "sleep 300 >/dev/null 2>&1 & echo bystander=$!";
@@ -134,12 +143,15 @@ fn a_child_that_the_wrapper_inherits_is_not_part_of_the_job() {
 
 #[test]
 fn no_process_survives_the_lease() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let mut site = Site::start();
     let job = escaping_job();
 
     // The wrapper cannot act, and the grace period is longer than the lease.
     for (signal, lock) in [(Signal::STOP, "/locks/a"), (Signal::TSTP, "/locks/b")] {
-        let options = format!("lock {lock} --session-timeout 4 --grace 300");
+        let options = format!("lock {lock} --grace 300");
         let mut holder = site.ready(&options, &job);
         let next = site.successor(lock);
         holder.signal(signal);
@@ -151,7 +163,7 @@ fn no_process_survives_the_lease() {
     }
 
     // The cluster does not answer.
-    let options = "--session-timeout 4 --grace 0.2 --timeout 3";
+    let options = "--grace 0.2";
     let holder = site.ready(&format!("lock /locks/c {options}"), &job);
     let member = site.ready(&format!("member join g --id a {options}"), &job);
     let waiter = site.wrap(&format!("lock /locks/c {options}"), "echo ran");

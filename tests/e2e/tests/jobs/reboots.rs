@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use folkmoot_e2e::{Cluster, Process, Signal, guest};
+use folkmoot_test_needs::{Need, available};
 use serde_json::Value;
 
 use super::{Site, sees};
@@ -23,6 +24,9 @@ fn scripts() -> [String; 3] {
 
 #[test]
 fn a_permit_outlives_the_reboot_of_its_host() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
     let site = Site { cluster, cli };

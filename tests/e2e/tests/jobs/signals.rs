@@ -4,6 +4,9 @@ use super::*;
 
 #[test]
 fn signals_are_passed_on_unless_they_are_ignored() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     let names = [
         "HUP", "INT", "QUIT", "USR1", "USR2", "ALRM", "WINCH", "PIPE", "ABRT", "40",
@@ -56,10 +59,13 @@ fn ignored_signals_stay_ignored(site: &Site) {
 
 #[test]
 fn a_waiter_that_never_ran_reports_the_reason() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     let mut holder = site.ready("lock /locks/a", "echo ready; sleep 300");
     let wait = || {
-        let waiter = site.wrap("lock /locks/a --session-timeout 3", "echo ran");
+        let waiter = site.wrap("lock /locks/a", "echo ran");
         waiter.note("a call that waits", |line| line.contains("the call waits"));
         waiter
     };
@@ -92,6 +98,9 @@ fn a_waiter_that_never_ran_reports_the_reason() {
 
 #[test]
 fn an_option_keeps_the_grant_after_a_signal() {
+    if !available(Need::UtilLinux) {
+        return;
+    }
     let site = Site::start();
     let keeping = r#"hold /locks acquire {"name":"a"} --keep-on-signal --session-timeout 300"#;
     let _ = site.wrap(keeping, "true").end().succeeded();

@@ -24,6 +24,9 @@ fn shell(site: &Site) -> Process {
 
 #[test]
 fn a_job_uses_the_terminal_like_any_command() {
+    if !available(Need::UtilLinux) || !available(Need::Script) {
+        return;
+    }
     let site = Site::start();
     let mut shell = shell(&site);
 
@@ -89,6 +92,9 @@ fn a_job_uses_the_terminal_like_any_command() {
 
 #[test]
 fn a_signal_arrives_once_at_a_terminal() {
+    if !available(Need::UtilLinux) || !available(Need::Script) {
+        return;
+    }
     let site = Site::start();
     let traps = ["INT", "TERM", "USR1"].map(|name| format!("trap 'echo got {name}' {name}; "));
     let job = format!(

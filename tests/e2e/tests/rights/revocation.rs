@@ -28,7 +28,7 @@ fn a_revoked_holder_stops_before_the_next_one_starts() {
     let watcher = leaked.start(&words("watch /a --session-timeout 300"));
     watcher.note("the watch", |line| line.starts_with("watching"));
     let job = "trap 'echo stopped >> order; exit' TERM; echo runs; sleep 600 & wait";
-    let holder = start_script(&leaked, "lock /locks/a --session-timeout 9", job);
+    let holder = start_script(&leaked, "lock /locks/a", job);
     holder.line("the job", |line| line == "runs");
     let waiter = start_script(&other, "lock /locks/a", "echo next >> order; cat order");
     waiter.note("the wait", |line| line.contains("waits"));

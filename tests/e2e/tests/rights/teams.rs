@@ -166,7 +166,7 @@ fn a_caller_takes_a_lock_but_cannot_remove_its_holder() {
     assert_eq!(revoked["revoked"][0]["identity"], "shop/web");
     assert_eq!(holder.end().error()["error"], "grant-lost");
 
-    let holder = start_script(&shop, "lock /teams/pay/locks/a --session-timeout 5", job);
+    let holder = start_script(&shop, "lock /teams/pay/locks/a", job);
     holder.line("the job", |line| line == "runs");
     let used = &cluster.cli().ask(&["auth", "sessions"])[0];
     let id = &shop.ask(&["session", "list"])[0]["id"];

@@ -3,9 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::Command;
 
-use folkmoot_e2e::{Cluster, Process, free_ports, wait_until};
+use folkmoot_e2e::{Cluster, free_ports, wait_until};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -208,10 +207,7 @@ fn r55_a_connection_counts_for_the_team_of_its_sasl_user() {
     let (cluster, gateway) = configured(USERS, "");
     let mut cluster = cluster.start_all();
     apply(&cluster, &TEAMS.replace("shop/*", "zookeeper:sasl:hbase"));
-    let server = cluster.process(1).id().to_string();
-    let mut prlimit = Command::new("prlimit");
-    prlimit.args(["--pid", &server, "--nofile=256:"]);
-    let _ = Process::start(&mut prlimit).end().succeeded();
+    cluster.process(1).limit_files(256);
 
     let open = |user: &str| {
         let mut client = session_of(&gateway, user);
