@@ -4,7 +4,7 @@
 replicas: 3
 
 image:
-  # No registry has the image. Build it with `cargo xtask package`, and copy it to yours.
+  # No registry has a name that begins with `localhost`: copy that image to yours, and name it here.
   repository: localhost/folkmoot
   # The default is the version of the chart's program.
   tag: ""

@@ -1,8 +1,34 @@
-//! `cargo xtask package` without its tools, which only `cargo xtask package --check` needs.
+//! `cargo xtask package` without a build. `cargo xtask package --check` installs the real packages.
 
+use std::env::consts::ARCH;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use folkmoot_test_needs::{Need, available};
+
 use crate::{assert_none, files};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Returns the output of a command that must succeed.
+fn output(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Creates an empty target directory, and returns it with the command that packages a part in it.
+fn package(part: &str) -> (PathBuf, Command) {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("package-{part}"));
+    let _ = fs::remove_dir_all(&target);
+    fs::create_dir_all(&target).unwrap();
+    let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
+    xtask
+        .args(["package", part])
+        .env("CARGO_TARGET_DIR", &target);
+    (target, xtask)
+}
 
 /// Runs the command without any tool on the path, and returns its error.
 fn error_of(arguments: &[&str]) -> String {
@@ -30,24 +56,77 @@ fn wrong_arguments_are_named() {
     assert!(error_of(&["rpm"]).contains("does not take rpm"));
     assert!(error_of(&["--program"]).contains("needs a file"));
     assert!(error_of(&["--program", "/nonexistent"]).contains("/nonexistent: "));
+    for name in ["", "--check", "host/folkmoot:1", "host/Folkmoot"] {
+        assert!(error_of(&["--image", name]).contains("--image needs a name"));
+    }
+}
+
+#[test]
+fn binstall_finds_the_binary_in_the_tarball() {
+    let (target, mut xtask) = package("tarball");
+    // `strip` refuses a script.
+    let source = format!("#include <stdio.h>\nint main() {{ puts(\"folkmoot {VERSION} ()\"); }}");
+    fs::write(target.join("stub.c"), source).unwrap();
+    output(Command::new("cc").arg("stub.c").current_dir(&target));
+    output(xtask.arg("--program").arg(target.join("a.out")));
+
+    let manifest = fs::read_to_string(xtask::root().join("cli/Cargo.toml")).unwrap();
+    assert!(manifest.contains("\nrepository.workspace = true\n"));
+    let value = |key: &str| {
+        let (_, rest) = manifest.split_once(&format!("\n{key} = \"")).unwrap();
+        let (template, _) = rest.split_once('"').unwrap();
+        template
+            .replace("{ name }", "folkmoot")
+            .replace("{ bin }", "folkmoot")
+            .replace("{ version }", VERSION)
+            .replace("{ target-arch }", ARCH)
+    };
+    let release = format!("{{ repo }}/releases/download/v{VERSION}/");
+    let tarball = value("pkg-url").replace(&release, "package/");
+    assert_eq!(value("pkg-fmt"), "tgz");
+    output(
+        Command::new("tar")
+            .args(["-xzf", &tarball])
+            .current_dir(&target),
+    );
+    let printed = output(&mut Command::new(target.join(value("bin-dir"))));
+    assert_eq!(printed, format!("folkmoot {VERSION} ()\n"));
+}
+
+#[test]
+fn the_packaged_chart_installs_the_given_image() {
+    if !available(Need::Helm) {
+        return;
+    }
+    let name = "registry.example:5000/team/folkmoot";
+    let (target, mut xtask) = package("chart");
+    output(xtask.args(["--image", name]));
+    let chart = target.join(format!("package/folkmoot-{VERSION}.tgz"));
+    let objects = output(
+        Command::new("helm")
+            .args(["template", "--kube-version=1.30.0"])
+            .arg(chart),
+    );
+    let lines = objects.lines().map(str::trim);
+    let mut images = Vec::from_iter(lines.filter_map(|line| line.strip_prefix("image: ")));
+    images.dedup();
+    assert_eq!(images, [format!("\"{name}:{VERSION}\"")]);
 }
 
 #[test]
 fn the_chart_has_the_present_version() {
-    let version = env!("CARGO_PKG_VERSION");
     let (_, chart) = files("deploy/chart/", "Chart.yaml").pop().unwrap();
-    let expected = format!("\nversion: {version}\nappVersion: {version}\n");
+    let expected = format!("\nversion: {VERSION}\nappVersion: {VERSION}\n");
     assert!(chart.contains(&expected), "{chart}");
 }
 
 #[test]
 fn the_image_is_named_with_the_present_version() {
-    let version = env!("CARGO_PKG_VERSION");
     let (mut named, mut outdated) = (0, Vec::new());
     for (path, text) in [files("docs/", ".md"), files("deploy/", "compose.yaml")].concat() {
         for tag in text.split("localhost/folkmoot:").skip(1) {
             named += 1;
-            if tag.starts_with(char::is_numeric) && !tag.starts_with(version) {
+            if tag.starts_with(char::is_numeric) && !tag.starts_with(VERSION) {
                 outdated.push(path.clone());
             }
         }

@@ -7,9 +7,11 @@ use std::process::Command;
 
 use xtask::{Result, root, run};
 
-use super::{Directories, VERSION, copy, input, make_public, output, write};
+use super::{Job, VERSION, copy, input, make_public, output, write};
 
 pub(super) const FILE: &str = "folkmoot-image.tar";
+/// The name of the image in that file, and in the sources of the chart.
+pub(super) const LOCAL: &str = "localhost/folkmoot";
 
 /// Before 2.34, glibc loads these libraries to resolve names, and `ldd` does not list them.
 const RESOLVERS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
@@ -21,17 +23,24 @@ const BUNDLES: [&str; 2] = [
     "etc/pki/tls/certs/ca-bundle.crt",
 ];
 
-pub(super) fn build(directories: &Directories) -> Result<()> {
-    let context = directories.work.join("image");
+/// Returns whether a tag can follow this name. Only the host can have a colon, before its port.
+pub(super) fn is_repository(name: &str) -> bool {
+    let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '.' | '_' | '-' | '/' | ':');
+    let path = name.split_once('/').map_or(name, |(_, path)| path);
+    name.chars().all(is_allowed) && path.starts_with(char::is_alphanumeric) && !path.contains(':')
+}
+
+pub(super) fn build(job: &Job) -> Result<()> {
+    let context = job.work.join("image");
     fs::create_dir_all(context.join("empty"))?;
-    fill(&context.join("root"), &directories.program())?;
+    fill(&context.join("root"), &job.program())?;
     make_public(&context)?;
     fs::set_permissions(context.join("root/tmp"), fs::Permissions::from_mode(0o1777))?;
 
     // A store of its own leaves the user's images alone. Its driver works on any file system.
     let mut buildah = Command::new("buildah");
-    buildah.arg("--root").arg(directories.work.join("store"));
-    buildah.arg("--runroot").arg(directories.work.join("run"));
+    buildah.arg("--root").arg(job.work.join("store"));
+    buildah.arg("--runroot").arg(job.work.join("run"));
     buildah.args(["--storage-driver=vfs", "build", "--quiet"]);
     buildah.args(["--pull-never", "--isolation=chroot"]);
     for (name, value) in [
@@ -42,13 +51,11 @@ pub(super) fn build(directories: &Directories) -> Result<()> {
     ] {
         buildah.arg(format!("--label=org.opencontainers.image.{name}={value}"));
     }
-    buildah.arg(format!(
-        "--tag=oci-archive:{FILE}:localhost/folkmoot:{VERSION}"
-    ));
+    buildah.arg(format!("--tag=oci-archive:{FILE}:{LOCAL}:{VERSION}"));
     buildah
         .arg("--file")
         .args([input("Containerfile"), context]);
-    run(buildah.current_dir(&directories.out))
+    run(buildah.current_dir(&job.out))
 }
 
 /// Writes the image's file system.

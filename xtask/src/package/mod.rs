@@ -29,7 +29,7 @@ struct Part {
     file: (&'static str, &'static str),
     has_program: bool,
     tools: &'static [Tool],
-    build: fn(&Directories) -> Result<()>,
+    build: fn(&Job) -> Result<()>,
 }
 
 static PARTS: [Part; 6] = [
@@ -96,15 +96,17 @@ impl Part {
     }
 }
 
-/// The directories of one run.
-struct Directories {
+/// The directories and settings of one run.
+struct Job {
     /// The finished packages.
     out: PathBuf,
     /// The intermediate files, which each run deletes.
     work: PathBuf,
+    /// The image that the chart installs by default, without a tag.
+    image: String,
 }
 
-impl Directories {
+impl Job {
     /// Returns the directory with the files of an installation, arranged as in `/usr/local`.
     fn prefix(&self) -> PathBuf {
         self.work.join("prefix")
@@ -119,6 +121,7 @@ impl Directories {
 #[derive(Default)]
 struct Options {
     program: Option<PathBuf>,
+    image: Option<String>,
     check: bool,
     /// The names of the chosen parts. None stands for all.
     parts: Vec<String>,
@@ -136,14 +139,21 @@ impl Options {
                     let found = fs::canonicalize(file);
                     options.program = Some(found.map_err(|error| format!("{file}: {error}"))?);
                 }
+                "--image" => {
+                    let name = arguments.next().filter(|name| image::is_repository(name));
+                    let name = name.ok_or("--image needs a name in lower case, without a tag")?;
+                    options.image = Some(name.clone());
+                }
                 name if PARTS.iter().any(|part| part.name == name) => {
                     options.parts.push(name.to_owned());
                 }
                 other => return Err(format!("`package` does not take {other}\n\n{HELP}").into()),
             }
         }
-        if options.check && options.program.is_some() {
-            return Err("--check builds nothing: run `package --program FILE` before it".into());
+        if options.check && (options.program.is_some() || options.image.is_some()) {
+            return Err(
+                "--check builds nothing: run `package` with the other options before it".into(),
+            );
         }
         Ok(options)
     }
@@ -160,34 +170,35 @@ impl Options {
 pub(crate) fn execute(arguments: &[String]) -> Result<()> {
     let options = Options::parse(arguments)?;
     let parts = options.chosen();
-    let directories = Directories {
+    let job = Job {
         out: target_directory().join("package"),
         work: target_directory().join("package-work"),
+        image: options.image.unwrap_or_else(|| image::LOCAL.to_owned()),
     };
     if options.check {
         let mut check = Command::new(root().join("tests/packages/check"));
-        check.arg(&directories.out);
+        check.arg(&job.out);
         return run(check.args(parts.iter().map(|part| part.name)));
     }
     require_tools(&parts)?;
-    if directories.work.exists() {
-        fs::remove_dir_all(&directories.work)?;
+    if job.work.exists() {
+        fs::remove_dir_all(&job.work)?;
     }
-    fs::create_dir_all(&directories.work)?;
-    fs::create_dir_all(&directories.out)?;
+    fs::create_dir_all(&job.work)?;
+    fs::create_dir_all(&job.out)?;
     if parts.iter().any(|part| part.has_program) {
-        step("program", || stage(options.program, &directories))?;
+        step("program", || stage(options.program, &job))?;
     }
     // A run that fails must not leave the checksums of former files.
-    fs::write(directories.out.join(SUMS), "")?;
+    fs::write(job.out.join(SUMS), "")?;
     for part in parts {
-        for former in part.files(&directories.out)? {
-            fs::remove_file(directories.out.join(former))?;
+        for former in part.files(&job.out)? {
+            fs::remove_file(job.out.join(former))?;
         }
-        step(part.name, || (part.build)(&directories))?;
+        step(part.name, || (part.build)(&job))?;
     }
-    fs::remove_dir_all(&directories.work)?;
-    write_sums(&directories.out)
+    fs::remove_dir_all(&job.work)?;
+    write_sums(&job.out)
 }
 
 fn require_tools(parts: &[&Part]) -> Result<()> {
@@ -216,7 +227,7 @@ fn step(name: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 /// Builds the program unless one is given, and fills the prefix with it and its companions.
-fn stage(given: Option<PathBuf>, directories: &Directories) -> Result<()> {
+fn stage(given: Option<PathBuf>, job: &Job) -> Result<()> {
     if given.is_none() {
         run(cargo(&["build", OPTIMISED]).args(["--locked", "--package", "folkmoot"]))?;
     }
@@ -228,7 +239,7 @@ fn stage(given: Option<PathBuf>, directories: &Directories) -> Result<()> {
             format!("{source} is not folkmoot {VERSION}: build it from these sources").into(),
         );
     }
-    let (prefix, program) = (directories.prefix(), directories.program());
+    let (prefix, program) = (job.prefix(), job.program());
     fs::create_dir_all(prefix.join("bin"))?;
     run(Command::new("strip").arg("-o").args([&program, &source]))?;
     for (shell, file) in [

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use xtask::{Result, cargo, root, run};
 
-use super::{Directories, VERSION, copy, input, write};
+use super::{Job, VERSION, copy, image, input, write};
 
-pub(super) fn tarball(directories: &Directories) -> Result<()> {
+pub(super) fn tarball(job: &Job) -> Result<()> {
     let name = format!("folkmoot-{VERSION}-{ARCH}-linux");
     let mut tar = Command::new("tar");
     tar.args([
@@ -20,29 +20,29 @@ pub(super) fn tarball(directories: &Directories) -> Result<()> {
     ])
     .arg(format!("--transform=s/^prefix/{name}/"))
     .arg("--file")
-    .arg(directories.out.join(format!("{name}.tar.gz")));
-    run(tar.arg("prefix").current_dir(&directories.work))
+    .arg(job.out.join(format!("{name}.tar.gz")));
+    run(tar.arg("prefix").current_dir(&job.work))
 }
 
-pub(super) fn deb(directories: &Directories) -> Result<()> {
+pub(super) fn deb(job: &Job) -> Result<()> {
     for script in ["debian/postinst", "debian/prerm", "debian/postrm"] {
-        copy(&input(script), &directories.work.join(script))?;
+        copy(&input(script), &job.work.join(script))?;
     }
-    let mut deb = in_wrapper("cargo-deb", directories)?;
+    let mut deb = in_wrapper("cargo-deb", job)?;
     deb.args(["--no-build", "--no-strip", "--compress-system", "--output"]);
-    run(deb.arg(&directories.out))
+    run(deb.arg(&job.out))
 }
 
-pub(super) fn wheel(directories: &Directories) -> Result<()> {
-    let linker = directories.work.join("link");
+pub(super) fn wheel(job: &Job) -> Result<()> {
+    let linker = job.work.join("link");
     copy(&input("wrapper/link"), &linker)?;
-    let mut maturin = in_wrapper("maturin", directories)?;
-    maturin.args(["build", "--out"]).arg(&directories.out);
+    let mut maturin = in_wrapper("maturin", job)?;
+    maturin.args(["build", "--out"]).arg(&job.out);
     run(maturin.args(["--", &format!("-Clinker={}", linker.display())]))
 }
 
 /// Writes the wrapper crate around the prefix, and creates a command that runs a tool in it.
-fn in_wrapper(tool: &str, Directories { work, .. }: &Directories) -> Result<Command> {
+fn in_wrapper(tool: &str, Job { work, .. }: &Job) -> Result<Command> {
     let manifest = fs::read_to_string(input("wrapper/manifest.toml"))?;
     let (license, repository) = (env!("CARGO_PKG_LICENSE"), env!("CARGO_PKG_REPOSITORY"));
     let inherited = format!(
@@ -67,7 +67,7 @@ fn in_wrapper(tool: &str, Directories { work, .. }: &Directories) -> Result<Comm
     Ok(command)
 }
 
-pub(super) fn client(directories: &Directories) -> Result<()> {
+pub(super) fn client(job: &Job) -> Result<()> {
     let mut maturin = Command::new("maturin");
     // These are the variables whose presence would make cargo compile dependencies again.
     for (name, _) in cargo(&[]).get_envs() {
@@ -75,13 +75,22 @@ pub(super) fn client(directories: &Directories) -> Result<()> {
     }
     maturin.args(["build", "--release", "--locked", "--strip", "--out"]);
     run(maturin
-        .arg(&directories.out)
+        .arg(&job.out)
         .current_dir(root().join("client/python")))
 }
 
-pub(super) fn chart(directories: &Directories) -> Result<()> {
+pub(super) fn chart(job: &Job) -> Result<()> {
+    // `helm package` cannot set a value, so it gets a changed copy.
+    let chart = job.work.join("chart");
+    run(Command::new("cp")
+        .arg("-RL")
+        .arg(input("chart"))
+        .arg(&chart))?;
+    let file = chart.join("values.yaml");
+    let values = fs::read_to_string(&file)?;
+    write(&file, values.replace(image::LOCAL, &job.image))?;
     let mut helm = Command::new("helm");
-    helm.arg("package").arg(input("chart"));
+    helm.arg("package").arg(chart);
     helm.args(["--version", VERSION, "--app-version", VERSION]);
-    run(helm.arg("--destination").arg(&directories.out))
+    run(helm.arg("--destination").arg(&job.out))
 }
