@@ -45,8 +45,8 @@ def _program() -> str:
         else "the program `folkmoot` is not on the PATH"
     )
     raise ServerError(
-        f"{problem}: install it with `cargo install --locked --git "
-        "https://github.com/folkmoot/folkmoot folkmoot`, or set FOLKMOOT_PROGRAM to its path"
+        f"{problem}: install it with `cargo install --locked --path cli` in a clone of Folkmoot, "
+        "or set FOLKMOOT_PROGRAM to its path"
     )
 
 
