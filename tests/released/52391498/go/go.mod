@@ -1,0 +1,7 @@
+module github.com/folkmoot/folkmoot/tests/released/52391498/go
+
+go 1.23
+
+require github.com/folkmoot/folkmoot/client/go v0.0.0
+
+replace github.com/folkmoot/folkmoot/client/go => ../../../../client/go
