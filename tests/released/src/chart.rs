@@ -1,7 +1,8 @@
 //! Values of the Helm chart, with the objects that the chart of a release rendered for them.
 //!
 //! `NAME.yaml` has the values, and `NAME.jsonl` one object in each line. There, `VERSION` stands for
-//! the version of the program, and null for any value.
+//! the version of the program, `HASH` for the hash in the name of the checking job, and null
+//! for any value.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -89,6 +90,14 @@ fn render(chart: &Path, values: &Path) -> Result<Vec<Value>> {
     let mut objects = lines.map(str::parse).collect::<Result<Vec<Value>, _>>()?;
     objects.retain(|object| object.get("kind").is_some());
     ensure!(!objects.is_empty(), "the chart renders nothing: {json}");
+    for object in &mut objects {
+        // The hash covers the chart's version.
+        if let Some(Value::String(name)) = object.pointer_mut("/metadata/name")
+            && let Some((release, _)) = name.split_once("-check-")
+        {
+            *name = format!("{release}-check-HASH");
+        }
+    }
     Ok(objects)
 }
 

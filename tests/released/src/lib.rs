@@ -2,6 +2,7 @@
 
 pub mod auto;
 pub mod chart;
+pub mod compiled;
 pub mod script;
 
 use std::fs;
@@ -35,6 +36,8 @@ pub const UNUSED: Address = Address {
 pub const AUDITED: &str = "/clusters/0/proved/0/last";
 /// The keys of `[http]` with which scripts send requests without a credential.
 pub const HTTP: &str = "anonymous = 'client'";
+/// The data directory in the files of a release.
+const DATA: &str = "old/server-1/data";
 
 /// The directory with the fixtures of a release.
 #[derive(Debug)]
@@ -90,7 +93,7 @@ impl Release {
 /// The server of a release's cluster, which runs on the files that the release wrote.
 #[derive(Debug)]
 pub struct Opened {
-    _server: Process,
+    server: Process,
     folder: TempDir,
     cli: Cli,
     endpoint: String,
@@ -103,6 +106,12 @@ impl Opened {
     /// stay as they are: a client uses them only if it loses its connection.
     pub fn start(release: &Release) -> Result<Self> {
         let folder = release.unpack()?;
+        compiled::provide(release, &folder.path().join(DATA))?;
+        Self::start_in(release, folder)
+    }
+
+    /// Like [`Opened::start`], on unpacked files. The server compiles the plugins that it lacks.
+    pub fn start_in(release: &Release, folder: TempDir) -> Result<Self> {
         let file = folder.path().join("old/server-1/server.toml");
         let mut config: toml::Table = toml::from_str(&fs::read_to_string(&file)?)?;
         let ports = free_ports(3).into_iter();
@@ -125,7 +134,7 @@ impl Opened {
             .with("FOLKMOOT_ENDPOINTS", &endpoint);
         Ok(Self {
             cli: release.scripted(cli, &endpoint),
-            _server: process,
+            server: process,
             folder,
             endpoint,
             gateway,
@@ -191,13 +200,15 @@ pub fn await_verified(cli: &Cli, command: &[&str], pointer: &str, zxid: u64) {
 /// Reads the nodes that must not change when their files are opened.
 ///
 /// The scripts check the records below `/folkmoot` through commands, because their encoding can
-/// change. The locks below `/expiring` change hands soon after the start.
+/// change. The locks below `/expiring` change hands soon after the start. The scripts count the many
+/// nodes of unfinished imports.
 pub async fn lasting_nodes(session: &Session) -> Result<Vec<Value>> {
     let options = WatchOptions::recursive("/").with_data();
     let (snapshot, _) = session.watch_and_read(options).await?;
     let lasts = |node: &&SnapshotNode| {
         let top = node.path.split('/').nth(1);
         !matches!(top, Some("" | "folkmoot" | "expiring"))
+            && !node.path.starts_with("/zk/unfinished-")
     };
     Ok(snapshot.nodes.iter().filter(lasts).map(document).collect())
 }

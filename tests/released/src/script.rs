@@ -89,7 +89,7 @@ fn parse(text: &str) -> Vec<Step<'_>> {
 
 /// Runs a command, and returns the lines that a script contains for it.
 fn run(line: &str, cli: &Cli, background: &mut Vec<Process>) -> Result<Vec<String>> {
-    // The fixtures have no compiled plugins.
+    // A new cluster has no compiled plugins.
     let program = format!(
         "\"$PROGRAM\" --output json --timeout {} ",
         LOADING.as_secs()

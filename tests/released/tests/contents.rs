@@ -8,11 +8,14 @@ use folkmoot_client::{
 };
 use folkmoot_e2e::{Cli, Cluster, PATIENCE};
 use folkmoot_released::{
-    HTTP, Opened, PARTS, Release, ZOOKEEPER_USER, await_verified, begin_wait, config,
-    lasting_nodes, open_session, script,
+    AUDITED, HTTP, Opened, PARTS, Release, ZOOKEEPER_USER, await_verified, begin_wait, compiled,
+    config, lasting_nodes, open_session, script,
 };
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, CreateMode, Error};
+
+/// The options with which the teams keep their certificates in a restored cluster.
+pub(crate) const SAME_AUTHORITY: &[&str] = &["--authority", "old"];
 
 /// Starts a server on the data directory. It must also continue the archive. Returns the zxid of
 /// the last write.
@@ -25,12 +28,21 @@ pub(crate) fn check_opened(release: &Release) -> (Opened, u64) {
     (opened, last)
 }
 
+/// Like [`check_opened`]. The sessions over HTTP and the audit log must continue too.
+pub(crate) fn check_resumed(release: &Release) {
+    let (opened, last) = check_opened(release);
+    script::check(&release.file("resumed.txt"), &opened.cli()).unwrap();
+    await_verified(&opened.cli(), &["audit", "verify", "audit"], AUDITED, last);
+}
+
 /// Restores a backup or an archive, with these options of `folkmoot restore`.
 pub(crate) fn check_restored(release: &Release, source: &str, options: &[&str]) {
     let mut cluster = Cluster::restore_with(release.unpack().unwrap(), 1, source, options);
     cluster.serve_http(HTTP);
     let gateway = cluster.serve_zookeeper().concat();
-    let cluster = cluster.start_all();
+    compiled::provide(release, &cluster.data(1)).unwrap();
+    cluster.start_server_with(1, &["--never-started", "1"]);
+    cluster.leader();
     let config = config(&cluster.folder(), &cluster.endpoint(1)).unwrap();
     check_contents(release, &config, &release.operator(&cluster), &gateway);
 }

@@ -3,6 +3,10 @@
 #![cfg(test)]
 
 mod contents;
+mod interfaces;
+mod programs_52391498;
 mod quota_drift;
+mod release_52391498;
 mod release_6c3d24b;
 mod release_c9ed6cbd;
+mod volumes;

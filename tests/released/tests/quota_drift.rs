@@ -23,7 +23,7 @@ fn check_contents(cli: &Cli) {
 
 #[test]
 fn a_leader_that_has_panicked_at_each_start_opens_whole() {
-    let opened = Opened::start(&release()).unwrap();
+    let opened = Opened::start_in(&release(), release().unpack().unwrap()).unwrap();
     check_contents(&opened.cli());
 }
 

@@ -1,9 +1,10 @@
 //! The working tree opens the files of release 6c3d24b, and runs its programs and command lines.
 
 use folkmoot_e2e::{PATIENCE, Process};
-use folkmoot_released::{Opened, Release, script};
+use folkmoot_released::{Opened, Release};
 
 use crate::contents::{check_opened, check_restored};
+use crate::interfaces::check_script;
 
 fn release() -> Release {
     Release::named("6c3d24b")
@@ -40,9 +41,7 @@ fn an_archive_is_restored_whole() {
 
 #[test]
 fn command_lines_keep_their_output() {
-    let cluster = release().new_cluster(3).unwrap();
-    let cli = release().operator(&cluster);
-    script::check(&release().file("commands.txt"), &cli).unwrap();
+    check_script(&release(), "commands.txt", 3);
 }
 
 #[test]

@@ -64,7 +64,7 @@ folkmoot member retention $PART-removed 0
 folkmoot member join $PART-gone --id gone -- true
 folkmoot member join $PART-removed --id removed -- true
 until folkmoot member list $PART-removed | grep -qx '\[\]'; do sleep 0.05; done
-request POST /sessions '{"timeout_ms":300000,"program":"script"}' > secrets/session-$PART
+request POST /sessions '{"timeout_ms":86400000,"program":"script"}' > secrets/session-$PART
 SESSION=secrets/session-$PART NUMBER=1 request POST /call/locks '{"operation":"acquire","argument":{"name":"'$PART'"}}' | grep -q 202
 SESSION=secrets/session-$PART NUMBER=2 request POST /nodes/$PART/http '{"ephemeral":true}' | grep -q zxid
 request POST /sessions '{"timeout_ms":1000,"program":"silent"}' > secrets/silent-$PART

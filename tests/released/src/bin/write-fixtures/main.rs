@@ -1,6 +1,7 @@
 //! Lets the program of a release write its fixtures. `tests/released/README.md` describes them.
 
 mod level_2;
+mod level_3;
 mod state;
 mod volumes;
 
@@ -18,10 +19,10 @@ use folkmoot_released::{
 };
 
 use crate::level_2::Large;
-use crate::state::Clients;
+use crate::state::{Clients, LONGEST};
 
 /// The feature level of the release.
-const LEVEL: u64 = 2;
+const LEVEL: u64 = 3;
 /// Nodes of 900 kB each. More than 4 MiB of changed state cause a checkpoint.
 const BALLAST: [&str; 5] = ["/a", "/b", "/c", "/d", "/e"];
 
@@ -83,10 +84,12 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
             backups = { directory = "../../archive" }
             audit = { directory = "../../audit", file_bytes = "1MiB" }
         });
-        set(config, "zookeeper", "timeout_max_ms", 300_000);
     });
+    allow_longest_sessions(&cluster)?;
+    let secure = level_3::secure_gateway(&cluster)?;
     let cli = release.operator(&cluster);
     let logs = cli.clone().with("FOLKMOOT_LOG", "folkmoot_server=debug");
+    let logs = logs.with("FOLKMOOT_PLANTED_BUG", level_3::PLANTED_BUG);
     let server = logs.start(&["server", "--config", "cluster/server-1/server.toml"]);
     await_level(&cli);
     let archived = |zxid| await_verified(&cli, &["backup", "verify", "archive"], "/zxid", zxid);
@@ -110,7 +113,11 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
         println!("Writing the state {name}");
         tasks.block_on(clients.write(name))?;
         tasks.block_on(level_2::write(clients, &cli, &home, name))?;
-        cli.run_ok(&["import", "--from-zookeeper", &from, "--once"]);
+        let subtree = format!("--subtree=/{name}-imported");
+        cli.run_ok(&["import", "--from-zookeeper", &from, &subtree, "--once"]);
+        level_3::sasl_session(&gateway, name)?;
+        level_3::certified_session(&secure, &cluster.folder(), name)?;
+        level_3::run(&cli, "write", name)?;
         tasks.block_on(Large::open(&gateway, &session, name))
     };
 
@@ -118,7 +125,10 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     let large = write(&mut clients, early, level_2::source_of_import(early)?)?;
     // The next checkpoint follows after a minute, so the late part has no time for this.
     let source = level_2::source_of_import(late)?;
+    level_3::run(&cli, "suspend_steps", early)?;
     let checkpoint = tasks.block_on(checkpoint_within_end(&clients, large, &server))?;
+    level_3::run(&cli, "resume_steps", early)?;
+    level_3::run(&cli, "remove_observer", early)?;
     let mut recording = cli.start(&["plugin", "record", "/locks", "--seconds", "600"]);
     recording.note("the start", |line| line.contains("locks.recording"));
     let large = write(&mut clients, late, source)?;
@@ -126,6 +136,8 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     tasks.block_on(large.until_ended(&session))?;
     recording.signal(Signal::INT);
     let _ = recording.end().succeeded();
+    level_3::run(&cli, "remove_observer", late)?;
+    level_3::run(&cli, "suspend_steps", late)?;
 
     let nodes = tasks.block_on(lasting_nodes(&session))?;
     let lines: Vec<_> = nodes.iter().map(|node| format!("{node}\n")).collect();
@@ -146,6 +158,10 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
         for (listener, port) in [("peer", UNUSED.peer), ("client", UNUSED.client)] {
             set(config, listener, "advertise", format!("127.0.0.1:{port}"));
         }
+        // The tests have no port for it.
+        if let Some(toml::Value::Table(gateway)) = config.get_mut("zookeeper") {
+            gateway.remove("tls");
+        }
     });
 
     println!("Packing the files");
@@ -153,6 +169,21 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     pack(&home, &release.file("files.tar.xz"));
     // Dropped grants would try to reach the server.
     std::mem::forget(clients);
+    Ok(())
+}
+
+fn allow_longest_sessions(cluster: &Cluster) -> Result<()> {
+    let millis = u32::try_from(LONGEST.as_millis())?;
+    cluster.configure(1, |config| {
+        set(config, "zookeeper", "timeout_max_ms", millis)
+    });
+    for folder in [cluster.folder(), cluster.server_folder(1)] {
+        let file = folder.join("bootstrap.json");
+        let mut bootstrap: serde_json::Value = fs::read_to_string(&file)?.parse()?;
+        let limit = bootstrap.pointer_mut("/limits/session_timeout_max_ms");
+        *limit.context("the bootstrap file has no limits")? = millis.into();
+        fs::write(file, format!("{bootstrap:#}\n"))?;
+    }
     Ok(())
 }
 
@@ -165,8 +196,11 @@ fn last_checkpoint(log: &str) -> Option<u64> {
 /// Ends a large session, and causes a checkpoint between its steps. Returns that checkpoint's entry.
 async fn checkpoint_within_end(clients: &Clients, large: Large, server: &Process) -> Result<u64> {
     let session = &clients.holder;
+    // The observer never starts.
+    let mut config = clients.config.clone();
+    config.learn_servers = false;
     let applied = async || -> Result<u64> {
-        let server = cluster_status(clients.config.clone()).await?.pop();
+        let server = cluster_status(config.clone()).await?.pop();
         Ok(server.context("no server")?.status?.applied_index.0)
     };
     let after = |entry: u64| {
@@ -217,7 +251,7 @@ fn pack(home: &Path, archive: &Path) {
     ]);
     tar.args(["components", "today.backup", "locks.recording"]);
     // A large dictionary stores the copies of each component only once.
-    tar.args(["access", "secrets", "audit", "auto"]);
+    tar.args(["access", "secrets", "sources", "audit", "auto"]);
     tar.args(["archive", "old"]).env("XZ_OPT", "-9 -T1");
     let _ = Process::start(&mut tar).end().succeeded();
 }

@@ -18,8 +18,8 @@ use zookeeper_client::{Acls, CreateMode};
 
 use crate::level_2::EXAMPLES;
 
-/// The longest timeout of a session. It begins again when a test starts the server.
-pub(crate) const LONGEST: Duration = Duration::from_secs(300);
+/// The longest timeout of a session in this cluster. No test lasts until such a session is suspect.
+pub(crate) const LONGEST: Duration = DAY;
 /// The timeout of the session whose expiry the tests await.
 const SHORT: Duration = Duration::from_secs(4);
 /// A time that no test reaches on the cluster's clock.
@@ -37,13 +37,14 @@ const MOUNTS: [(&str, &str, &str); 9] = [
     ("latch", "/latches", ""),
     ("rate-limit", "/rate-limits", r#"{"per_ms":86400000}"#),
 ];
-const POLICIES: [&str; 6] = [
+const POLICIES: [&str; 7] = [
     "fixed-timeout",
     "phi-accrual",
     "sticky-balanced",
     "rendezvous",
     "bounded-load",
     "load-aware",
+    "auto-shard",
 ];
 
 /// Copies the standard components to `components`, installs them, and mounts the recipes.

@@ -1,0 +1,3 @@
+updateCheck: false
+history: false
+beginEmpty: anew
