@@ -7,9 +7,9 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 /// The release that the servers run first.
-pub const RELEASE: &str = "c9ed6cbd";
+pub const RELEASE: &str = "52391498";
 /// The feature level of that release.
-pub const RELEASE_LEVEL: u32 = 2;
+pub const RELEASE_LEVEL: u32 = 3;
 
 /// Returns the place for the release's sources and programs, below the target directory.
 #[must_use]
@@ -29,16 +29,20 @@ pub fn build(target: &Path) -> Result<PathBuf> {
 
 /// Unpacks the sources, and returns their directory.
 pub fn unpack_sources(target: &Path) -> Result<PathBuf> {
-    let directory = directory(target);
-    let (archive, sources) = (directory.join("sources.tar"), directory.join("sources"));
+    let sources = directory(target).join("sources");
     fs::create_dir_all(&sources)?;
-    let mut git = Command::new("git");
-    git.args(["archive", RELEASE, "--output"]).arg(&archive);
-    run(git.current_dir(root())).with_context(|| {
-        format!("cannot read release {RELEASE}: fetch the whole history, or pass --old to `cargo xtask upgrade`")
-    })?;
-    unpack(&archive, &sources, &[])?;
+    export(&["."], &sources)?;
     Ok(sources)
+}
+
+/// Writes the release's files that match these patterns of git to a directory.
+pub fn export(patterns: &[&str], directory: &Path) -> Result<()> {
+    let archive = tempfile::NamedTempFile::new()?;
+    let mut git = Command::new("git");
+    git.args(["archive", "--output"]).arg(archive.path());
+    run(git.arg(RELEASE).args(patterns).current_dir(root()))
+        .with_context(|| format!("cannot read release {RELEASE}: fetch the whole history"))?;
+    unpack(archive.path(), directory, &[])
 }
 
 /// Runs `cargo build` on the unpacked sources.
@@ -65,11 +69,14 @@ fn unpack(archive: &Path, directory: &Path, names: &[&str]) -> Result<()> {
     run(tar.current_dir(directory))
 }
 
-fn root() -> PathBuf {
+/// Returns the root of the working tree.
+#[must_use]
+pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-fn run(command: &mut Command) -> Result<()> {
+/// Runs a command that must succeed, without capturing its output.
+pub fn run(command: &mut Command) -> Result<()> {
     let status = command.status();
     let status = status.with_context(|| format!("{command:?} did not start"))?;
     ensure!(status.success(), "{command:?} failed ({status})");

@@ -1,7 +1,7 @@
 //! An HTTP session that lives through the whole upgrade, and follows `docs/use/http-sessions.md`.
-//! Each change of the server moves it until the feature level rises. Then all servers share it (rule R64).
+//! Servers of both versions share it (rule R64).
 
-use std::{slice, thread};
+use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
 use folkmoot_e2e::http::{Answer, Http};
@@ -117,14 +117,6 @@ impl HttpSession {
         again.rotate_right(1);
         self.update(Route::Repeated(&first), Route::Repeated(&again))?;
         Request::heartbeat().send(Route::Repeated(&first)).map(drop)
-    }
-
-    /// Checks that each server repeats the replies of each other one. A round would skip a server that
-    /// refuses every request.
-    pub(crate) fn check_each_server(&mut self) -> Result<()> {
-        let servers = self.servers.clone();
-        let alone = servers.each_ref().map(slice::from_ref);
-        self.update_at_all_pairs(alone.map(Route::Repeated))
     }
 
     /// Checks that no request fails while each server has an open poll for a wait of the session.

@@ -120,15 +120,11 @@ impl Load {
         during()
     }
 
-    /// Checks that all servers serve the HTTP session, and with `is_shared`, that they do so at once.
-    pub(crate) fn check_http(&self, is_shared: bool) -> Result<()> {
+    /// Checks that all servers serve the HTTP session at the same time.
+    pub(crate) fn check_http(&self) -> Result<()> {
         self.paused(|| {
             self.shared.check()?;
-            let mut session = locked(&self.http);
-            match is_shared {
-                true => session.check_sharing("old"),
-                false => session.check_each_server(),
-            }
+            locked(&self.http).check_sharing("old")
         })
     }
 

@@ -1,8 +1,10 @@
 //! Upgrades three servers from the last release to the working tree, under load from old and new
 //! clients, as `docs/operate/upgrade.md` describes it. One server goes back before the last is
-//! upgraded. The cluster has an access document throughout.
+//! upgraded. The cluster has an access document throughout. Then runs the release's tests of the Python
+//! and Go clients.
 
 mod http;
+mod libraries;
 mod load;
 mod rights;
 
@@ -49,7 +51,7 @@ impl Version {
 
     fn start_server(&self, cluster: &mut Cluster, id: u64) {
         let mut logging = self.clone();
-        let filter = "info,folkmoot_server::checkpoint=debug,folkmoot_server::snapshots=debug";
+        let filter = "info,folkmoot_server::snapshots=debug";
         logging.cli = logging.cli.with("FOLKMOOT_LOG", filter);
         let config = format!("cluster/server-{id}/server.toml");
         cluster.adopt(id, logging.start(&["server", "--config", &config]));
@@ -93,7 +95,8 @@ fn main() -> Result<()> {
         program: program.to_string_lossy().into_owned(),
         cli: cluster.cli(),
     });
-    upgrade(&mut cluster, &old, &new).inspect_err(|_| cluster.print_logs())
+    upgrade(&mut cluster, &old, &new).inspect_err(|_| cluster.print_logs())?;
+    libraries::check(new.program.as_ref())
 }
 
 fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
@@ -152,7 +155,7 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
             false => FEATURE_LEVEL,
         };
         await_level(new, level);
-        load.check_http(!is_mixed)?;
+        load.check_http()?;
         let versions = Vec::from_iter(running.values().copied()).join(" ");
         let requests = load.requests();
         report(&format!(
