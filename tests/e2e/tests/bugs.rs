@@ -4,10 +4,9 @@ use folkmoot_e2e::{Cluster, monitor, wait_until};
 
 /// Starts a server that panics at a place, whenever the subject contains a text.
 fn start_with(cluster: &mut Cluster, id: u64, bug: &str) {
-    let (cli, config) = (
-        cluster.cli().with("FOLKMOOT_PLANTED_BUG", bug),
-        cluster.config(id),
-    );
+    let cli = cluster.cli().with("FOLKMOOT_PLANTED_BUG", bug);
+    // A backtrace stalls the leader for so long that it hands over, and the next one panics too.
+    let (cli, config) = (cli.with("RUST_LIB_BACKTRACE", "0"), cluster.config(id));
     cluster.adopt(
         id,
         cli.start(&["server", "--config", &config.to_string_lossy()]),

@@ -123,14 +123,12 @@ fn commands_that_start_together_install_and_mount_once() {
 
 /// Starts a server whose compilation of a plugin waits until the returned file is dropped.
 fn held_up_by(plugin: &str) -> (Cluster, fs::File) {
-    let mut cluster = Cluster::init(1);
-    let cache = cluster.server_folder(1).join("cache");
-    fs::create_dir(&cache).unwrap();
+    let cluster = Cluster::start(1);
+    let cache = std::env::var("TEST_FOLKMOOT_CODE_CACHE").expect("the variables that cargo sets");
+    fs::create_dir_all(&cache).unwrap();
     let digest = Digest::sha256(&fs::read(guest(plugin)).unwrap());
-    let lock = fs::File::create(cache.join(format!("{digest}.lock"))).unwrap();
+    let lock = fs::File::create(format!("{cache}/{digest}.lock")).unwrap();
     lock.lock().unwrap();
-    cluster.start_server_after(1, &[], "export TEST_FOLKMOOT_CODE_CACHE=cache");
-    cluster.leader();
     (cluster, lock)
 }
 
