@@ -74,10 +74,18 @@ pub(super) fn unpack_crates(project: &Path) -> Result<(), Failure> {
         let file = directory.join(path);
         match *path {
             "Cargo.toml" => write(&file, &workspace(text)?)?,
+            path if path.ends_with("/Cargo.toml") => write(&file, &without_tests(text)?)?,
             _ => write(&file, text)?,
         }
     }
     Ok(())
+}
+
+/// Returns the manifest of a packed crate. Its tests and their dependencies are not packed.
+fn without_tests(manifest: &str) -> Result<String, Failure> {
+    let mut manifest: toml::Table = manifest.parse().map_err(Failure::configuration)?;
+    manifest.retain(|section, _| !["dev-dependencies", "test"].contains(&section));
+    toml::to_string(&manifest).map_err(Failure::configuration)
 }
 
 /// Returns the manifest of the workspace of the packed crates, from that of the repository. The
@@ -125,6 +133,21 @@ mod tests {
     use wit_parser::{Resolve, SourceMap};
 
     use super::*;
+
+    #[test]
+    fn cargo_accepts_the_unpacked_manifests() {
+        let project = tempfile::tempdir().unwrap();
+        let project = project.path();
+        fs::write(project.join("Cargo.toml"), format!("# {DIRECTORY}")).unwrap();
+        unpack_crates(project).unwrap();
+        let read = std::process::Command::new(env!("CARGO"))
+            .args(["metadata", "--offline", "--no-deps", "--manifest-path"])
+            .arg(project.join(DIRECTORY).join("Cargo.toml"))
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&read.stderr);
+        assert!(read.status.success(), "{errors}");
+    }
 
     #[test]
     fn files_of_another_version_are_removed() {
