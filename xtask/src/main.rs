@@ -55,7 +55,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          Without `mdbook` in PATH, install it in `target/mdbook` first
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
   package [PARTS]        Build one optimised `folkmoot`, or take --program FILE, and write the packages to
-                         `target/package`: tarball, deb, wheel, image, chart, client
+                         `target/package`: tarball, deb, wheel, image, chart, client.
+                         With --image NAME, the chart installs that image
   package --check [PARTS]
                          Install each of these packages in a temporary place, and take a lock with it
   kubernetes             Install the image and the chart on a real node, and lose pods and volumes under load.
