@@ -4,13 +4,11 @@ use std::path::Path;
 
 use folkmoot_admin::addresses::{Addresses, ServerSpec};
 use folkmoot_admin::backups::{Found, Restore};
-use folkmoot_admin::errors::exit;
 use folkmoot_admin::init::{self, Plan, SEGMENT_BYTES};
 use folkmoot_admin::join::Token;
-use folkmoot_admin::retry::retry_transient;
 use folkmoot_admin::servers::NewServer;
 use folkmoot_admin::status::{ClusterStatus, ConsensusRole};
-use folkmoot_admin::{Admin, Code, Failure};
+use folkmoot_admin::{Admin, Code};
 use folkmoot_client::{ServerId, Zxid};
 
 use crate::{LONG, Result};
@@ -49,28 +47,13 @@ pub fn files(admin: &Admin<'_>, unused: &Addresses) -> Result {
 }
 
 pub async fn operate(admin: &Admin<'_>, authority: &Path, unused: &Addresses) -> Result {
-    answered(async || status(admin).await).await?;
-    let leaders = answered(async || admin.transfer(Some(FIRST)).await).await?;
-    assert_eq!(leaders, (FIRST, FIRST));
-    let renewed = answered(async || admin.rotate_certificates(authority).await).await?;
-    assert_eq!(renewed, [FIRST]);
-    answered(async || invite(admin, authority, unused).await).await?;
-    answered(async || remove_others(admin).await).await
-}
-
-/// Waits until the server answers a step. The library gives an operator's request only two seconds,
-/// whatever the configuration, and a busy machine can need more.
-async fn answered<T>(step: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let is_unanswered = |failure: &Failure| {
-        eprintln!("{failure}");
-        // The leader refuses a change that an unanswered request has already made.
-        matches!(failure.exit, exit::NO_CLUSTER | exit::UNKNOWN)
-            || matches!(
-                failure.code,
-                Code::CertificatesNotRenewed | Code::ServersNotChanged
-            )
-    };
-    retry_transient(LONG, is_unanswered, step).await
+    status(admin).await?;
+    assert_eq!(admin.transfer(Some(FIRST)).await?, (FIRST, FIRST));
+    assert_eq!(admin.rotate_certificates(authority).await?, [FIRST]);
+    let invited = invite(admin, authority, unused).await?;
+    admin.remove_server(invited, false).await?;
+    assert!(admin.status().await?.serving()?.listed(invited).is_none());
+    Ok(())
 }
 
 /// A busy machine can cause problems, so this requires no healthy verdict.
@@ -93,8 +76,7 @@ async fn status(admin: &Admin<'_>) -> Result {
     Ok(())
 }
 
-async fn invite(admin: &Admin<'_>, authority: &Path, unused: &Addresses) -> Result {
-    remove_others(admin).await?;
+async fn invite(admin: &Admin<'_>, authority: &Path, unused: &Addresses) -> Result<ServerId> {
     let new = NewServer {
         addresses: unused.clone(),
         observer: true,
@@ -105,7 +87,7 @@ async fn invite(admin: &Admin<'_>, authority: &Path, unused: &Addresses) -> Resu
         beside_bootstrap: Vec::new(),
     };
     let issued = admin.add_server(&new).await?;
-    let directory = Path::new(".").join(format!("joined-{}", issued.server));
+    let directory = Path::new("./joined");
     let file = directory.with_extension("token");
     issued.save(&file)?;
     let token = Token::load(&file)?;
@@ -122,16 +104,7 @@ async fn invite(admin: &Admin<'_>, authority: &Path, unused: &Addresses) -> Resu
         .session_timeout(LONG)
         .request_timeout(LONG);
     config.connect_timeout = LONG;
-    token.join(config, &directory).await?;
+    token.join(config, directory).await?;
     assert!(directory.join("server.toml").exists());
-    Ok(())
-}
-
-async fn remove_others(admin: &Admin<'_>) -> Result {
-    for listed in &admin.status().await?.serving()?.servers {
-        if listed.server != FIRST {
-            admin.remove_server(listed.server, false).await?;
-        }
-    }
-    Ok(())
+    Ok(issued.server)
 }
