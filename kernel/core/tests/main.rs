@@ -5,3 +5,5 @@
 mod consensus;
 mod log;
 mod state_history;
+mod stored_marks;
+mod stored_work;
