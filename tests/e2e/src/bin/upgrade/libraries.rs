@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use folkmoot_e2e::program;
 use folkmoot_e2e::release::{self, RELEASE, root, run};
+use tempfile::TempDir;
 
 /// The tests, with the files that they read. Some of them run the examples of the manual.
 const TESTS: [&str; 4] = [
@@ -15,39 +16,74 @@ const TESTS: [&str; 4] = [
     "client/go/testdata",
     "docs/use",
 ];
+const PYTHON: &str = "client/python";
+const GO: &str = "client/go";
+const HAS_PYTEST: &str =
+    "import sys, pytest; sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
 
-pub(crate) fn check(folkmoot: &Path) -> Result<()> {
-    let tree = tempfile::tempdir()?;
-    let clients = tree.path().join("client");
-    let (python, go) = (clients.join("python"), clients.join("go"));
-    fs::create_dir(&clients)?;
-    let mut copy = Command::new("cp");
-    copy.args(["-R", "client/python", "client/go"]);
-    run(copy.arg(&clients).current_dir(root()))?;
-    fs::remove_dir_all(python.join("tests"))?;
-    remove_go_tests(&go)?;
-    release::export(&TESTS, tree.path())?;
+/// A copy of the libraries, with the release's tests in place of their own.
+pub(crate) struct Libraries(TempDir);
 
-    println!("Running the Python tests of release {RELEASE}");
-    let native = python.join("python/folkmoot/_native.abi3.so");
-    fs::copy(program("lib_native.so"), native)?;
-    let mut pytest = Command::new("python3");
-    // Only an installed package has the entry point of the plugin.
-    pytest.args(["-m", "pytest", "-q", "-p", "folkmoot.pytest_plugin"]);
-    pytest.env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1");
-    pytest.env("PYTHONPATH", python.join("python"));
-    run(pytest.env("FOLKMOOT_PROGRAM", folkmoot).current_dir(python))
-        .context("the release's Python tests, which need pytest, did not pass")?;
+impl Libraries {
+    /// Copies the files and checks the tools, so that a missing one shows before the long upgrade.
+    pub(crate) fn prepare() -> Result<Self> {
+        let libraries = Self(tempfile::tempdir()?);
+        let tree = libraries.0.path();
+        let (clients, python) = (tree.join("client"), tree.join(PYTHON));
+        fs::create_dir(&clients)?;
+        let mut copy = Command::new("cp");
+        copy.args(["-R", PYTHON, GO]);
+        run(copy.arg(clients).current_dir(root()))?;
+        fs::remove_dir_all(python.join("tests"))?;
+        remove_go_tests(&tree.join(GO))?;
+        release::export(&TESTS, tree)?;
+        let native = python.join("python/folkmoot/_native.abi3.so");
+        fs::copy(program("lib_native.so"), native)?;
 
-    println!("Running the Go tests of release {RELEASE}");
-    let mut test = Command::new("go");
-    test.args(["test", "-count=1", "-vet=off", "./..."]).envs([
-        ("GOFLAGS", "-buildvcs=false"),
-        ("GOPROXY", "off"),
-        ("GOTOOLCHAIN", "local"),
-    ]);
-    run(test.env("FOLKMOOT_PROGRAM", folkmoot).current_dir(go))
-        .context("the release's Go tests did not pass")
+        run(libraries.python().args(["-c", HAS_PYTEST]))
+            .context("cannot run the Python tests: install Python 3.10 and pytest 7, or later")?;
+        run(libraries.go().arg("list").stdout(Stdio::null()))
+            .context("cannot run the Go tests: install the Go of client/go/go.mod, or later")?;
+        Ok(libraries)
+    }
+
+    /// Runs the tests of both languages, even if the first ones fail.
+    pub(crate) fn check(&self, folkmoot: &Path) -> Result<()> {
+        let (mut python, mut go) = (self.python(), self.go());
+        // Only an installed package has the entry point of the plugin.
+        python.args(["-m", "pytest", "-q", "-p", "folkmoot.pytest_plugin"]);
+        go.args(["test", "-count=1", "-vet=off", "./..."]);
+        let mut failures = Vec::new();
+        for (language, mut tests) in [("Python", python), ("Go", go)] {
+            println!("Running the {language} tests of release {RELEASE}");
+            if let Err(error) = run(tests.env("FOLKMOOT_PROGRAM", folkmoot)) {
+                failures.push(format!(
+                    "the release's {language} tests did not pass: {error:#}"
+                ));
+            }
+        }
+        ensure!(failures.is_empty(), failures.join("\n"));
+        Ok(())
+    }
+
+    fn python(&self) -> Command {
+        let directory = self.0.path().join(PYTHON);
+        let mut python = Command::new("python3");
+        python.env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1");
+        python.env("PYTHONPATH", directory.join("python"));
+        python.current_dir(directory);
+        python
+    }
+
+    fn go(&self) -> Command {
+        let mut go = Command::new("go");
+        go.current_dir(self.0.path().join(GO)).envs([
+            ("GOFLAGS", "-buildvcs=false"),
+            ("GOPROXY", "off"),
+            ("GOTOOLCHAIN", "local"),
+        ]);
+        go
+    }
 }
 
 fn remove_go_tests(directory: &Path) -> Result<()> {

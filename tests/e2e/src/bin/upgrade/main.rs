@@ -20,6 +20,7 @@ use folkmoot_e2e::{Cli, Cluster, Process, Ran, program, use_folkmoot, wait_until
 use folkmoot_proto::servers::FEATURE_LEVEL;
 use serde_json::Value;
 
+use crate::libraries::Libraries;
 use crate::load::Load;
 
 /// Nodes of 1 MB each. More than 4 MiB of changed state cause a checkpoint.
@@ -79,6 +80,7 @@ impl Version {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let new = program("folkmoot");
+    let libraries = Libraries::prepare()?;
     let old = match arguments.old {
         Some(old) => old.canonicalize().context("cannot find the old program")?,
         None => {
@@ -96,7 +98,7 @@ fn main() -> Result<()> {
         cli: cluster.cli(),
     });
     upgrade(&mut cluster, &old, &new).inspect_err(|_| cluster.print_logs())?;
-    libraries::check(new.program.as_ref())
+    libraries.check(new.program.as_ref())
 }
 
 fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
