@@ -3,13 +3,14 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use folkmoot_proto::Digest;
 use wasmtime::Engine;
 
-use super::{CompileError, file_failed, refused, write};
+use super::{CompileError, refused, write};
 
 /// The variable that names the directory. The clients' test servers drop those that begin with
 /// `FOLKMOOT_`.
@@ -31,17 +32,23 @@ pub(super) fn code(
     let digest = Digest::sha256(component);
     let file = directory.join(format!("{digest}-{:016x}.cwasm", hasher.finish()));
     let fresh = file.with_extension("new");
-    let failed = |error| file_failed("writing", directory, error);
-    let mut builder = DirBuilder::new();
-    let private = builder.recursive(true).mode(0o700);
-    private.create(directory).map_err(failed)?;
-    let lock = File::create(directory.join(format!("{digest}.lock"))).map_err(failed)?;
-    lock.lock().map_err(failed)?;
-    if let Ok(code) = fs::read(&file) {
+    let lock = lock(directory, digest);
+    if lock.is_ok()
+        && let Ok(code) = fs::read(&file)
+    {
         return Ok(code);
     }
     let code = engine.precompile_component(component).map_err(refused)?;
-    write(&fresh, &code)?;
-    fs::rename(&fresh, &file).map_err(failed)?;
+    // A cache that this user cannot write only costs time.
+    if lock.is_ok() && write(&fresh, &code).is_ok() {
+        let _ = fs::rename(&fresh, &file);
+    }
     Ok(code)
+}
+
+fn lock(directory: &Path, digest: Digest) -> io::Result<File> {
+    let mut builder = DirBuilder::new();
+    builder.recursive(true).mode(0o700).create(directory)?;
+    let file = File::create(directory.join(format!("{digest}.lock")))?;
+    file.lock().map(|()| file)
 }

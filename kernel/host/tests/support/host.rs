@@ -10,8 +10,9 @@ use folkmoot_test_kernel::{Mount, PluginHost, Server};
 
 use super::{component, components};
 
-/// The time limit of a policy's call, in milliseconds. It is short, so that endless loops end soon.
-const POLICY_MILLIS: u64 = 250;
+/// The configurations with which the hostile policy loops, and their short time limit in milliseconds.
+const ENDLESS: [&[u8]; 2] = [b"spin", b"configured-forever"];
+const ENDLESS_MILLIS: u64 = 250;
 
 /// Starts a server that runs plugins in WebAssembly. Calls of recipes have no time limit, so that a
 /// busy machine fails no test.
@@ -35,19 +36,25 @@ struct Wasm {
     components: Arc<Components>,
     runtime: WasmRuntime,
     policies: Policies,
+    endless: Policies,
 }
 
 impl Wasm {
     fn new() -> Self {
         let components = &components();
         let limits = PolicyLimits {
-            millis: POLICY_MILLIS,
+            millis: ENDLESS_MILLIS,
             ..PolicyLimits::default()
         };
         Self {
             components: Arc::clone(components),
             runtime: WasmRuntime::without_clock(Arc::clone(components)),
-            policies: Policies::new(Arc::clone(components), limits, Arc::default()),
+            policies: Policies::new(
+                Arc::clone(components),
+                PolicyLimits::default(),
+                Arc::default(),
+            ),
+            endless: Policies::new(Arc::clone(components), limits, Arc::default()),
         }
     }
 }
@@ -68,7 +75,10 @@ impl PluginHost for Wasm {
     }
 
     fn ask_policy(&mut self, call: PolicyCall) -> PolicyAnswer {
-        self.policies.ask(call)
+        match ENDLESS.contains(&call.configuration.as_slice()) {
+            true => self.endless.ask(call),
+            false => self.policies.ask(call),
+        }
     }
 }
 
