@@ -45,7 +45,7 @@ mod tests {
                 Ok(())
             }
         };
-        let timeout = Duration::from_secs(3);
+        let timeout = Duration::from_millis(700);
         assert_eq!(retry_transient(timeout, |_| true, soon).await, Ok(()));
         assert_eq!(attempts.get(), 5);
 

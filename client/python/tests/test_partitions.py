@@ -154,7 +154,7 @@ def test_lost_waits_for_a_thread(
 
 
 # A first partition takes up to a fifth of the timeout, and the leave must take far less than all.
-@pytest.mark.parametrize(("slow", "timeout"), [("assigned", 50), ("revoked", 10)])
+@pytest.mark.parametrize(("slow", "timeout"), [("assigned", 50), ("revoked", 8)])
 def test_a_leave_cancels_an_endless_task(
     session: Session, group: str, slow: str, timeout: float
 ) -> None:
@@ -183,7 +183,7 @@ def test_a_leave_cancels_an_endless_task(
                 await member.partitions(Recorder())
             owner = await member.partitions(Slow())
             await eventually(lambda: calls)
-            await asyncio.wait_for(member.leave(), 30)
+            await asyncio.wait_for(member.leave(), 20)
             assert await owner.wait_ended(PATIENCE) and owner.owned() == []
 
     asyncio.run(main())

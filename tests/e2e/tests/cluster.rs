@@ -330,7 +330,7 @@ fn a_command_is_paused_and_killed_with_its_lock(cluster: &Cluster) {
     holder.signal(Signal::TSTP);
     wait_for_state(command, &[Some("T")]);
     let before = done();
-    let _ = lock(&cli, &[], PRINT_TOKEN).end().succeeded();
+    let _ = lock(&cli, &["--wait", "30"], PRINT_TOKEN).end().succeeded();
     holder.signal(Signal::CONT);
     let ran = holder.end();
     assert_eq!(ran.code, Some(75), "{ran}");
@@ -376,7 +376,7 @@ fn an_expired_session_loses_its_nodes_and_locks(cluster: &Cluster) {
     paused.signal(Signal::STOP);
     owner.kill();
     holder.kill();
-    let _ = lock(&cli, &[], PRINT_TOKEN).end().succeeded();
+    let _ = lock(&cli, &["--wait", "30"], PRINT_TOKEN).end().succeeded();
     for node in ["/mine", "/paused"] {
         wait_until(
             "the deletion of an ephemeral node",

@@ -241,7 +241,11 @@ fn former_commands_and_keys_work() {
 
     cli.run_ok(&["detector", "drop", "shards"]);
     assert_eq!(cli.ask(&["detector", "show"]), json!([]));
-    cli.run_ok(&["detector", "use", "--default", "phi-accrual"]);
+    let once_compiled = || {
+        let ran = cli.run(&["detector", "use", "--default", "phi-accrual"]);
+        (!ran.stderr.contains("the policy is not compiled yet")).then_some(ran)
+    };
+    let _ = wait_until("the detector's code", once_compiled, String::new).succeeded();
     let unknown = cli.run(&["member", "forget", "shards", "w9"]);
     unknown.failed(1, "unknown-member", "w9");
     let missing = cli.run(&["bench", "disk", "--folder", "missing"]);

@@ -4,7 +4,7 @@ use std::fs;
 
 use folkmoot_client::Digest;
 use folkmoot_client::{Client, Counter};
-use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Ran, Signal, free_ports, guest};
+use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Ran, Signal, free_ports, guest, wait_until};
 use serde_json::{Value, json};
 
 use crate::support::{client_config, start_dev, wait_until_ready, words};
@@ -121,20 +121,20 @@ fn commands_that_start_together_install_and_mount_once() {
     assert_eq!(mount["version"], mount["id"]);
 }
 
-/// Starts a server whose compilation of a plugin waits until the returned file is dropped.
-fn held_up_by(plugin: &str) -> (Cluster, fs::File) {
-    let cluster = Cluster::start(1);
+/// Makes each compilation of a plugin wait until the returned file is dropped.
+fn hold_up(plugin: &str) -> fs::File {
     let cache = std::env::var("TEST_FOLKMOOT_CODE_CACHE").expect("the variables that cargo sets");
     fs::create_dir_all(&cache).unwrap();
     let digest = Digest::sha256(&fs::read(guest(plugin)).unwrap());
     let lock = fs::File::create(format!("{cache}/{digest}.lock")).unwrap();
     lock.lock().unwrap();
-    (cluster, lock)
+    lock
 }
 
 #[test]
 fn a_rival_keeps_its_node_and_its_mount() {
-    let (cluster, compilation) = held_up_by("counter");
+    let cluster = Cluster::start(1);
+    let compilation = hold_up("counter");
     let cli = cluster.cli();
     let installs = |command: &Process| {
         command.note("its installation", |line| line.starts_with("installing"));
@@ -145,23 +145,33 @@ fn a_rival_keeps_its_node_and_its_mount() {
     installs(&call);
     cli.run_ok(&["create", "/counter", "mine"]);
     drop(compilation);
-    let call = call.end();
-    assert_ne!(call.code, Some(0), "{call}");
+    call.end().failed(1, "unknown-mount", "/counter");
     assert!(mount(&cli, "/counter").is_null());
 
     // Both commands wait for the same installation.
+    let compilation = hold_up("semaphore");
     let hold = cli.start(&words(r#"hold /semaphores acquire {"name":"a"} -- true"#));
     installs(&hold);
     let config = r#"{"permits": 3}"#;
     let add = words("mount add /semaphores semaphore --config");
-    cli.run_ok(&[&add[..], &[config]].concat());
-    let _ = hold.end().succeeded();
+    let add = cli.start(&[&add[..], &[config]].concat());
+    let sessions = || cli.ask(&["session", "list"]);
+    let has_begun = || {
+        sessions()
+            .as_array()?
+            .iter()
+            .position(|it| it["pid"] == add.id())
+    };
+    wait_until("the second command", has_begun, || add.stderr());
+    drop(compilation);
+    let _ = (add.end().succeeded(), hold.end().succeeded());
     assert_eq!(mount(&cli, "/semaphores")["config"], config);
 }
 
 #[test]
 fn a_killed_command_does_not_block_the_next_one() {
-    let (cluster, compilation) = held_up_by("lock");
+    let cluster = Cluster::start(1);
+    let compilation = hold_up("lock");
     let cli = cluster.cli();
     let killed = cli.start(&words("lock /locks/a -- true"));
     killed.note("its installation", |line| line.starts_with("installing"));

@@ -97,7 +97,7 @@ fn a_pause_moves_no_idle_client_and_a_crash_only_those_of_its_server() {
 #[test]
 fn clients_return_to_a_server_that_has_restarted() {
     let mut cluster = Cluster::start(3);
-    let fleet = Fleet::start(&cluster, 2, Duration::from_secs(10));
+    let fleet = Fleet::start(&cluster, 2, Duration::from_secs(6));
     let has = |cluster: &Cluster, count| {
         let places = fleet.places(cluster);
         (places.iter().filter(|place| **place == 3).count() == count).then_some(())

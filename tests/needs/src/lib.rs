@@ -19,7 +19,7 @@ pub enum Need {
     Promtool,
     /// It can be outside the user's `PATH`: see [`path_with_sbin`].
     Nginx,
-    /// The programs `flock`, `setpriv` and `setsid`.
+    /// The programs `flock`, `setpriv` and `setsid`, and an `env` that sets the actions of signals.
     UtilLinux,
     /// The program `script`, which some distributions package apart from the rest of util-linux.
     Script,
@@ -58,8 +58,8 @@ impl Need {
             Self::Promtool => ("promtool, of Prometheus", "promtool --version"),
             Self::Nginx => ("nginx 1.19.5 or later", "nginx -e stderr -v"),
             Self::UtilLinux => (
-                "flock, setpriv and setsid, of util-linux",
-                "flock --version && setpriv --version && setsid --version",
+                "flock, setpriv and setsid of util-linux, and coreutils 8.31 or later",
+                "flock --version && setpriv --version && setsid env --default-signal true",
             ),
             Self::Script => (
                 "script, of util-linux, and a pseudo-terminal",

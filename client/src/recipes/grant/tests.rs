@@ -12,13 +12,11 @@ use crate::session::tests::{unattended, without_lease};
 use crate::{Counter, Lock, Semaphore};
 
 const BOUND: Duration = Duration::from_millis(50);
-/// The time limit for a step that would otherwise never end.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Returns the next command that sends something.
 async fn next(inbox: &mut UnboundedReceiver<Command>) -> Command {
     loop {
-        let command = tokio::time::timeout(PATIENCE, inbox.recv()).await;
+        let command = tokio::time::timeout(Duration::from_secs(5), inbox.recv()).await;
         match command
             .expect("a command is sent")
             .expect("a handle is left")
@@ -97,7 +95,7 @@ async fn requests_time_out_without_a_reply() {
         GrantError::Call(error) => error,
         error @ GrantError::NotHeld { .. } => panic!("{error}"),
     };
-    let results = tokio::time::timeout(PATIENCE, async {
+    let results = tokio::time::timeout(BOUND * 20, async {
         [
             Counter::new(&session, "/counter").add(1).await.map(drop),
             lock("a").try_acquire().await.map(drop).map_err(of_lock),
@@ -124,7 +122,7 @@ async fn an_outage_ends_every_acquire_of_a_lock() {
     let (session, _asked) = without_lease(Some(BOUND));
     let lock = Lock::new(&session, "/locks", "l");
     for _ in 0..2 {
-        let acquired = tokio::time::timeout(PATIENCE, lock.acquire()).await;
+        let acquired = tokio::time::timeout(BOUND * 20, lock.acquire()).await;
         let error = acquired.expect("it times out").unwrap_err();
         assert_eq!(
             error,
@@ -168,7 +166,7 @@ async fn try_acquire_for_gives_up_if_the_cluster_does_not_answer() {
     let acquiring = tokio::spawn(async move { lock.try_acquire_for(BOUND).await.map(drop) });
     let (_, mut acquire) = request(&mut inbox).await;
     acquire.wait();
-    let acquired = tokio::time::timeout(PATIENCE, acquiring).await;
+    let acquired = tokio::time::timeout(BOUND * 20, acquiring).await;
     let error = acquired.expect("it times out").unwrap().unwrap_err();
     assert!(error.outcome_is_unknown(), "{error}");
     let cancels = next(&mut inbox).await;

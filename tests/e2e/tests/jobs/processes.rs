@@ -163,7 +163,7 @@ fn no_process_survives_the_lease() {
     }
 
     // The cluster does not answer.
-    let options = "--grace 0.2";
+    let options = "--session-timeout 8 --grace 0.2 --timeout 6";
     let holder = site.ready(&format!("lock /locks/c {options}"), &job);
     let member = site.ready(&format!("member join g --id a {options}"), &job);
     let waiter = site.wrap(&format!("lock /locks/c {options}"), "echo ran");

@@ -74,7 +74,8 @@ fn a_job_uses_the_terminal_like_any_command() {
         "{LOCK} -- sh -c 'read line; echo \"late $line\"' & echo wrapper=$!"
     ));
     wait_until_paused(id_of(&shell, "wrapper"), true);
-    shell.enter("jobs; fg\ninput");
+    // The shell sees the pause only when all threads have stopped. Before that, `fg` continues nothing.
+    shell.enter("until [ \"$(jobs -s)\" ]; do sleep 0.1; done; fg\ninput");
     sees(&shell, "late input");
     shell.enter("exit");
     let _ = shell.end().succeeded();
