@@ -40,7 +40,7 @@ struct Found {
 pub(crate) fn all(only: &[String], writes_page: bool) -> ExitCode {
     // The tests check all mutations without the page, and run the scenarios themselves.
     let is_alone = writes_page || !only.is_empty();
-    for scenario in scenarios::ALL.iter().filter(|_| is_alone) {
+    for scenario in scenarios::all().filter(|_| is_alone) {
         if let Err(facts) = (scenario.run)() {
             eprintln!(
                 "scenario {} fails without a mutation: {facts}",
@@ -124,9 +124,8 @@ fn search(mutation: Mutation, page: &str) -> Option<Found> {
 
 /// Returns the scenarios of the mutation's rule, then its worlds, and then the other scenarios.
 fn trials(mutation: Mutation) -> Vec<Trial> {
-    let (own, others): (Vec<_>, Vec<_>) = scenarios::ALL
-        .iter()
-        .partition(|scenario| scenario.rule == mutation.rule());
+    let (own, others): (Vec<_>, Vec<_>) =
+        scenarios::all().partition(|scenario| scenario.rule == mutation.rule());
     let mut trials = Vec::from_iter(own.into_iter().map(Trial::Scenario));
     let rule = rule_number(mutation);
     for (layers, count) in plan(rule) {

@@ -58,7 +58,16 @@ macro_rules! scenarios {
     };
 }
 
-pub const ALL: &[Scenario] = scenarios! {
+pub fn all() -> impl Iterator<Item = &'static Scenario> {
+    SHORT.iter().chain(LONG)
+}
+
+/// The scenarios with many seeds.
+pub const LONG: &[Scenario] = scenarios! {
+    "R61" => auto::many_recoveries_lose_nothing,
+};
+
+pub const SHORT: &[Scenario] = scenarios! {
     "R19" => consensus::a_new_commit_index_is_sent_immediately,
     "R19" => consensus::a_leader_without_a_quorum_steps_down,
     "R8" => consensus::contact_counts_from_sending,

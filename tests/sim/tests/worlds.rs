@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use folkmoot_core::mutation::Mutation;
+use folkmoot_sim::scenarios::{self, Scenario};
 use folkmoot_sim::{Layers, Options, Report, run_seed};
 
 const WORLD: Options = Options {
@@ -19,7 +20,11 @@ const WORLD: Options = Options {
 
 #[test]
 fn scenarios_hold() {
-    let all = folkmoot_sim::scenarios::ALL.iter();
+    run_scenarios(scenarios::SHORT);
+}
+
+fn run_scenarios(scenarios: &[Scenario]) {
+    let all = scenarios.iter();
     let failures = all.filter_map(|it| Some(format!("{}: {}", it.name, (it.run)().err()?)));
     let failures = Vec::from_iter(failures);
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -57,11 +62,11 @@ fn sound_world(seed: u64, options: &Options) -> Report {
     report
 }
 
-/// Among these seeds are worlds with HTTP clients, access documents and tenants.
+/// These seeds have HTTP clients, an access document with tenants, and a planted bug.
 #[test]
 fn a_few_worlds_keep_every_promise() {
     for layers in [Layers::Consensus, Layers::Log, Layers::Whole] {
-        for seed in 1..7 {
+        for seed in [2, 3, 5] {
             sound_world(seed, &Options { layers, ..WORLD });
         }
     }

@@ -14,7 +14,6 @@ use folkmoot_proto::{ClusterId, Incarnation, LogIndex, Term, Zxid};
 use self::server::{Disk, Process};
 use crate::dice::Dice;
 
-const WORLDS: u64 = 1500;
 const MACHINES: usize = 5;
 /// The length of a turn and of a lease, in milliseconds.
 const TURN_MS: u64 = 10;
@@ -68,7 +67,15 @@ struct Platform {
 
 /// Operators and platforms do all that they can, and the manual's steps then lead to one cluster.
 pub(super) fn recoveries_lose_no_write_token_or_lease() -> Result<(), String> {
-    for seed in 0..WORLDS {
+    run_worlds(0..50)
+}
+
+pub(super) fn many_recoveries_lose_nothing() -> Result<(), String> {
+    run_worlds(50..1500)
+}
+
+fn run_worlds(seeds: std::ops::Range<u64>) -> Result<(), String> {
+    for seed in seeds {
         let mut world = Platform::new(seed);
         let ran = world.run();
         ran.map_err(|broken| format!("world {seed}: {broken}, after {:#?}", world.events))?;

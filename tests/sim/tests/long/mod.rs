@@ -4,7 +4,7 @@ use std::process::Command;
 
 use folkmoot_sim::{Event, Layers, Options, Reached, Seen, run_seeds};
 
-use crate::{WORLD, repeat_world};
+use crate::{WORLD, repeat_world, run_scenarios};
 
 /// Runs at least `worlds` worlds, and further ones until each of the events has happened. Whole
 /// servers must also reach every operation and refusal.
@@ -227,4 +227,9 @@ fn a_scenario_or_a_world_finds_every_mutant() {
 #[test]
 fn further_seeds_give_one_world_each() {
     (1..3).for_each(repeat_world);
+}
+
+#[test]
+fn scenarios_with_many_seeds_hold() {
+    run_scenarios(folkmoot_sim::scenarios::LONG);
 }
