@@ -113,10 +113,7 @@ impl Standing {
             is_listed: self.is_level
                 && role.is_some_and(|role| role.is_voter() || role == ServerRole::Observer),
             commit: status.commit_index,
-            applied: match view.may_be_slow() {
-                true => status.commit_index,
-                false => executed.applied_index,
-            },
+            applied: executed.applied_index,
             awaits_commit: status.last_index > status.commit_index,
             is_disk_full: !has_room,
             has_hung,

@@ -83,22 +83,11 @@ impl ExecutionView {
     /// Returns since when the thread has made no progress: within a turn, or while one is due. A leader that
     /// hangs between two turns proposes nothing, so no other symptom would show it.
     pub(crate) fn stalled_since(&self, now: Tick) -> Option<Tick> {
-        if self.may_be_slow() {
-            return None;
-        }
         // The end of a turn sets the next time first.
         self.busy_since().or_else(|| {
             let due = Tick(self.turn_due.load(Ordering::Acquire));
             (due != Tick::ZERO && due < now).then_some(due)
         })
-    }
-
-    /// Returns whether slow execution counts as no fault. Tests of the largest requests ask a debug
-    /// build for that.
-    pub(crate) fn may_be_slow(&self) -> bool {
-        static IS_SET: std::sync::LazyLock<bool> =
-            std::sync::LazyLock::new(|| std::env::var_os("TEST_FOLKMOOT_SLOW_EXECUTION").is_some());
-        cfg!(debug_assertions) && *IS_SET
     }
 
     pub(crate) fn set_turn_due(&self, due: Tick) {

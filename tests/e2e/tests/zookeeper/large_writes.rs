@@ -6,17 +6,12 @@ use folkmoot_e2e::zookeeper::{
 };
 use folkmoot_e2e::{Cluster, wait_until};
 
+use super::start;
+
 /// Returns a cluster that uses all features of this release, and the address of a follower.
 fn start_upgraded() -> (Cluster, String) {
-    let mut cluster = Cluster::init(3);
-    let gateways = cluster.serve_zookeeper();
-    // A debug build on a busy machine takes seconds for such a write, which would count as a stall.
-    let cli = cluster.cli().with("TEST_FOLKMOOT_SLOW_EXECUTION", "1");
-    for id in 1..=3 {
-        let config = cluster.config(id).display().to_string();
-        cluster.adopt(id, cli.start(&["server", "--config", &config]));
-    }
-    let follower = gateways[cluster.leader_of(3) as usize % 3].clone();
+    let (cluster, gateways) = start(3, "");
+    let follower = gateways[cluster.leader() as usize % 3].clone();
     let mut client = session(&follower);
     let long = format!("/{}", "n".repeat(256));
     let create = || client.ask(CREATE, body().node(&long, 0)).ok();
