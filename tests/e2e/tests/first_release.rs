@@ -55,7 +55,7 @@ impl Released {
         Cli::at_home(self.home.path()).with("FOLKMOOT_CONTEXT", self.path("cluster/context.toml"))
     }
 
-    /// Starts the server, and waits until it has applied its log and compiled the recipes.
+    /// Starts the server, and waits until it has applied its log and compiled all plugins.
     fn start(&self) -> Process {
         let server = server(&self.path(CONFIG));
         for call in [
@@ -64,6 +64,15 @@ impl Released {
         ] {
             let answers = || (self.cli().run(&call).code == Some(0)).then_some(());
             wait_until("a recipe that answers", answers, || server.stderr());
+        }
+        for plugin in self.cli().ask(&["plugin", "list"]).as_array().unwrap() {
+            let digest = plugin["digest"].as_str().unwrap();
+            let is_compiled = || {
+                let files = fs::read_dir(self.path("cluster/member-1/data/compiled")).unwrap();
+                let mut names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+                names.find(|name| name.starts_with(digest) && name.ends_with(".sum"))
+            };
+            wait_until("the code of a plugin", is_compiled, || server.stderr());
         }
         server
     }
@@ -241,11 +250,7 @@ fn former_commands_and_keys_work() {
 
     cli.run_ok(&["detector", "drop", "shards"]);
     assert_eq!(cli.ask(&["detector", "show"]), json!([]));
-    let once_compiled = || {
-        let ran = cli.run(&["detector", "use", "--default", "phi-accrual"]);
-        (!ran.stderr.contains("the policy is not compiled yet")).then_some(ran)
-    };
-    let _ = wait_until("the detector's code", once_compiled, String::new).succeeded();
+    cli.run_ok(&["detector", "use", "--default", "phi-accrual"]);
     let unknown = cli.run(&["member", "forget", "shards", "w9"]);
     unknown.failed(1, "unknown-member", "w9");
     let missing = cli.run(&["bench", "disk", "--folder", "missing"]);
