@@ -17,6 +17,21 @@ const FILLER: u8 = 0;
 /// keep the pipes open.
 const DRAIN: Duration = Duration::from_secs(2);
 
+/// A shell ignores SIGINT for its background jobs, and their children inherit that. A handler that does
+/// nothing has the same effect on this process, and is not inherited.
+#[expect(unsafe_code, reason = "rustix leaves handlers to the C library")]
+fn keep_children_interruptible() {
+    extern "C" fn ignore(_: libc::c_int) {}
+    // SAFETY: zeros are a valid `sigaction`, and the handler touches nothing.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGINT, std::ptr::null(), &raw mut action);
+        if action.sa_sigaction == libc::SIG_IGN {
+            libc::signal(libc::SIGINT, ignore as *const () as libc::sighandler_t);
+        }
+    }
+}
+
 /// The result of a process that has exited.
 #[derive(Clone, Debug)]
 pub struct Ran {
@@ -106,6 +121,7 @@ impl Process {
     }
 
     fn start_on(command: &mut Command, stdin: Stdio) -> Self {
+        keep_children_interruptible();
         let words = std::iter::once(command.get_program()).chain(command.get_args());
         let what = words
             .map(|word| word.to_string_lossy())
