@@ -16,6 +16,12 @@ pub(crate) fn check_volumes(release: &Release) {
     assert_eq!(cli.value("/kept"), "value");
 
     cli.run_ok(&["cluster", "move", "1", &one.to_string()]);
+    // The next start reads the address from this file, which the server writes in the background.
+    let file = home.path().join("auto/volume-1/bootstrap.json.servers");
+    let stored = || std::fs::read_to_string(&file).unwrap_or_default();
+    let address = format!("127.0.0.1:{}", one.peer);
+    let has_moved = || stored().contains(&address).then_some(());
+    wait_until("the new address on the volume", has_moved, stored);
     first.kill();
     let all = [one, two, Address::free()];
     let servers = [(1, one), (2, two)].map(|(volume, at)| volumes.start(volume, at, at, &all));
