@@ -136,7 +136,7 @@ fn trials(mutation: Mutation) -> Vec<Trial> {
     trials
 }
 
-/// A run that can notice a mutation.
+/// A scenario or a world to run against a mutant.
 #[derive(Clone, Copy)]
 enum Trial {
     Scenario(&'static Scenario),
