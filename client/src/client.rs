@@ -260,7 +260,7 @@ pub async fn renew_certificate(
         key: key.to_vec(),
     };
     let ask = async |server: &mut Greeted| server.renew(&request).await;
-    let answer = connector.ask(endpoint, ask).await;
+    let answer = connector.change(endpoint, ask).await;
     connector.close().await;
     answer?.map_err(|reason| RenewError::Refused { reason })
 }
@@ -274,7 +274,7 @@ pub async fn request_join(
 ) -> Result<Result<JoinReply, JoinRefused>, ChangeError> {
     let connector = Arc::new(Connector::new(config)?);
     let ask = async |server: &mut Greeted| server.join(request).await;
-    let answer = connector.ask(endpoint, ask).await;
+    let answer = connector.change(endpoint, ask).await;
     connector.close().await;
     Ok(answer?)
 }
@@ -295,7 +295,7 @@ async fn ask_leader(
             None => Err(denial(&answers).map_or(ChangeError::NoLeader, ChangeError::Attempt)),
             Some((endpoint, leader)) => {
                 let ask = async |server: &mut Greeted| server.change_servers(request).await;
-                let answer = connector.ask(endpoint, ask).await;
+                let answer = connector.change(endpoint, ask).await;
                 let answer = answer.map_err(|error| match (error, &leader.source) {
                     (error @ AttemptError::NoAnswer { .. }, Source::Relay) => failed(format!(
                         "server {} leads, but at {endpoint} there is {error}: behind a forwarded \

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::ClientConfig;
 use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
 use crate::transport::dialler::{ATTEMPT_TIMEOUT, Dialler, first_of};
+use crate::transport::fallback::TURNS;
 use crate::transport::link::{Greeted, Link};
-use crate::transport::patience::{Patience, jitter, pause_after};
+use crate::transport::patience::{Patience, jitter, limit, pause_after};
 use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
 use crate::transport::sockets::Sockets;
@@ -439,6 +440,19 @@ impl Connector {
             .await
     }
 
+    /// Like [`Self::ask`], for a request that the server answers only after it has written to a disk.
+    pub(crate) async fn change<T>(
+        &self,
+        endpoint: &str,
+        ask: impl AsyncFnOnce(&mut Greeted) -> Result<T, AttemptError>,
+    ) -> Result<T, AttemptError> {
+        let mut greeted = self.connect(endpoint).await?;
+        let after = self.config.connect_timeout;
+        let answer = limit(after, TURNS, ask(&mut greeted)).await;
+        greeted.wire.close(CLOSED);
+        answer.unwrap_or(Err(AttemptError::NoAnswer { after }))
+    }
+
     /// Closes all connections, and waits up to 250 ms for the servers to confirm it.
     pub(crate) async fn close(&self) {
         self.closing.send_replace(true);
@@ -518,7 +532,8 @@ fn secure_u64() -> u64 {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use folkmoot_proto::handshake::SERVER_NAME;
+    use folkmoot_proto::client::ControlReply;
+    use folkmoot_proto::handshake::{SERVER_NAME, Version};
 
     use super::*;
 
@@ -550,6 +565,18 @@ pub(crate) mod tests {
         assert!(firsts(&mut state).iter().any(|first| *first != forwarded));
         state.forwarded = Some(forwarded.clone());
         assert_eq!(firsts(&mut state), vec![forwarded; 6]);
+    }
+
+    /// The frame with which a server answers a hello.
+    pub(crate) fn welcome() -> Vec<u8> {
+        let welcome = ControlReply::Welcome {
+            cluster: ClusterId([1; 16]),
+            server: ServerId(1),
+            servers: Vec::new(),
+        };
+        let mut bytes = Vec::new();
+        folkmoot_proto::frame::encode(&welcome, Version::NEWEST, &mut bytes).unwrap();
+        bytes
     }
 
     /// A self-signed certificate and its key, in PEM, which also serves as the CA.

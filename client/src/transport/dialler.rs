@@ -167,7 +167,7 @@ mod tests {
     use super::*;
     use crate::ClientConfig;
     use crate::transport::connector::Connector;
-    use crate::transport::connector::tests::credentials;
+    use crate::transport::connector::tests::{credentials, welcome};
 
     #[tokio::test]
     async fn a_silent_server_does_not_hold_up_the_next_attempt_at_a_busy_one() {
@@ -184,9 +184,7 @@ mod tests {
         assert_eq!(failed, [AttemptError::busy()]);
     }
 
-    /// Starts a server that only closes the connection after the handshake. It refuses the first
-    /// `refusals` handshakes, and all that are not marked as new.
-    fn listen(credentials: &ClientConfig, mut refusals: u32) -> quinn::Endpoint {
+    fn bind(credentials: &ClientConfig) -> quinn::Endpoint {
         use rustls::pki_types::pem::PemObject;
         use rustls::pki_types::{CertificateDer, PrivateKeyDer};
         let chain = vec![CertificateDer::from_pem_slice(&credentials.certificate).unwrap()];
@@ -201,7 +199,13 @@ mod tests {
         config.alpn_protocols = Protocol::Client.names(Version::NEWEST);
         let crypto = quinn::crypto::rustls::QuicServerConfig::try_from(config).unwrap();
         let config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
-        let server = quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap()
+    }
+
+    /// Starts a server that only closes the connection after the handshake. It refuses the first
+    /// `refusals` handshakes, and all that are not marked as new.
+    fn listen(credentials: &ClientConfig, mut refusals: u32) -> quinn::Endpoint {
+        let server = bind(credentials);
         let accepting = server.clone();
         tokio::spawn(async move {
             while let Some(incoming) = accepting.accept().await {
@@ -219,6 +223,26 @@ mod tests {
             }
         });
         server
+    }
+
+    #[tokio::test]
+    async fn a_change_may_take_longer_than_an_attempt_to_connect() {
+        let config = credentials();
+        let server = bind(&config);
+        let endpoint = server.local_addr().unwrap().to_string();
+        let greet = async {
+            let connection = server.accept().await.unwrap().await.unwrap();
+            let mut control = connection.accept_bi().await.unwrap();
+            control.0.write_all(&welcome()).await.unwrap();
+            (connection, control)
+        };
+        let slow = async |_: &mut Greeted| {
+            lapse(ATTEMPT_TIMEOUT + STAGGER, 2 * TURNS).await;
+            Ok(())
+        };
+        let connector = Connector::new(config).unwrap();
+        let (answer, _server) = tokio::join!(connector.change(&endpoint, slow), greet);
+        assert_eq!(answer, Ok(()));
     }
 
     #[tokio::test]

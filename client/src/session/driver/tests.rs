@@ -275,23 +275,16 @@ fn a_read_times_out_while_the_runtime_of_its_session_stands_still() {
 /// Returns a connection to a server that only answers the hello, and the server's end of it.
 async fn greeted_link() -> (Arc<Link>, impl Sized) {
     use folkmoot_io::pipes;
-    use folkmoot_proto::client::ControlReply;
     use tokio::io::AsyncWriteExt as _;
 
+    use crate::transport::connector::tests::welcome;
     use crate::transport::link::Greeted;
     use crate::transport::wire::Wire;
 
     let (ours, theirs) = pipes::Connection::pair();
-    let welcome = ControlReply::Welcome {
-        cluster: folkmoot_proto::ClusterId([1; 16]),
-        server: folkmoot_proto::ServerId(1),
-        servers: Vec::new(),
-    };
-    let mut bytes = Vec::new();
-    folkmoot_proto::frame::encode(&welcome, Version::NEWEST, &mut bytes).unwrap();
     let (greeted, control) = tokio::join!(Greeted::new(Wire::Pipes(ours), None, None), async {
         let mut control = theirs.accept().await.unwrap();
-        control.0.write_all(&bytes).await.unwrap();
+        control.0.write_all(&welcome()).await.unwrap();
         control
     });
     let link = Link::start(0, "first".to_owned(), greeted.unwrap());
