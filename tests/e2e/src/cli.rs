@@ -1,11 +1,12 @@
 //! Runs `folkmoot` as a user would.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{LOADING, PATIENCE, Process, Ran, program};
+use crate::{LOADING, PATIENCE, Process, Ran, program, wait_within};
 
 /// A user with a home directory and environment variables.
 #[derive(Clone, Debug)]
@@ -21,6 +22,28 @@ impl Cli {
         Self {
             home: home.to_path_buf(),
             settings: Vec::new(),
+        }
+    }
+
+    /// Waits until the server with this data directory has compiled all installed plugins.
+    pub fn await_compiled(&self, data: &Path, server: &Process) {
+        let plugins = self.ask(&["plugin", "list", "--timeout", "50"]);
+        for plugin in plugins.as_array().expect("a list") {
+            let digest = plugin["digest"].as_str().expect("a digest");
+            // The server writes the checksum last.
+            let is_checksum = |file: &fs::DirEntry| {
+                let name = file.file_name().to_string_lossy().into_owned();
+                name.starts_with(digest)
+                    && name.ends_with(".sum")
+                    && file.metadata().is_ok_and(|file| file.len() > 0)
+            };
+            let find = || {
+                fs::read_dir(data.join("compiled"))
+                    .ok()?
+                    .flatten()
+                    .find(is_checksum)
+            };
+            wait_within(LOADING, "the code of a plugin", find, || server.stderr());
         }
     }
 

@@ -46,6 +46,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// that `describe` returns.
 pub fn wait_until<T>(
     what: &str,
+    look: impl FnMut() -> Option<T>,
+    describe: impl FnOnce() -> String,
+) -> T {
+    wait_within(PATIENCE, what, look, describe)
+}
+
+#[track_caller]
+fn wait_within<T>(
+    limit: Duration,
+    what: &str,
     mut look: impl FnMut() -> Option<T>,
     describe: impl FnOnce() -> String,
 ) -> T {
@@ -54,10 +64,10 @@ pub fn wait_until<T>(
         if let Some(found) = look() {
             return found;
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > limit {
             panic!(
                 "timed out after {} s waiting for {what}; {}",
-                PATIENCE.as_secs(),
+                limit.as_secs(),
                 describe()
             );
         }

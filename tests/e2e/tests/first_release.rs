@@ -65,15 +65,8 @@ impl Released {
             let answers = || (self.cli().run(&call).code == Some(0)).then_some(());
             wait_until("a recipe that answers", answers, || server.stderr());
         }
-        for plugin in self.cli().ask(&["plugin", "list"]).as_array().unwrap() {
-            let digest = plugin["digest"].as_str().unwrap();
-            let is_compiled = || {
-                let files = fs::read_dir(self.path("cluster/member-1/data/compiled")).unwrap();
-                let mut names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-                names.find(|name| name.starts_with(digest) && name.ends_with(".sum"))
-            };
-            wait_until("the code of a plugin", is_compiled, || server.stderr());
-        }
+        self.cli()
+            .await_compiled(&self.path("cluster/member-1/data"), &server);
         server
     }
 }

@@ -4,13 +4,11 @@
 //! with a low priority, which takes minutes on a busy machine. So a server whose state no test reads
 //! compiles the plugins beforehand, once for all tests of a release.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
-use folkmoot_e2e::{LOADING, program};
+use anyhow::{Context as _, Result};
+use folkmoot_e2e::program;
 
 use crate::{DATA, Opened, Release};
 
@@ -40,30 +38,10 @@ pub fn provide(release: &Release, data: &Path) -> Result<()> {
 
 fn compile(release: &Release, code: &Path) -> Result<()> {
     let opened = Opened::start_in(release, release.unpack()?)?;
-    let compiled = opened.folder.path().join(DATA).join("compiled");
-    let plugins = opened.cli.ask(&["plugin", "list", "--timeout", "50"]);
-    let plugins = plugins.as_array().context("no list of plugins")?.iter();
-    let digests = plugins.map(|plugin| plugin.get("digest")?.as_str());
-    let mut missing: BTreeSet<_> = digests.collect::<Option<_>>().context("no digest")?;
-    let deadline = Instant::now() + LOADING;
-    while !missing.is_empty() {
-        ensure!(
-            Instant::now() < deadline,
-            "the server has not compiled {missing:?}:\n{}",
-            opened.server.stderr()
-        );
-        std::thread::sleep(Duration::from_millis(100));
-        for entry in fs::read_dir(&compiled)? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            // The server writes the checksum last.
-            if name.ends_with(".sum") && entry.metadata()?.len() > 0 {
-                missing.retain(|digest| !name.starts_with(digest));
-            }
-        }
-    }
+    let data = opened.folder.path().join(DATA);
+    opened.cli.await_compiled(&data, &opened.server);
     opened.server.kill();
-    copy_files(&compiled, code)
+    copy_files(&data.join("compiled"), code)
 }
 
 fn copy_files(from: &Path, to: &Path) -> Result<()> {
