@@ -4,10 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use xtask::{Result, cargo, root, run, target_directory};
-
-/// The commit of the last release.
-const RELEASE: &str = "52391498";
+use xtask::released::{self, RELEASE};
+use xtask::{Result, cargo, find_or_install, root, run, target_directory};
 
 const PUBLIC: [&str; 4] = [
     "folkmoot-client",
@@ -33,7 +31,7 @@ pub(crate) fn check() -> Result<()> {
     }
     let [sources, released, current] = [RELEASE, "released", "current"].map(|n| directory.join(n));
     unpack_release(&sources)?;
-    let mut tool = Command::new(find_or_install_tool()?);
+    let mut tool = Command::new(find_or_install(TOOL, TOOL_VERSION)?);
     document(&sources, &released)?;
     document(root(), &current)?;
     let mut merge = build("run");
@@ -49,18 +47,7 @@ pub(crate) fn check() -> Result<()> {
 }
 
 fn unpack_release(sources: &Path) -> Result<()> {
-    fs::create_dir_all(sources)?;
-    let archive = sources.with_extension("tar");
-    let mut git = Command::new("git");
-    git.args(["archive", RELEASE, "--output"]).arg(&archive);
-    run(git.current_dir(root()))
-        .map_err(|error| format!("{error}: in a shallow clone, run `git fetch --unshallow`"))?;
-    // With the times of the commit, cargo could reuse a build of other sources of that version.
-    run(Command::new("tar")
-        .arg("-xmf")
-        .arg(archive)
-        .current_dir(sources))?;
-
+    released::export(&["."], sources)?;
     let manifest = sources.join("Cargo.toml");
     let released = fs::read_to_string(&manifest)?;
     // In one target directory, only the version distinguishes the two builds of a crate.
@@ -103,25 +90,4 @@ fn build(command: &str) -> Command {
 /// Returns a separate target directory, because `RUSTC_BOOTSTRAP` makes cargo compile again.
 fn build_directory() -> PathBuf {
     target_directory().join("api/build")
-}
-
-fn find_or_install_tool() -> Result<PathBuf> {
-    let version = |binary: &Path| {
-        let output = Command::new(binary).arg("--version").output().ok()?;
-        String::from_utf8(output.stdout).ok()
-    };
-    if version(Path::new(TOOL)).is_some() {
-        return Ok(TOOL.into());
-    }
-    let prefix = target_directory().join(TOOL);
-    let binary = prefix.join("bin").join(TOOL);
-    if version(&binary) != Some(format!("{TOOL} {TOOL_VERSION}\n")) {
-        // Optimising the tool takes far longer than running it.
-        run(cargo(&["install", "--locked", "--force", "--debug", TOOL])
-            .args(["--config", "profile.dev.debug=false"])
-            .args(["--config", "profile.dev.package.\"*\".opt-level=0"])
-            .args(["--version", TOOL_VERSION, "--root"])
-            .arg(prefix))?;
-    }
-    Ok(binary)
 }

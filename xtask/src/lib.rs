@@ -1,6 +1,7 @@
 //! Runs cargo to build the programs and the guests, which are the plugins of this repository.
 
 pub mod manual;
+pub mod released;
 pub mod targets;
 
 use std::error::Error;
@@ -9,7 +10,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
+pub type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 const WASM: &str = "wasm32-unknown-unknown";
 /// The cargo profile of guests, in the workspace's `Cargo.toml`.
@@ -154,6 +155,28 @@ fn add_target(root: &Path) -> Result<()> {
         )
         .into()
     })
+}
+
+/// Returns a tool from `PATH`. If it is not there, installs this version in the target directory.
+pub fn find_or_install(tool: &str, version: &str) -> Result<PathBuf> {
+    let version_of = |binary: &Path| {
+        let output = Command::new(binary).arg("--version").output().ok()?;
+        String::from_utf8(output.stdout).ok()
+    };
+    if version_of(Path::new(tool)).is_some() {
+        return Ok(tool.into());
+    }
+    let prefix = target_directory().join(tool);
+    let binary = prefix.join("bin").join(tool);
+    if !version_of(&binary).is_some_and(|line| line.trim_end().ends_with(version)) {
+        // Optimising a tool takes far longer than running it.
+        run(cargo(&["install", "--locked", "--force", "--debug", tool])
+            .args(["--config", "profile.dev.debug=false"])
+            .args(["--config", "profile.dev.package.\"*\".opt-level=0"])
+            .args(["--version", version, "--root"])
+            .arg(prefix))?;
+    }
+    Ok(binary)
 }
 
 /// Creates the command `cargo ARGUMENTS` in the root directory.

@@ -1,15 +1,10 @@
 //! Builds programs of the last release from git.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-
-/// The release that the servers run first.
-pub const RELEASE: &str = "52391498";
-/// The feature level of that release.
-pub const RELEASE_LEVEL: u32 = 3;
+pub use xtask::released::{RELEASE, RELEASE_LEVEL};
 
 /// Returns the place for the release's sources and programs, below the target directory.
 #[must_use]
@@ -30,19 +25,13 @@ pub fn build(target: &Path) -> Result<PathBuf> {
 /// Unpacks the sources, and returns their directory.
 pub fn unpack_sources(target: &Path) -> Result<PathBuf> {
     let sources = directory(target).join("sources");
-    fs::create_dir_all(&sources)?;
     export(&["."], &sources)?;
     Ok(sources)
 }
 
 /// Writes the release's files that match these patterns of git to a directory.
 pub fn export(patterns: &[&str], directory: &Path) -> Result<()> {
-    let archive = tempfile::NamedTempFile::new()?;
-    let mut git = Command::new("git");
-    git.args(["archive", "--output"]).arg(archive.path());
-    run(git.arg(RELEASE).args(patterns).current_dir(root()))
-        .with_context(|| format!("cannot read release {RELEASE}: fetch the whole history"))?;
-    unpack(archive.path(), directory, &[])
+    xtask::released::export(patterns, directory).map_err(anyhow::Error::from_boxed)
 }
 
 /// Runs `cargo build` on the unpacked sources.
@@ -59,13 +48,8 @@ pub fn cargo_build(target: &Path, arguments: &[&str]) -> Result<()> {
 /// Unpacks the components of the release to `components` in this directory.
 pub fn unpack_components(directory: &Path) -> Result<()> {
     let archive = root().join(format!("tests/released/{RELEASE}/files.tar.xz"));
-    unpack(&archive, directory, &["components"])
-}
-
-fn unpack(archive: &Path, directory: &Path, names: &[&str]) -> Result<()> {
     let mut tar = Command::new("tar");
-    // With the times of the commit, cargo could take the crates of another release as fresh.
-    tar.arg("-xmf").arg(archive).args(names);
+    tar.arg("-xf").arg(archive).arg("components");
     run(tar.current_dir(directory))
 }
 

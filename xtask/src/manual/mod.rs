@@ -9,10 +9,10 @@ mod links;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use crate::{Result, cargo, root, run, target_directory};
+use crate::{Result, find_or_install, root, run, target_directory};
 
 use contents::{Contents, INDEX};
 use links::{Site, site_path};
@@ -34,7 +34,7 @@ pub fn build() -> Result<()> {
     let repository = repository_url()?;
     copy_sources(&book, &repository)?;
 
-    let mut mdbook = Command::new(find_or_install_mdbook()?);
+    let mut mdbook = Command::new(find_or_install("mdbook", MDBOOK_VERSION)?);
     mdbook.env("MDBOOK_OUTPUT__HTML__GIT_REPOSITORY_URL", repository);
     run(mdbook.arg("build").arg(book).arg("--dest-dir").arg(&output))?;
 
@@ -86,25 +86,6 @@ fn repository_url() -> Result<String> {
         .find_map(|line| line.strip_prefix("repository = "));
     let url = url.ok_or("Cargo.toml has no `repository`: add it to `workspace.package`")?;
     Ok(url.trim_matches('"').to_owned())
-}
-
-fn find_or_install_mdbook() -> Result<PathBuf> {
-    let version = |binary: &Path| {
-        let output = Command::new(binary).arg("--version").output().ok()?;
-        String::from_utf8(output.stdout).ok()
-    };
-    if version(Path::new("mdbook")).is_some() {
-        return Ok("mdbook".into());
-    }
-    let prefix = target_directory().join("mdbook");
-    let binary = prefix.join("bin/mdbook");
-    if version(&binary) != Some(format!("mdbook v{MDBOOK_VERSION}\n")) {
-        let mut install = cargo(&["install", "--locked", "--force", "mdbook"]);
-        run(install
-            .args(["--version", MDBOOK_VERSION, "--root"])
-            .arg(prefix))?;
-    }
-    Ok(binary)
 }
 
 /// Reads a text file of the repository.
