@@ -34,7 +34,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn transient_errors_are_retried_until_the_timeout() {
         let attempts = Cell::new(0);
         let soon = async || {

@@ -52,7 +52,6 @@ pub fn wait_until<T>(
     wait_within(PATIENCE, what, look, describe)
 }
 
-#[track_caller]
 fn wait_within<T>(
     limit: Duration,
     what: &str,

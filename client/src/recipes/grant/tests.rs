@@ -86,7 +86,7 @@ fn is_timeout(result: Result<(), CallError>) -> bool {
     )
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_time_out_without_a_reply() {
     let (session, _asked) = unattended(Some(BOUND));
     let digest = Digest::sha256(b"");
@@ -117,7 +117,7 @@ async fn requests_time_out_without_a_reply() {
 }
 
 /// The first request that timed out keeps its turn until the cluster answers.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_outage_ends_every_acquire_of_a_lock() {
     let (session, _asked) = without_lease(Some(BOUND));
     let lock = Lock::new(&session, "/locks", "l");
@@ -159,7 +159,7 @@ async fn a_confirmed_wait_has_no_time_limit() {
     assert_eq!(acquiring.await.unwrap(), Ok(Zxid(9)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn try_acquire_for_gives_up_if_the_cluster_does_not_answer() {
     let (session, mut inbox) = unattended(Some(BOUND));
     let lock = Lock::new(&session, "/locks", "l");
