@@ -162,6 +162,7 @@ pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(
 mod tests {
     use std::net::{Ipv4Addr, UdpSocket};
 
+    use folkmoot_proto::client::ControlReply;
     use folkmoot_proto::handshake::{Protocol, Version};
 
     use super::*;
@@ -230,19 +231,22 @@ mod tests {
         let config = credentials();
         let server = bind(&config);
         let endpoint = server.local_addr().unwrap().to_string();
-        let greet = async {
+        let answer_late = async {
             let connection = server.accept().await.unwrap().await.unwrap();
             let mut control = connection.accept_bi().await.unwrap();
             control.0.write_all(&welcome()).await.unwrap();
+            lapse(ATTEMPT_TIMEOUT + STAGGER, 2 * TURNS).await;
+            let (reply, mut bytes) = (
+                ControlReply::CertificateRenewed { result: Ok(()) },
+                Vec::new(),
+            );
+            folkmoot_proto::frame::encode(&reply, Version::NEWEST, &mut bytes).unwrap();
+            control.0.write_all(&bytes).await.unwrap();
             (connection, control)
         };
-        let slow = async |_: &mut Greeted| {
-            lapse(ATTEMPT_TIMEOUT + STAGGER, 2 * TURNS).await;
-            Ok(())
-        };
-        let connector = Connector::new(config).unwrap();
-        let (answer, _server) = tokio::join!(connector.change(&endpoint, slow), greet);
-        assert_eq!(answer, Ok(()));
+        let renewal = crate::renew_certificate(config, &endpoint, b"", b"");
+        let (renewed, _server) = tokio::join!(renewal, answer_late);
+        renewed.unwrap();
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use folkmoot_proto::join::{Certify, Deposit, JoinRefused, JoinReply, JoinRequest
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::SetOnce;
 
 use crate::retry::retry_transient;
 use crate::{Admin, Code, Failure};
@@ -20,6 +21,8 @@ enum NotServed {
     Unreachable(#[from] ChangeError),
     #[error(transparent)]
     Refused(#[from] JoinRefused),
+    #[error("it is much slower than the others")]
+    Slow,
 }
 
 /// Asks a server, and repeats that for up to `timeout` while the server is behind.
@@ -37,6 +40,25 @@ async fn ask(
     retry_transient(timeout, is_behind, once).await
 }
 
+/// Returns all answers, but waits only briefly after the first success. A server whose disk hangs must not
+/// delay its own replacement.
+async fn soon_after_first<T>(
+    asked: impl Iterator<Item = impl Future<Output = Result<T, NotServed>>>,
+) -> Vec<Result<T, NotServed>> {
+    let served = &SetOnce::new();
+    let limited = asked.map(|answer| async move {
+        let late = async {
+            served.wait().await;
+            tokio::time::sleep(APPLY_WITHIN).await;
+        };
+        tokio::select! {
+            answer = answer => answer.inspect(|_| _ = served.set(())),
+            () = late => Err(NotServed::Slow),
+        }
+    });
+    join_all(limited).await
+}
+
 /// Gives a deposit to the servers at `endpoints`. One that keeps it is enough.
 pub(super) async fn give(
     admin: &Admin<'_>,
@@ -47,7 +69,7 @@ pub(super) async fn give(
     let asked = endpoints
         .iter()
         .map(|endpoint| ask(&admin.config, endpoint, &request, APPLY_WITHIN));
-    let answers = endpoints.iter().zip(join_all(asked).await);
+    let answers = endpoints.iter().zip(soon_after_first(asked).await);
     let failed = Vec::from_iter(
         answers.filter_map(|(endpoint, answer)| Some(format!("{endpoint}: {}", answer.err()?))),
     );
@@ -91,4 +113,22 @@ pub(super) async fn certify(
         }
     }
     Err(failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_server_that_is_much_slower_than_the_first_is_left_out() {
+        let asked = [600, 20, 22].map(|seconds| async move {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            Ok(())
+        });
+        let answers = soon_after_first(asked.into_iter()).await;
+        assert!(matches!(
+            answers[..],
+            [Err(NotServed::Slow), Ok(()), Ok(())]
+        ));
+    }
 }
