@@ -64,9 +64,11 @@ fn the_packages_optimise_every_library_fully() {
         rest.split("\n[").next().unwrap()
     };
     assert!(table("optimised").contains("inherits = \"release\"\nopt-level = 3\n"));
-    let lowered = table("release.package").lines();
-    for (package, _) in lowered.filter_map(|line| line.split_once(".opt-level")) {
-        let raised = format!("\n{package}.opt-level = 3");
-        assert!(table("optimised.package").contains(&raised), "{package}");
+    for (setting, best) in [(".opt-level", 3), (".codegen-units", 1)] {
+        let lowered = table("release.package").lines();
+        for (package, _) in lowered.filter_map(|line| line.split_once(setting)) {
+            let raised = format!("\n{package}{setting} = {best}\n");
+            assert!(table("optimised.package").contains(&raised), "{raised}");
+        }
     }
 }
