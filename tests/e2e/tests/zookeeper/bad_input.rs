@@ -97,8 +97,10 @@ fn a_flood_of_watches_closes_its_connection_only() {
             .int(0)
     };
     flooder.ask(SET_WATCHES, watches('a')).unwrap();
+    quiet.ask(PING, body()).unwrap();
     flooder.send(SET_WATCHES, watches('b'));
     assert_eq!(flooder.receive(), None);
+    quiet.ask(PING, body()).unwrap();
 
     assert!(command(&gateways[0], "wchs").ends_with("Total watches:1\n"));
     let mut writer = session(&gateways[0]);

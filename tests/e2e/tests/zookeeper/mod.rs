@@ -29,7 +29,7 @@ use zookeeper_client::{
     SessionState,
 };
 
-use crate::support::{client_config, runtime, start_dev};
+use crate::support::{client_config, start_dev};
 
 type ZooKeeper = zookeeper_client::Client;
 
@@ -55,7 +55,8 @@ fn start(servers: usize, settings: &str) -> (Cluster, Vec<String>) {
 /// Runs a test with a cluster and the addresses of its gateways.
 fn with_gateways(servers: usize, test: impl AsyncFnOnce(&mut Cluster, &[String])) {
     let (mut cluster, gateways) = start(servers, "");
-    runtime().block_on(async {
+    // Other threads must send the pings of the clients while the test waits for a command.
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
         let test = test(&mut cluster, &gateways);
         tokio::time::timeout(2 * PATIENCE, test).await.unwrap();
     });
