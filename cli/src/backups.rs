@@ -73,7 +73,7 @@ impl Source {
             (None, None) => Target::Latest,
         };
         let (from, progress) = (&self.from, progress("read"));
-        if !is_single(from) {
+        if !is_single(from).await {
             let store = Store::open(from).map_err(failed)?;
             let mut archives = Archives::open(&store, &progress).await.map_err(failed)?;
             let restored = archives.restore(target).await;
@@ -144,12 +144,15 @@ pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
 }
 
 /// Returns whether a path or URL names a single backup, and not a directory with regular ones.
-pub(crate) fn is_single(location: &Path) -> bool {
+pub(crate) async fn is_single(location: &Path) -> bool {
     match Store::local_path(location) {
         Some(path) => !path.is_dir(),
-        None => location
-            .extension()
-            .is_some_and(|ending| ending == "backup"),
+        None => {
+            location
+                .extension()
+                .is_some_and(|ending| ending == "backup")
+                || Store::is_object(location).await
+        }
     }
 }
 

@@ -289,6 +289,18 @@ impl Store {
         }
     }
 
+    /// Returns whether a URL names an object, and no prefix of others.
+    pub async fn is_object(url: &Path) -> bool {
+        let check = async {
+            let below = Self::open(url).ok()?.list().await.ok()?;
+            let is_prefix = !below.files.is_empty() || !below.directories.is_empty();
+            let name = url.file_name().filter(|_| !is_prefix)?;
+            let beside = Self::containing(url).ok()?.list().await.ok()?;
+            beside.files.into_iter().find(|file| name == file.as_str())
+        };
+        check.await.is_some()
+    }
+
     /// Reads a small file, if it exists.
     ///
     /// # Errors
