@@ -137,7 +137,7 @@ impl Admin<'_> {
 
     /// Transfers the leadership, and waits for it. Returns the former and the present leader.
     pub async fn transfer(&self, to: Option<ServerId>) -> Result<(ServerId, ServerId), Failure> {
-        let leader = self.leader().await?;
+        let (leader, _) = invitation::survey(&self.config).await?;
         let before = leader.server;
         if let Some(to) = to.filter(|to| !leader.voters.contains(to)) {
             let text = format!("server {to} is not a voter, and cannot lead: choose another one");

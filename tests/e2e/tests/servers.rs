@@ -186,6 +186,17 @@ fn leadership_is_transferred() {
     assert_eq!(cluster.leader_of(3), next);
 }
 
+#[test]
+fn a_transfer_waits_for_a_leader_until_its_timeout() {
+    let cluster = Cluster::init(1);
+    let began = std::time::Instant::now();
+    let ran = cluster
+        .cli()
+        .run(&["cluster", "transfer", "--timeout", "5"]);
+    assert_eq!(ran.code, Some(3), "{ran}");
+    assert!(began.elapsed().as_secs() >= 4, "{ran}");
+}
+
 /// systemd starts dependent services only after the server accepts connections.
 #[test]
 fn systemd_is_notified() {

@@ -14,6 +14,8 @@ use crate::{Admin, Code, Failure};
 
 /// The time for which `cluster add` waits until a server has applied the marker.
 const APPLY_WITHIN: Duration = Duration::from_secs(3);
+/// The time that the other servers get after the first one. It covers a name server that does not answer.
+const OTHERS_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 enum NotServed {
@@ -49,7 +51,7 @@ async fn soon_after_first<T>(
     let limited = asked.map(|answer| async move {
         let late = async {
             served.wait().await;
-            tokio::time::sleep(APPLY_WITHIN).await;
+            tokio::time::sleep(OTHERS_WITHIN).await;
         };
         tokio::select! {
             answer = answer => answer.inspect(|_| _ = served.set(())),
@@ -121,14 +123,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_server_that_is_much_slower_than_the_first_is_left_out() {
-        let asked = [600, 20, 22].map(|seconds| async move {
+        let asked = [0, 600, 20, 28].map(|seconds| async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
-            Ok(())
+            (seconds > 0)
+                .then_some(())
+                .ok_or(JoinRefused::NotApplied.into())
         });
         let answers = soon_after_first(asked.into_iter()).await;
         assert!(matches!(
             answers[..],
-            [Err(NotServed::Slow), Ok(()), Ok(())]
+            [
+                Err(NotServed::Refused(_)),
+                Err(NotServed::Slow),
+                Ok(()),
+                Ok(())
+            ]
         ));
     }
 }

@@ -310,7 +310,7 @@ async fn a_dropped_release_continues() {
     assert!(release.answer(throttled()).is_some(), "it is repeated");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_release_that_is_dropped_between_two_attempts_continues() {
     let (session, mut inbox) = unattended(None);
     let guard = acquired(&session, &mut inbox).await;
