@@ -1,11 +1,16 @@
 //! Encodes every message as a frame and decodes it again, as between processes. This finds messages
 //! that are too long for a frame or do not survive the encoding.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use bytes::BytesMut;
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::ServerFrame;
+use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::frame::{self, Frame};
 use folkmoot_proto::handshake::Version;
+use folkmoot_proto::partition::{FullBody, MapUpdate, PartitionId};
 
 /// The number of characters of a value that a panic shows.
 const SHOWN_CHARS: usize = 400;
@@ -30,6 +35,29 @@ pub(crate) fn round_trip<T: Debug + PartialEq + Frame>(value: &T, version: Versi
         shown(&decoded)
     );
     decoded
+}
+
+/// Returns a full map as it arrives in the oldest version, and adds its records to `sent`.
+///
+/// # Panics
+///
+/// If it has the states of its replicas, or lacks anything else.
+pub(crate) fn map_without_states(
+    mut update: MapUpdate,
+    sent: &mut BTreeSet<(PartitionId, Zxid)>,
+) -> ServerFrame {
+    let arrived = carry(&ServerFrame::Map(update.clone()), Version::OLDEST);
+    let (mut full, removed) = update.decode::<FullBody>().expect("a full map");
+    for (partition, record) in &mut full.partitions {
+        record.assignment.forget_states();
+        sent.insert((*partition, record.changed));
+    }
+    update.body = full.to_compact();
+    if let Some(removed) = removed {
+        removed.encode(&mut update.body);
+    }
+    assert_eq!(arrived, ServerFrame::Map(update));
+    arrived
 }
 
 /// Replaces the frame and the two refusals of reads that an older version cannot tell from others.

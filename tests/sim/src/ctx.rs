@@ -6,13 +6,14 @@ use folkmoot_core::execution::{ConnectionId, StreamId};
 use folkmoot_core::log::OpId;
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::handshake::Version;
+use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::{ServerId, SessionSecret, Term};
 use folkmoot_relay::CallId;
 
 use crate::ambushes::{Ambushes, Opening};
 use crate::bugs::PlantedBug;
-use crate::carriage::round_trip;
+use crate::carriage::{map_without_states, round_trip};
 use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::history::History;
@@ -203,6 +204,14 @@ impl Ctx {
             self.wires.stall(connection, until);
         }
         let down = match down {
+            Down::Frame(stream, ServerFrame::Map(update))
+                if version == Version::OLDEST && update.detail == MapDetail::Full =>
+            {
+                Down::Frame(
+                    stream,
+                    map_without_states(update, &mut self.checks.without_states),
+                )
+            }
             Down::Frame(stream, frame) => Down::Frame(stream, round_trip(&frame, version)),
             Down::Control(reply) => Down::Control(round_trip(&reply, version)),
             other => other,

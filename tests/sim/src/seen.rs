@@ -166,6 +166,10 @@ events! {
     PartitionForced => "partitions taken by force",
     /// A partition lost an owner that had disappeared.
     PartitionRecovered => "partitions recovered",
+    /// A restarted member owns a partition again, with the data on its disk.
+    DataReopened => "partitions whose newest data returned",
+    DataLost => "losses of data after the delay",
+    LossAccepted => "losses of data that operators accepted",
     PartitionLabelled => "partitions labelled",
     PartitionAdded => "partitions added",
     /// A name was added that an earlier partition had.

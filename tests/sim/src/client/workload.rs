@@ -187,6 +187,7 @@ impl Client {
             if !session.is_open() || session.in_flight() >= OPEN_MAX {
                 continue;
             }
+            self.end_waits_for_data(ctx, place);
             for _ in 0..self.workload.dice.between(0, 2) {
                 match self.workload.dice.below(100) {
                     0..30 => self.ask_read(ctx, place),
@@ -198,6 +199,7 @@ impl Client {
                     57..59 => self.ask_permits(place),
                     59 => self.ask_trial(place),
                     61..64 => self.ask_change(ctx, place),
+                    64..66 => self.ask_loss(ctx, place),
                     60 if self.dice.chance(150) => self.ask_revocation(ctx, place),
                     _ => self.ask_write(ctx, place),
                 }

@@ -50,7 +50,7 @@ impl Key {
             }
             self.highest_token = owner.token;
         }
-        let ready = after.replicas.iter().filter(|it| it.ready);
+        let ready = after.replicas.iter().filter(|it| it.is_ready());
         let ready = ready.map(|it| it.incarnation);
         if needs_reports && !ready.clone().all(|it| self.prepared.contains(&it)) {
             return Err("a ready replica has not prepared it");
@@ -204,7 +204,7 @@ impl Actors {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_proto::partition::{MemberIndex, Replica};
+    use folkmoot_proto::partition::{MemberIndex, Replica, ReplicaState};
 
     use super::*;
 
@@ -237,7 +237,7 @@ mod tests {
             replicas: Vec::from([owner, follower].map(|it| Replica {
                 member,
                 incarnation: Zxid(it),
-                ready: true,
+                state: ReplicaState::Ready,
             })),
             ..Assignment::default()
         };

@@ -12,7 +12,7 @@ use folkmoot_proto::group::{MemberRecord, live_path, members_path};
 use folkmoot_proto::group_call::{Decline, DeclineKind};
 use folkmoot_proto::partition::{
     Assignment, MapLedger, MapOperation, MemberIndex, MovePhase, MoveReason, Owner, PartitionId,
-    PartitionReport,
+    PartitionReport, Replica,
 };
 use folkmoot_proto::{LogTime, Zxid};
 
@@ -132,7 +132,7 @@ fn rank(of: &Assignment) -> Option<u8> {
     let first = *movement.target.first()?;
     let is_owned = of
         .owner
-        .is_some_and(|it| it.member == first || it.token > movement.id);
+        .is_some_and(|it| it.member == first || it.token >= movement.id);
     match movement.reason {
         MoveReason::Rejoin => None,
         MoveReason::Recovery => Some(u8::from(is_owned)),
@@ -152,14 +152,8 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
-    fn incarnation(&self, member: MemberIndex) -> Option<Zxid> {
-        let name = self.oracle.maps.name(member)?;
-        let live = format!("{}/{name}", live_path(GROUP));
-        self.oracle.tree.now(&live).map(|node| node.czxid)
-    }
-
     fn lives(&self, owner: Owner) -> bool {
-        self.incarnation(owner.member) == Some(owner.incarnation)
+        incarnation(self.oracle, owner.member) == Some(owner.incarnation)
     }
 
     fn assigned(
@@ -191,13 +185,49 @@ impl Look<'_> {
                 "move {id} has asked the owner to release the partition, but the owner keeps its token"
             ));
         }
-        if ids(after).is_some_and(|(id, _)| id == self.zxid) {
+        self.keeps_permits(partition, before, after)?;
+        let has = |member: &MemberIndex| before.replicas.iter().any(|it| it.member == *member);
+        // A promotion gives the move in progress a new id.
+        let is_renewed = after.owner.is_some_and(|it| it.token == self.zxid)
+            && before
+                .movement
+                .as_ref()
+                .zip(after.movement.as_ref())
+                .is_some_and(|(old, new)| old.reason == new.reason && new.target.iter().all(has));
+        if ids(after).is_some_and(|(id, _)| id == self.zxid) && !is_renewed {
             self.begun(before, after)?;
         }
         match rank(after) {
             Some(rank) => self.moving.insert(partition, rank),
             None => self.moving.remove(&partition),
         };
+        Ok(())
+    }
+
+    /// Checks that only its own failure removes the last ready replica outside the permits (rule R42).
+    fn keeps_permits(
+        &self,
+        partition: PartitionId,
+        before: &Assignment,
+        after: &Assignment,
+    ) -> Result<(), String> {
+        let oracle = self.oracle;
+        let fails = |it: &Decline| (it.partition, it.kind) == (partition, DeclineKind::Failed);
+        if after.is_dropping() || self.declines.iter().any(fails) {
+            return Ok(());
+        }
+        let permits = oracle.maps.ledger.permits.iter();
+        let permits = Vec::from_iter(permits.filter(|it| it.until > oracle.log_time));
+        let stays = |replica: &Replica| {
+            permits
+                .iter()
+                .all(|it| !it.members.contains(&replica.member))
+        };
+        let goes = |replica: &Replica| after.replicas.iter().all(|it| it.member != replica.member);
+        if ready(oracle, before).any(|it| stays(it) && goes(it)) && !ready(oracle, after).any(stays)
+        {
+            return Err(format!("the last ready replica outside {permits:?} goes"));
+        }
         Ok(())
     }
 
@@ -228,7 +258,7 @@ impl Look<'_> {
             return Err("the new owner is not live in that incarnation".to_owned());
         }
         let has = before.replicas.iter().find(|of| of.member == owner.member);
-        let was_ready = has.is_some_and(|of| of.ready && of.incarnation == owner.incarnation);
+        let was_ready = has.is_some_and(|of| of.is_ready() && of.incarnation == owner.incarnation);
         let reported = self.reports.iter().any(|report| {
             matches!(report, PartitionReport::Ready { partition: of, movement }
                 if *of == partition && before.movement.as_ref().is_some_and(|it| it.id == *movement))
@@ -330,11 +360,11 @@ impl Look<'_> {
         let Some(owner) = before.owner else {
             return Ok(());
         };
-        let awaited = record(self.oracle, owner.member)
-            .and_then(|record| record.offline_until)
-            .is_some_and(|until| until > self.oracle.log_time);
-        if awaited && self.incarnation(owner.member).is_none() && !flaps(self.oracle, owner.member)
-        {
+        let is_accepted = before
+            .vacancy
+            .as_ref()
+            .is_some_and(|it| it.accepted.is_some());
+        if is_awaited(self.oracle, owner.member) && !is_accepted {
             return Err("its owner is absent, but still has time to return".to_owned());
         }
         Ok(())
@@ -358,11 +388,7 @@ impl Look<'_> {
                 if !permit.members.iter().any(has) || of.is_dropping() {
                     continue;
                 }
-                let stays = of.replicas.iter().any(|replica| {
-                    let lives = self.incarnation(replica.member) == Some(replica.incarnation);
-                    replica.ready && lives && !stopping.contains(&replica.member)
-                });
-                if !stays {
+                if ready(self.oracle, of).all(|it| stopping.contains(&it.member)) {
                     return Err(violation(format!(
                         "zxid {}: {permit:?} leaves no ready replica of partition {partition}, because {stopping:?} may stop",
                         self.zxid
@@ -375,16 +401,24 @@ impl Look<'_> {
 }
 
 /// Checks that a client's copy of the map equals the committed one. Rule R35 relies on this.
-pub(crate) fn received(oracle: &Oracle, copy: &FullMap) -> Checked {
+pub(crate) fn received(
+    oracle: &Oracle,
+    copy: &FullMap,
+    without_states: &BTreeSet<(PartitionId, Zxid)>,
+) -> Checked {
     let through = copy.through;
     let agreed = oracle.maps.at(through);
     let received = copy.partitions.iter();
     let received: Vec<_> = received.map(|(id, of)| (*id, &of.assignment)).collect();
-    if !received
-        .iter()
-        .copied()
-        .eq(agreed.iter().map(|(id, of)| (*id, *of)))
-    {
+    let is_same = |(id, of): &(PartitionId, &Assignment)| {
+        *of == agreed[id]
+            || without_states.contains(&(*id, copy.partitions[id].changed)) && {
+                let mut former = agreed[id].clone();
+                former.forget_states();
+                **of == former
+            }
+    };
+    if !copy.partitions.keys().eq(agreed.keys()) || !received.iter().all(is_same) {
         return Err(violation(format!(
             "a client has {received:?} as of zxid {through}, but the log has {agreed:?}"
         )));
@@ -433,8 +467,28 @@ pub(crate) fn fenced_until(oracle: &Oracle, partition: PartitionId) -> Option<Lo
     record(oracle, oracle.maps.now.get(&partition)?.owner?.member)?.fenced_until
 }
 
-/// Returns whether a member is avoided after three short incarnations, so that nothing waits for it.
-fn flaps(oracle: &Oracle, member: MemberIndex) -> bool {
+pub(super) fn incarnation(oracle: &Oracle, member: MemberIndex) -> Option<Zxid> {
+    let live = format!("{}/{}", live_path(GROUP), oracle.maps.name(member)?);
+    oracle.tree.now(&live).map(|node| node.czxid)
+}
+
+/// Returns the replicas that are ready in a live incarnation.
+pub(super) fn ready<'a>(
+    oracle: &'a Oracle,
+    of: &'a Assignment,
+) -> impl Iterator<Item = &'a Replica> {
+    let replicas = of.replicas.iter();
+    replicas.filter(|it| it.is_ready() && incarnation(oracle, it.member) == Some(it.incarnation))
+}
+
+/// Returns whether a member is absent, and still has time to return (rule R38).
+pub(super) fn is_awaited(oracle: &Oracle, member: MemberIndex) -> bool {
+    let until = record(oracle, member).and_then(|record| record.offline_until);
+    until > Some(oracle.log_time) && incarnation(oracle, member).is_none() && !flaps(oracle, member)
+}
+
+/// Returns whether a member is avoided after three short incarnations, so that it gets no further delay.
+pub(super) fn flaps(oracle: &Oracle, member: MemberIndex) -> bool {
     let path = oracle
         .maps
         .name(member)
@@ -444,7 +498,7 @@ fn flaps(oracle: &Oracle, member: MemberIndex) -> bool {
     stored.is_some_and(|it| it["short_lives"].as_u64() >= Some(3) && it["failed"]["until"].is_u64())
 }
 
-fn record(oracle: &Oracle, member: MemberIndex) -> Option<MemberRecord> {
+pub(super) fn record(oracle: &Oracle, member: MemberIndex) -> Option<MemberRecord> {
     let name = oracle.maps.name(member)?;
     let node = oracle
         .tree

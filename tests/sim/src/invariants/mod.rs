@@ -10,6 +10,7 @@ mod chain;
 pub(crate) mod changes;
 mod committed_log;
 mod components;
+pub(crate) mod data;
 pub(crate) mod departures;
 mod endings;
 mod ephemerals;
@@ -106,6 +107,9 @@ pub(crate) struct Checks {
     lives: lives::Lives,
     reentry: reentry::Reentry,
     keys: keys::Keys,
+    data: data::Data,
+    /// The records that were sent in a protocol version without the states of replicas, by their last changes.
+    pub(crate) without_states: BTreeSet<(PartitionId, Zxid)>,
     pub(crate) actors: keys::Actors,
     pub(crate) ranges: ranges::Ranges,
     /// The batches that may still be committed, by the hashes of their payloads.
@@ -147,6 +151,8 @@ impl Checks {
             lives: lives::Lives::default(),
             reentry: reentry::Reentry::default(),
             keys: keys::Keys::default(),
+            data: data::Data::default(),
+            without_states: BTreeSet::new(),
             actors: keys::Actors::default(),
             ranges: ranges::Ranges::default(),
             proposals: BTreeMap::new(),
@@ -176,6 +182,8 @@ impl Checks {
             lives: self.lives,
             reentry: self.reentry,
             keys: self.keys,
+            data: self.data,
+            without_states: former.without_states,
             ranges: self.ranges,
             reached: former.reached,
             real_time: former.real_time,
@@ -329,7 +337,7 @@ impl Checks {
 
     /// Checks a client's copy of the map.
     pub(crate) fn map_received(&self, copy: &FullMap) -> Checked {
-        maps::received(&self.oracle, copy)
+        maps::received(&self.oracle, copy, &self.without_states)
     }
 
     /// Checks that a client has received the map's changes before a reply that reflects `zxid`.

@@ -16,6 +16,8 @@ pub(crate) struct Proposal {
     pub(crate) limit: u64,
     /// The latest time that the leader's wall clock has shown since its overlay was empty.
     pub(crate) wall: WallTime,
+    /// The feature level when its overlay was last empty.
+    pub(crate) level: u32,
 }
 
 impl Checks {
@@ -125,8 +127,13 @@ impl Checks {
         let ending = |id: &SessionId| self.oracle.sessions.get(id).and_then(|life| life.ending);
         let mut expired = leases::expired(&txn, request);
         expired.retain(|session| ending(session).is_none());
+        if let Some(request) = request.filter(|_| origin.is_some_and(|it| it.reply.is_ok())) {
+            self.data.requested(&self.oracle, zxid, request);
+        }
         self.oracle.apply(place, &txn)?;
         self.keys.applied(&self.oracle, &txn)?;
+        self.events
+            .extend(self.data.applied(&self.oracle, &txn, proposal.level)?);
         self.events.extend(self.ranges.applied(&self.oracle, &txn)?);
         if let Some((origin, request)) = origin.zip(request) {
             written::check(&self.oracle, zxid, &txn, request)?;

@@ -9,7 +9,7 @@ use folkmoot_proto::client::{
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path, members_path};
 use folkmoot_proto::partition::{
-    MapOperation, declined_path, hot_keys_path, merging_path, origins_path,
+    MapOperation, declined_path, hot_keys_path, merging_path, on_loss_path, origins_path,
     partition_of_owner_path, range_limits_path, waiting_path,
 };
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
@@ -189,6 +189,7 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
         ) => {
             let notes = [
                 waiting_path(group),
+                on_loss_path(group),
                 declined_path(group),
                 range_limits_path(group),
                 merging_path(group),

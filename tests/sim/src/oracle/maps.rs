@@ -106,6 +106,11 @@ impl Maps {
         self.changes.range(from.next()..=to).next().copied()
     }
 
+    /// Returns whether the last transaction, `zxid`, has changed the map or its group.
+    pub(crate) fn is_changed_by(&self, zxid: Zxid) -> bool {
+        self.cause == zxid || self.changes.contains(&zxid)
+    }
+
     /// Records an effect that is a reason to move partitions.
     pub(crate) fn membership(&mut self, zxid: Zxid, effect: &Effect) {
         let caused = match effect {

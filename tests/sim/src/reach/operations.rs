@@ -80,6 +80,8 @@ kinds!(KernelKind of KernelOperation {
     LimitRanges = KernelOperation::LimitRanges { .. },
     SplitRange = KernelOperation::SplitRange { .. },
     MergeRanges = KernelOperation::MergeRanges { .. },
+    SetOnLoss = KernelOperation::SetOnLoss { .. },
+    AcceptLoss = KernelOperation::AcceptLoss { .. },
     RemoveGroup = KernelOperation::RemoveGroup { .. },
     ConfigureGroup = KernelOperation::ConfigureGroup { .. },
     ImportAdvance = KernelOperation::ImportAdvance { .. },

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::driver::{ExecutionInput, execution_turn};
 use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionConfig, Progress};
-use folkmoot_core::state::{Delta, Span, State};
+use folkmoot_core::state::{Delta, Span, State, View as _};
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{LogIndex, Now, ServerId, Tick, Zxid};
@@ -95,6 +95,7 @@ impl Engine {
             proposal: Proposal {
                 limit: u64::MAX,
                 wall: options.now.wall,
+                level: 0,
             },
         })))
     }
@@ -213,6 +214,9 @@ impl RealEngine {
     /// Prepares a turn. A new limit waits for an empty overlay, so that each batch has only one.
     pub(super) fn prepare(&mut self, now: Now, limit: u64) {
         // Only a transaction in the overlay can have seen the clock before it jumped back.
+        if self.overlay_txns == 0 {
+            self.proposal.level = self.execution.state().feature_level();
+        }
         self.proposal.wall = match self.overlay_txns {
             0 => now.wall,
             _ => self.proposal.wall.max(now.wall),

@@ -292,6 +292,14 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             let limit = json!({"group": group, "limits": dice.chance(800).then_some(limits)});
             ("limit-ranges", limit.to_string().into_bytes())
         }
+        KernelKind::SetOnLoss => {
+            let set = json!({"group": group, "on_loss": dice.one_of(&["continue", "wait"])});
+            ("set-on-loss", set.to_string().into_bytes())
+        }
+        KernelKind::AcceptLoss => {
+            let accept = json!({"group": group, "partitions": [groups::partition(dice)]});
+            ("accept-loss", accept.to_string().into_bytes())
+        }
         KernelKind::SplitRange => {
             let (partition, points) = (groups::partition(dice), vec![dice.bits()]);
             return Some(

@@ -3,9 +3,11 @@
 use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupConfig, GroupOperation};
-use folkmoot_proto::group_call::{AddPartitions, ConfigureGroup, DropPartitions, NewPartition};
+use folkmoot_proto::group_call::{
+    AcceptLoss, AddPartitions, ConfigureGroup, DropPartitions, NewPartition, SetOnLoss,
+};
 use folkmoot_proto::partition::{
-    Layout, MapConfig, MapOperation, PartitionId, PartitionReport, PolicyConfig,
+    Layout, MapConfig, MapOperation, OnLoss, PartitionId, PartitionReport, PolicyConfig,
 };
 use folkmoot_proto::{Digest, Zxid};
 
@@ -15,6 +17,7 @@ use crate::client::session::Purpose;
 use crate::client::worker::{GROUP, OTHER, PARTITIONS};
 use crate::ctx::Ctx;
 use crate::dice::Dice;
+use crate::invariants::data::on_loss;
 use crate::policies::{Detector, Planner};
 use crate::seen::Event;
 
@@ -75,6 +78,11 @@ fn random_policy(dice: &mut Dice, reshapes: bool) -> Option<PolicyConfig> {
 /// Returns the name of a member, which may not exist.
 fn random_member(dice: &mut Dice) -> String {
     format!("w{}-{}", dice.below(4), dice.below(2))
+}
+
+fn set_on_loss(on_loss: OnLoss) -> Operation {
+    let group = GROUP.to_owned();
+    KernelOperation::SetOnLoss(SetOnLoss { group, on_loss }).into()
 }
 
 impl Client {
@@ -186,6 +194,27 @@ impl Client {
             }
         };
         self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);
+    }
+
+    /// Changes whether the map waits for lost data, or accepts the loss of some partitions.
+    pub(super) fn ask_loss(&mut self, ctx: &Ctx, place: usize) {
+        let dice = &mut self.workload.dice;
+        let operation = if dice.chance(150) && ctx.now < ctx.exchanges.calm_at {
+            set_on_loss(dice.one_of(&[OnLoss::Continue, OnLoss::Wait]))
+        } else {
+            let all = ctx.checks.oracle.maps.now.keys().copied();
+            let (group, partitions) =
+                (GROUP.to_owned(), all.filter(|_| dice.chance(150)).collect());
+            KernelOperation::AcceptLoss(AcceptLoss { group, partitions }).into()
+        };
+        self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);
+    }
+
+    /// Lets the map continue after the last fault, because some members never return.
+    pub(super) fn end_waits_for_data(&mut self, ctx: &Ctx, place: usize) {
+        if ctx.now >= ctx.exchanges.calm_at && on_loss(&ctx.checks.oracle) == OnLoss::Wait {
+            self.sessions[place].ask(set_on_loss(OnLoss::Continue), Vec::new(), Purpose::Plain);
+        }
     }
 
     fn ask_detectors(&mut self, place: usize) {
