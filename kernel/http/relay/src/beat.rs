@@ -250,9 +250,9 @@ impl Beat {
         match (self.incarnations.get(&place), map.zip(position)) {
             (Some(None), _) => Some(Holding::Gone),
             // An earlier list could extend a partition whose revoke is still on the way (rule R35).
-            (Some(Some(incarnation)), Some((map, position))) => map
-                .has_reached(&member.id, position)
-                .then(|| map.holding(*incarnation)),
+            (Some(Some(incarnation)), Some((map, position))) => {
+                map.holding(&member.id, *incarnation, position)
+            }
             _ => Some(Holding::Unknown),
         }
     }

@@ -145,6 +145,8 @@ pub enum Holding {
         /// The zxid of the map's layout (rule R39); zero without a map.
         layout: Zxid,
         partitions: Vec<Partition>,
+        /// The replicas that still carry a former incarnation of the member. It must keep their data.
+        idle: Vec<(PartitionId, PartitionKey)>,
     },
 }
 
@@ -153,12 +155,38 @@ pub struct Partition {
     pub id: PartitionId,
     pub key: PartitionKey,
     pub duty: Duty,
+    /// Present with [`Duty::Prepare`].
+    pub preparation: Option<Preparation>,
+}
+
+/// The starting point of a replica that is not ready.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Preparation {
+    pub data: DataState,
+    /// `None` while the partition has no owner.
+    pub source: Option<Source>,
+}
+
+/// The state of a member's own data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataState {
+    Empty,
+    Behind,
+    Current,
+}
+
+/// The owner from which a replica copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Source {
+    pub member: String,
+    pub address: String,
+    pub token: Zxid,
 }
 
 /// The task of a member for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty {
-    /// Bring the replica up to date, and report that it is ready.
+    /// Bring the replica up to date, and report that it is ready. While `movement` is zero, only keep it.
     Prepare { movement: Zxid },
     /// Keep the replica, which is ready.
     Follow,

@@ -12,6 +12,7 @@ mod beat;
 mod call;
 mod lease;
 mod maps;
+mod roster;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -26,8 +27,8 @@ use folkmoot_proto::{SecretHash, SessionId, Tick};
 
 pub use beat::GRANTS_MAX;
 pub use call::{
-    Ask, Call, CallId, Duty, Failure, Holding, Interests, Member, Partition, Renewal, Response,
-    SessionKey, Unavailable, Write,
+    Ask, Call, CallId, DataState, Duty, Failure, Holding, Interests, Member, Partition,
+    Preparation, Renewal, Response, SessionKey, Source, Unavailable, Write,
 };
 pub use lease::{Leases, Terms};
 use session::{Session, Task};
@@ -89,6 +90,7 @@ struct Outbox {
     /// The heartbeats without an acknowledgement, by sequence number.
     heartbeats: BTreeMap<u64, StreamKey>,
     sequence: u64,
+    entries: roster::Entries,
 }
 
 impl Outbox {

@@ -1,7 +1,7 @@
 //! The partitions of a session's members.
 //!
 //! The session watches the map on its own stream, like the Rust client, so that the position in an
-//! acknowledgement refers to this copy (rule R35). The copy has only the duties of the
+//! acknowledgement refers to this copy (rule R35). The copy has only the replicas of the
 //! session's own members: a server can relay for thousands.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,17 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::Zxid;
 use folkmoot_proto::partition::{
-    FullBody, MapUpdate, MemberIndex, MovePhase, PartitionId, PartitionRecord,
+    FullBody, MapUpdate, MemberIndex, MovePhase, Owner, PartitionId, PartitionKey, PartitionRecord,
+    ReplicaState,
 };
 
-use crate::{Duty, Holding, Partition};
+use crate::roster::{Entries, Roster};
+use crate::{DataState, Duty, Holding, Partition, Preparation};
 
-/// The approximate memory of a duty.
-const DUTY_BYTES: usize = 128;
+/// The approximate memory of a replica.
+const REPLICA_BYTES: usize = 168;
 
 #[derive(Debug, Default)]
 pub(crate) struct MapCopy {
-    /// The ids of the members whose duties are kept.
+    /// The ids of the members whose replicas are kept.
     ids: BTreeSet<String>,
     /// Whether the first part of the whole map has arrived.
     has_begun: bool,
@@ -28,15 +30,14 @@ pub(crate) struct MapCopy {
     /// Whether further parts of a difference follow. Until then, a range can lack its successor.
     is_partial: bool,
     layout: Zxid,
-    /// The incarnations of those that are alive.
-    members: BTreeMap<MemberIndex, Zxid>,
-    /// The duties of each incarnation.
-    duties: BTreeMap<Zxid, BTreeMap<PartitionId, Partition>>,
+    roster: Roster,
+    /// The replicas of those members, in any incarnation. A join does not send their records again.
+    held: BTreeMap<MemberIndex, BTreeMap<PartitionId, Held>>,
     refusal: Option<String>,
 }
 
 impl MapCopy {
-    /// Keeps the duties of these members. Returns whether the whole map must be requested.
+    /// Keeps the replicas of these members. Returns whether the whole map must be requested.
     pub(crate) fn follow(&mut self, ids: BTreeSet<String>) -> bool {
         let is_new = self.refusal.is_some() || !ids.is_subset(&self.ids);
         if is_new {
@@ -49,7 +50,8 @@ impl MapCopy {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.duties.values().map(BTreeMap::len).sum::<usize>() * DUTY_BYTES
+        let replicas: usize = self.held.values().map(BTreeMap::len).sum();
+        replicas * REPLICA_BYTES + self.roster.bytes()
     }
 
     pub(crate) fn refuse(&mut self, reason: String) {
@@ -59,12 +61,16 @@ impl MapCopy {
         };
     }
 
-    pub(crate) fn apply(&mut self, update: &MapUpdate) -> Result<(), String> {
+    pub(crate) fn apply(
+        &mut self,
+        entries: &mut Entries,
+        update: &MapUpdate,
+    ) -> Result<(), String> {
         match update.base {
             None => {
                 self.has_begun = true;
-                self.members.clear();
-                self.duties.clear();
+                self.roster = Roster::default();
+                self.held.clear();
             }
             // The update precedes the whole map that was requested since.
             Some(_) if !self.has_begun => return Ok(()),
@@ -77,26 +83,21 @@ impl MapCopy {
         (self.through, self.layout) = (update.through, body.layout);
         self.is_partial = update.base == Some(update.through) && !body.partitions.is_empty();
         for member in body.members {
-            let own = member.incarnation.filter(|_| self.ids.contains(&member.id));
-            match own {
-                Some(incarnation) => self.members.insert(member.member, incarnation),
-                None => self.members.remove(&member.member),
-            };
-        }
-        let members = &self.members;
-        (self.duties).retain(|incarnation, _| members.values().any(|alive| alive == incarnation));
-        for (&member, &incarnation) in members {
-            let duties = self.duties.entry(incarnation).or_default();
-            for id in removed.iter().flatten() {
-                duties.remove(id);
+            if self.ids.contains(&member.id) {
+                self.held.entry(member.member).or_default();
+            } else {
+                self.held.remove(&member.member);
             }
-            for &(id, ref record) in &body.partitions {
-                match duty(record, (member, incarnation)) {
-                    Some(duty) => {
-                        let key = record.key.clone();
-                        duties.insert(id, Partition { id, key, duty })
-                    }
-                    None => duties.remove(&id),
+            self.roster.put(entries, member);
+        }
+        for (&member, held) in &mut self.held {
+            for id in removed.iter().flatten() {
+                held.remove(id);
+            }
+            for (id, record) in &body.partitions {
+                match Held::find(record, member) {
+                    Some(replica) => held.insert(*id, replica),
+                    None => held.remove(id),
                 };
             }
         }
@@ -107,48 +108,102 @@ impl MapCopy {
         self.refusal.as_deref()
     }
 
-    /// Returns whether the copy has every revoke that precedes an acknowledgement with this position.
-    pub(crate) fn has_reached(&self, id: &str, position: Zxid) -> bool {
+    /// Lists the partitions of a member. Returns `None` until the copy is complete, and has the member's join
+    /// and every revoke that precedes an acknowledgement with this position.
+    pub(crate) fn holding(&self, id: &str, incarnation: Zxid, position: Zxid) -> Option<Holding> {
+        // Without a map, a join causes no update.
+        let has_join = self.through >= incarnation || self.layout == Zxid::ZERO;
         let has_reached = self.through >= position || mutation::is_on(Mutation::ListBeforePosition);
-        self.ids.contains(id) && self.through > Zxid::ZERO && !self.is_partial && has_reached
-    }
-
-    /// Lists the partitions of an incarnation.
-    pub(crate) fn holding(&self, incarnation: Zxid) -> Holding {
-        let duties = self.duties.get(&incarnation).into_iter();
-        let partitions = duties.flat_map(BTreeMap::values).cloned();
-        Holding::Listed {
+        let is_whole = self.ids.contains(id) && self.through > Zxid::ZERO && !self.is_partial;
+        if !(is_whole && has_join && has_reached) {
+            return None;
+        }
+        let own = self.held.iter().find_map(|(index, held)| {
+            let entry = self.roster.get(*index).filter(|it| it.id == id)?;
+            Some((entry.incarnation, held))
+        });
+        // With an empty list, the member would delete the data that its next incarnation needs.
+        if own.is_some_and(|(live, _)| live != Some(incarnation)) {
+            return Some(Holding::Gone);
+        }
+        let (mut partitions, mut idle) = (Vec::new(), Vec::new());
+        for (&id, held) in own.into_iter().flat_map(|(_, held)| held) {
+            let (key, duty) = (held.key.clone(), held.duty);
+            if held.incarnation != incarnation {
+                idle.push((id, key));
+                continue;
+            }
+            let preparation = held.data.map(|data| Preparation {
+                data,
+                source: held.owner.and_then(|owner| self.roster.source(owner)),
+            });
+            partitions.push(Partition {
+                id,
+                key,
+                duty,
+                preparation,
+            });
+        }
+        Some(Holding::Listed {
             incarnation,
             layout: self.layout,
-            partitions: partitions.collect(),
-        }
+            partitions,
+            idle,
+        })
     }
 }
 
-fn duty(record: &PartitionRecord, me: (MemberIndex, Zxid)) -> Option<Duty> {
-    let assignment = &record.assignment;
-    let movement = assignment.movement.as_ref();
-    if let Some(owner) = assignment.owner
-        && (owner.member, owner.incarnation) == me
-    {
-        let token = owner.token;
-        return Some(
-            match movement.filter(|of| of.phase == MovePhase::Revoking) {
+/// The part of a partition's record that concerns one member.
+#[derive(Debug)]
+struct Held {
+    key: PartitionKey,
+    /// The incarnation that has the duty.
+    incarnation: Zxid,
+    duty: Duty,
+    /// `None` if the replica is ready.
+    data: Option<DataState>,
+    owner: Option<Owner>,
+}
+
+impl Held {
+    fn find(record: &PartitionRecord, member: MemberIndex) -> Option<Self> {
+        let assignment = &record.assignment;
+        let movement = assignment.movement.as_ref();
+        let replica = assignment.replicas.iter().find(|it| it.member == member);
+        let held = |incarnation, duty, data| Self {
+            key: record.key.clone(),
+            incarnation,
+            duty,
+            data,
+            owner: assignment.owner,
+        };
+        // A restarted owner stays in the record, while its replica passes to the next incarnation.
+        if let Some(owner) = assignment.owner.filter(|it| it.member == member)
+            && replica.is_none_or(|it| it.incarnation <= owner.incarnation)
+        {
+            let token = owner.token;
+            let duty = match movement.filter(|it| it.phase == MovePhase::Revoking) {
                 Some(revoke) => Duty::Release {
                     token,
                     movement: revoke.id,
                 },
                 None => Duty::Own { token },
-            },
-        );
-    }
-    let mut replicas = assignment.replicas.iter();
-    let replica = replicas.find(|of| (of.member, of.incarnation) == me)?;
-    match replica.ready {
-        true => Some(Duty::Follow),
-        // A replica can wait for a former lease without a move. Outside the list, it would count as dropped.
-        false => Some(Duty::Prepare {
-            movement: movement.map_or(Zxid::ZERO, |of| of.id),
-        }),
+            };
+            return Some(held(owner.incarnation, duty, None));
+        }
+        let replica = replica?;
+        let data = match replica.state {
+            ReplicaState::Ready => return Some(held(replica.incarnation, Duty::Follow, None)),
+            ReplicaState::Kept => DataState::Current,
+            ReplicaState::Behind => DataState::Behind,
+            ReplicaState::Empty => DataState::Empty,
+        };
+        // A replica can wait without a move. Outside the list, it would count as dropped.
+        let movement = movement.map_or(Zxid::ZERO, |it| it.id);
+        Some(held(
+            replica.incarnation,
+            Duty::Prepare { movement },
+            Some(data),
+        ))
     }
 }

@@ -325,7 +325,7 @@ impl Session {
             }
             ServerFrame::Map(update) => {
                 let map = attached.maps.get_mut(&update.group);
-                if let Some(Err(reason)) = map.map(|map| map.apply(&update)) {
+                if let Some(Err(reason)) = map.map(|map| map.apply(&mut outbox.entries, &update)) {
                     self.lose(Closure::Other(reason));
                 }
             }

@@ -1,6 +1,7 @@
 //! The relay against scripted frames. The simulator runs it against the kernel.
 
 mod arbitrary;
+mod replicas;
 
 use folkmoot_proto::client::{
     AttachRefused, Guard, NodeKind, NotAdmitted, Operation, ReadOutcome, ReadRefusal, Request,
@@ -639,12 +640,11 @@ fn r67_partitions_are_listed_only_after_the_last_part_of_a_difference() {
         if !removed.is_empty() {
             removed.to_vec().encode(&mut update.body);
         }
-        copy.apply(&update).unwrap();
-        let Holding::Listed { partitions, .. } = copy.holding(INCARNATION) else {
+        copy.apply(&mut Default::default(), &update).unwrap();
+        let Holding::Listed { partitions, .. } = copy.holding("a", INCARNATION, Zxid(20))? else {
             panic!("a list");
         };
-        let ids = Vec::from_iter(partitions.iter().map(|it| it.id.0));
-        copy.has_reached(&member().id, Zxid(20)).then_some(ids)
+        Some(Vec::from_iter(partitions.iter().map(|it| it.id.0)))
     };
     assert_eq!(apply(None, 20, 0, &[]), Some(vec![0]));
     assert_eq!(apply(Some(20), 20, 1, &[PartitionId(0)]), None);

@@ -268,6 +268,7 @@ impl Worker {
         let Some(partitions) = membership["partitions"].as_array() else {
             return assert_eq!(membership["state"], "unknown");
         };
+        assert_eq!(membership["idle"], json!([]));
         self.owned.clear();
         for listed in partitions {
             let mut report = json!({"partition": listed["partition"], "move": listed["move"]});
@@ -296,8 +297,11 @@ fn two_members_hand_over_their_partitions() {
     let cluster = cluster(3);
     let [one, two, three] = [1, 2, 3].map(|id| Http::of(&cluster, id));
     let create = ["partition", "create", "shards", "--ranges", "4"];
-    cluster.cli().run_ok(&create);
     let mut a = Worker::join(&one, "a");
+    let look = || Some(a.membership()).filter(|it| it["state"] == "listed");
+    let without_map = wait_until("the first list", look, String::new);
+    assert_eq!(without_map.get("idle"), None);
+    cluster.cli().run_ok(&create);
     let look = || {
         a.step();
         (a.owned.len() == 4).then(|| a.owned.clone())

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::client::ControlReply;
-use folkmoot_proto::partition::{Assignment, MovePhase};
+use folkmoot_proto::partition::{Assignment, MovePhase, PartitionId, Replica};
 use folkmoot_proto::{SessionId, Zxid};
-use folkmoot_relay::{Ask, Call, CallId, Duty, Holding, Partition, Response};
+use folkmoot_relay::{Ask, Call, CallId, Duty, Holding, Member, Partition, Response};
 
 use super::maps;
 use crate::http::Answer;
@@ -68,13 +68,19 @@ impl Renewals {
             return Ok(());
         };
         let position = request.positions.iter().flatten().min();
-        let is_current = |(_, holding): &(_, Holding)| match holding {
+        let is_current = |(member, holding): &(Member, Holding)| match holding {
             Holding::Listed {
                 incarnation,
                 partitions,
+                idle,
                 ..
             } => position.is_some_and(|at| {
-                reflects(oracle, request.floor.max(*at), *incarnation, partitions)
+                let at = request.floor.max(*at);
+                let is_idle = |id: &PartitionId| idle.iter().any(|it| it.0 == *id);
+                reflects(oracle, at, *incarnation, partitions)
+                    && inherited(oracle, at, &member.id, *incarnation)
+                        .iter()
+                        .all(is_idle)
             }),
             _ => true,
         };
@@ -86,6 +92,17 @@ impl Renewals {
             "the acknowledgements for {request:?} do not justify {renewal:?}"
         ))
     }
+}
+
+/// Returns the replicas that have carried a former incarnation of a member from `position` until now. The member
+/// deletes their data if its list lacks them.
+fn inherited(oracle: &Oracle, position: Zxid, id: &str, incarnation: Zxid) -> Vec<PartitionId> {
+    let is_former =
+        |it: &Replica| it.incarnation < incarnation && oracle.maps.name(it.member) == Some(id);
+    let has_former = |it: &Assignment| it.replicas.iter().any(is_former);
+    let mut then = oracle.maps.at(position);
+    then.retain(|id, it| has_former(it) && oracle.maps.now.get(id).is_some_and(has_former));
+    then.into_keys().collect()
 }
 
 /// Returns whether a list extends nothing that was revoked by `position`, and lacks nothing that the

@@ -127,7 +127,13 @@ pub(super) fn a_partition_lease_ends_with_the_demand_to_release() -> Result<(), 
         let holding = Holding::Listed {
             incarnation: Zxid(2),
             layout: Zxid(1),
-            partitions: vec![Partition { id, key, duty }],
+            partitions: vec![Partition {
+                id,
+                key,
+                duty,
+                preparation: None,
+            }],
+            idle: Vec::new(),
         };
         let renewal = Renewal {
             terms,

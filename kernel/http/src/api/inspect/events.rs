@@ -19,6 +19,8 @@ use crate::api::streams;
 
 /// The shortest time between two events of a map that changes continuously.
 const EVENT_EVERY: Duration = Duration::from_millis(100);
+/// The events that can follow each other without a pause. A new owner waits for the last event of its move.
+const BURST: u32 = 8;
 /// The silence after which a comment is due.
 const COMMENT_AFTER: Duration = Duration::from_secs(5);
 
@@ -46,14 +48,16 @@ pub(super) async fn follow(
     streams::catch_up(&caller, &path).await?;
     let until = duration_ms.map(|ms| Instant::now() + Duration::from_millis(ms.into()));
     let first = changed(&map);
-    let rest = stream::unfold(Some((caller, path, map)), move |state| async move {
-        let (caller, path, mut map) = state?;
+    let pace = Pace(Instant::now());
+    let rest = stream::unfold(Some((caller, path, map, pace)), move |state| async move {
+        let (caller, path, mut map, mut pace) = state?;
+        let next = next(&caller, &path, &mut map, &mut pace, silence);
         let text = match until {
-            Some(until) => timeout_at(until, next(&caller, &path, &mut map, silence)).await,
-            None => Ok(next(&caller, &path, &mut map, silence).await),
+            Some(until) => timeout_at(until, next).await,
+            None => Ok(next.await),
         };
         Some(match text {
-            Ok(Ok(text)) => (text, Some((caller, path, map))),
+            Ok(Ok(text)) => (text, Some((caller, path, map, pace))),
             Ok(Err(error)) => (streams::end(Some(&error)), None),
             Err(_) => (streams::end(None), None),
         })
@@ -61,14 +65,26 @@ pub(super) async fn follow(
     Ok(streams::respond(silence, first, rest))
 }
 
+/// The time at which a stream can send a whole burst again.
+struct Pace(Instant);
+
+impl Pace {
+    /// Counts an event, and returns the pause before the next one.
+    fn pause(&mut self, now: Instant) -> Duration {
+        self.0 = self.0.max(now) + EVENT_EVERY;
+        (self.0 - now).saturating_sub(EVENT_EVERY * BURST)
+    }
+}
+
 /// Waits for the next event or comment.
 async fn next(
     caller: &Caller,
     path: &str,
     map: &mut MapChanges,
+    pace: &mut Pace,
     silence: Duration,
 ) -> Result<String, ApiError> {
-    sleep(EVENT_EVERY).await;
+    sleep(pace.pause(Instant::now())).await;
     let comment = async {
         sleep(silence).await;
         streams::comment(caller, path).await
@@ -87,4 +103,23 @@ fn changed(map: &MapChanges) -> String {
     let (zxid, layout) = position.unwrap_or_default();
     let data = to_json(&Changed { zxid, layout }).unwrap_or_default();
     format!("event: changed\nid: {zxid}\ndata: {data}\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_events_beyond_a_burst_are_delayed() {
+        let mut now = Instant::now();
+        let mut pace = Pace(now);
+        for _ in 0..2 {
+            assert!((0..BURST).all(|_| pace.pause(now).is_zero()));
+            for _ in 0..BURST {
+                assert_eq!(pace.pause(now), EVENT_EVERY);
+                now += EVENT_EVERY;
+            }
+            now += Duration::from_secs(60);
+        }
+    }
 }

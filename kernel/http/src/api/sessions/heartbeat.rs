@@ -3,7 +3,9 @@
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::Guard;
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
-use folkmoot_relay::{Ask, Duty, Holding, Interests, Member, Partition, Response, Terms};
+use folkmoot_relay::{
+    Ask, DataState, Duty, Holding, Interests, Member, Partition, Response, Terms,
+};
 use serde::{Deserialize, Serialize};
 
 use super::failures;
@@ -75,6 +77,9 @@ enum State {
         incarnation: Zxid,
         layout: Zxid,
         partitions: Vec<Listed>,
+        /// Its presence permits a member to delete data, so it is absent without a map.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        idle: Option<Vec<Idle>>,
     },
 }
 
@@ -85,6 +90,29 @@ struct Listed {
     task: Task,
     #[serde(flatten)]
     key: Key,
+    #[serde(flatten)]
+    preparation: Option<Preparation>,
+}
+
+#[derive(Serialize)]
+struct Idle {
+    partition: PartitionId,
+    #[serde(flatten)]
+    key: Key,
+}
+
+#[derive(Serialize)]
+struct Preparation {
+    data: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<Source>,
+}
+
+#[derive(Serialize)]
+struct Source {
+    member: String,
+    address: String,
+    token: Zxid,
 }
 
 #[derive(Serialize)]
@@ -102,6 +130,18 @@ enum Task {
 enum Key {
     Range { first: String, last: String },
     Name { name: String },
+}
+
+impl From<PartitionKey> for Key {
+    fn from(key: PartitionKey) -> Self {
+        match key {
+            PartitionKey::Range { first, last } => Self::Range {
+                first: format!("{first:016x}"),
+                last: format!("{last:016x}"),
+            },
+            PartitionKey::Name(name) => Self::Name { name },
+        }
+    }
 }
 
 pub(super) async fn heartbeat(
@@ -139,10 +179,12 @@ fn membership((Member { group, id: member }, holding): (Member, Holding)) -> Mem
             incarnation,
             layout,
             partitions,
+            idle,
         } => State::Listed {
             incarnation,
             layout,
             partitions: partitions.into_iter().map(listed).collect(),
+            idle: (layout != Zxid::ZERO).then(|| idle.into_iter().map(idle_replica).collect()),
         },
     };
     Membership {
@@ -152,10 +194,15 @@ fn membership((Member { group, id: member }, holding): (Member, Holding)) -> Mem
     }
 }
 
-fn listed(Partition { id, key, duty }: Partition) -> Listed {
+fn idle_replica((partition, key): (PartitionId, PartitionKey)) -> Idle {
+    let key = key.into();
+    Idle { partition, key }
+}
+
+fn listed(partition: Partition) -> Listed {
     Listed {
-        partition: id,
-        task: match duty {
+        partition: partition.id,
+        task: match partition.duty {
             Duty::Prepare { movement } => Task::Prepare { r#move: movement },
             Duty::Follow => Task::Follow,
             Duty::Own { token } => Task::Own { token },
@@ -164,12 +211,18 @@ fn listed(Partition { id, key, duty }: Partition) -> Listed {
                 r#move: movement,
             },
         },
-        key: match key {
-            PartitionKey::Range { first, last } => Key::Range {
-                first: format!("{first:016x}"),
-                last: format!("{last:016x}"),
+        key: partition.key.into(),
+        preparation: partition.preparation.map(|it| Preparation {
+            data: match it.data {
+                DataState::Empty => "empty",
+                DataState::Behind => "behind",
+                DataState::Current => "current",
             },
-            PartitionKey::Name(name) => Key::Name { name },
-        },
+            source: it.source.map(|source| Source {
+                member: source.member,
+                address: source.address,
+                token: source.token,
+            }),
+        }),
     }
 }

@@ -1,0 +1,147 @@
+//! The lists by which members keep, prepare and delete their data.
+
+use folkmoot_proto::partition::{Replica, ReplicaState};
+
+use super::*;
+use crate::maps::MapCopy;
+
+/// The earlier incarnation of the member `a`.
+const FORMER: Zxid = Zxid(3);
+/// The incarnation of the member `b`.
+const OTHER: Zxid = Zxid(4);
+
+fn routed(index: u32, id: &str, incarnation: Option<Zxid>) -> RoutedMember {
+    RoutedMember {
+        member: MemberIndex(index),
+        id: id.to_owned(),
+        incarnation,
+        address: format!("{id}:1"),
+        zone: String::new(),
+    }
+}
+
+/// Returns a partition without a move, with a replica on `a`.
+fn record(incarnation: Zxid, state: ReplicaState, owner: (u32, Zxid)) -> PartitionRecord {
+    let member = MemberIndex(0);
+    PartitionRecord {
+        key: PartitionKey::Name("p".to_owned()),
+        spec: PartitionSpec::default(),
+        assignment: Assignment {
+            owner: Some(Owner {
+                member: MemberIndex(owner.0),
+                incarnation: owner.1,
+                token: TOKEN,
+            }),
+            replicas: vec![Replica {
+                member,
+                incarnation,
+                state,
+            }],
+            ..Assignment::default()
+        },
+        created: Zxid(1),
+        changed: Zxid(1),
+    }
+}
+
+/// Applies an update, and returns the list of `a`.
+fn apply(
+    copy: &mut MapCopy,
+    (base, through): (Option<u64>, u64),
+    members: &[RoutedMember],
+    record: Option<PartitionRecord>,
+) -> Option<Holding> {
+    let has_map = base.is_some() || record.is_some();
+    let body = FullBody {
+        layout: Zxid(has_map.into()),
+        map: None,
+        members: members.to_vec(),
+        partitions: Vec::from_iter(record.map(|it| (PartitionId(0), it))),
+    };
+    let update = MapUpdate {
+        group: member().group,
+        detail: MapDetail::Full,
+        base: base.map(Zxid),
+        through: Zxid(through),
+        body: body.to_compact(),
+    };
+    copy.follow([member().id].into());
+    copy.apply(&mut Default::default(), &update).unwrap();
+    copy.holding("a", INCARNATION, Zxid::ZERO)
+}
+
+/// Returns the preparations, and the number of idle replicas.
+fn listed(holding: Option<Holding>) -> (Vec<Preparation>, usize) {
+    let Some(Holding::Listed {
+        partitions, idle, ..
+    }) = holding
+    else {
+        panic!("{holding:?}");
+    };
+    let movement = Zxid::ZERO;
+    assert!(
+        partitions
+            .iter()
+            .all(|it| it.duty == Duty::Prepare { movement })
+    );
+    let preparations = partitions.into_iter().map(|it| it.preparation.unwrap());
+    (preparations.collect(), idle.len())
+}
+
+#[test]
+fn no_list_lacks_the_replica_of_a_member_that_restarts() {
+    let copy = &mut MapCopy::default();
+    let [absent, back] = [None, Some(INCARNATION)].map(|it| [routed(0, "a", it)]);
+    let former = record(FORMER, ReplicaState::Ready, (0, FORMER));
+    assert_eq!(apply(copy, (None, 7), &absent, Some(former)), None);
+    assert_eq!(listed(apply(copy, (Some(7), 8), &back, None)), (vec![], 1));
+
+    let kept = record(INCARNATION, ReplicaState::Kept, (0, FORMER));
+    let (data, source) = (DataState::Current, None);
+    let holding = apply(copy, (Some(8), 9), &[], Some(kept));
+    assert_eq!(listed(holding), (vec![Preparation { data, source }], 0));
+    assert_eq!(
+        apply(copy, (Some(9), 10), &absent, None),
+        Some(Holding::Gone)
+    );
+}
+
+#[test]
+fn a_list_waits_for_all_parts_of_a_map_but_not_for_a_missing_map() {
+    let copy = &mut MapCopy::default();
+    assert_eq!(listed(apply(copy, (None, 7), &[], None)), (vec![], 0));
+    let former = record(FORMER, ReplicaState::Ready, (1, OTHER));
+    let members = [routed(0, "a", Some(INCARNATION))];
+    assert_eq!(apply(copy, (None, 0), &members, Some(former)), None);
+    assert_eq!(listed(apply(copy, (Some(0), 9), &[], None)), (vec![], 1));
+}
+
+#[test]
+fn an_owner_is_the_source_only_while_its_incarnation_lives() {
+    for (state, data) in [
+        (ReplicaState::Empty, DataState::Empty),
+        (ReplicaState::Behind, DataState::Behind),
+    ] {
+        let copy = &mut MapCopy::default();
+        let expected = |source| (vec![Preparation { data, source }], 0);
+        let members = [
+            routed(1, "b", Some(OTHER)),
+            routed(0, "a", Some(INCARNATION)),
+        ];
+        let source = Source {
+            member: "b".to_owned(),
+            address: "b:1".to_owned(),
+            token: TOKEN,
+        };
+        let record = record(INCARNATION, state, (1, OTHER));
+        let holding = apply(copy, (None, 10), &members, Some(record));
+        assert_eq!(listed(holding), expected(Some(source)));
+        let holding = apply(
+            copy,
+            (Some(10), 11),
+            &[routed(1, "b", Some(Zxid(11)))],
+            None,
+        );
+        assert_eq!(listed(holding), expected(None));
+    }
+}
