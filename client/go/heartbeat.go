@@ -28,7 +28,8 @@ type renewal struct {
 // alone moves the session to another server.
 func (s *Session) keepAlive(sent instant, every time.Duration) {
 	servers := len(s.client.config.Endpoints)
-	var pause backoff
+	var pause, unlisted backoff
+	var askAgain <-chan time.Time
 	// latency is the time that the slowest of the recent responses has taken. The opening is the first.
 	latency := sent.until(s.client.now())
 	confirmed := sent
@@ -37,6 +38,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 			select {
 			case <-time.After(s.client.now().until(sent.add(every))):
 			case <-s.beatNow:
+			case <-askAgain:
 			case <-s.ctx.Done():
 				return
 			}
@@ -68,6 +70,12 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 			confirmed = sent
 			s.renew(sent, renewed, owners)
 			failures, pause, every = 0, backoff{}, millis(renewed.Next)
+			// The missing list can have a new partition, which no further event announces.
+			if slices.ContainsFunc(renewed.Members, holding.isUnknown) {
+				askAgain = s.client.after(unlisted.next(2 * every))
+			} else {
+				askAgain, unlisted = nil, backoff{}
+			}
 		} else if s.ctx.Err() == nil {
 			failures++
 			s.client.warn("a heartbeat has failed", "session", s.id, "error", err)

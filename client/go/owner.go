@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 )
@@ -24,7 +23,8 @@ const (
 // for those of the former ranges.
 type Handler struct {
 	// Prepare brings a replica up to date, if the map requires readiness. After an error, it is called
-	// again. The context ends if the replica is no longer needed.
+	// again. The context ends if the replica is no longer needed, or must be prepared again, as from a new
+	// owner. [PreparationFrom] returns the state of the data, and the owner to copy from.
 	Prepare func(ctx context.Context, partition PartitionID, keys Keys) error
 	// Serve runs when the member has become the owner. When the partition's context ends, it must finish
 	// or hand over its work, within the partition's Lease, and return. The partition is released once the
@@ -91,32 +91,7 @@ type Owner struct {
 	sampler *sampler
 	// unservedSent is the time of the last declines `unserved`.
 	unservedSent time.Time
-}
-
-// holding is the part of a heartbeat's response about one member.
-type holding struct {
-	State, Reason       string
-	Incarnation, Layout Zxid
-	Partitions          []struct {
-		duty
-		Partition   PartitionID
-		First, Last hexNumber
-		Name        *string
-	}
-}
-
-type hexNumber uint64
-
-func (h *hexNumber) UnmarshalText(text []byte) error {
-	number, err := strconv.ParseUint(string(text), 16, 64)
-	*h = hexNumber(number)
-	return err
-}
-
-// duty is the member's task for one partition. It is zero if the member has none.
-type duty struct {
-	State       string
-	Token, Move Zxid
+	startup
 }
 
 // slot is a partition for which the member has a duty, or whose handler still runs.
@@ -131,6 +106,7 @@ type slot struct {
 	held  *Partition
 	// stopPrepare also ends the pause after a failure of TryServe.
 	stopPrepare context.CancelFunc
+	preparation Preparation
 	retries     retries
 	life
 	succession
@@ -140,9 +116,13 @@ type slot struct {
 // the server has sent the first list, which is empty if the group has no map yet. The context limits only
 // that wait. A member has one owner.
 func (m *Member) Own(ctx context.Context, handler Handler) (*Owner, error) {
+	return m.own(ctx, handler, nil)
+}
+
+func (m *Member) own(ctx context.Context, handler Handler, started func(map[PartitionID]Keys)) (*Owner, error) {
 	s := m.group.session
 	o := &Owner{
-		member: m, session: s, handler: handler,
+		member: m, session: s, handler: handler, startup: startup{started: started},
 		done: make(chan struct{}), begun: newSignal(), reportNow: newSignal(), declineNow: newSignal(),
 		slots: map[PartitionID]*slot{}, loads: map[*Partition]uint64{},
 	}
@@ -250,23 +230,29 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 	duties := make(map[PartitionID]duty, len(list.Partitions))
 	o.index = keyIndex[*slot]{}
 	var fresh []*slot
-	for _, listed := range list.Partitions {
+	for _, listed := range o.replicasLocked(list) {
 		duties[listed.Partition] = listed.duty
 		known := o.slots[listed.Partition]
 		if known == nil {
-			known = &slot{id: listed.Partition, wake: newSignal(), succession: succession{gone: make(chan struct{})}}
-			if known.keys = (Keys{IsRange: true, First: uint64(listed.First), Last: uint64(listed.Last)}); listed.Name != nil {
-				known.keys = Keys{Name: *listed.Name}
-			}
+			known = &slot{id: listed.Partition, keys: listed.keys(), wake: newSignal(), succession: succession{gone: make(chan struct{})}}
 			o.slots[known.id], fresh = known, append(fresh, known)
-			o.spawnLocked(func() { o.work(known) })
+			hasStarted := o.hasStarted
+			o.spawnLocked(func() {
+				if hasStarted != nil {
+					<-hasStarted
+				}
+				o.work(known)
+			})
 		}
+		known.preparation = listed.Preparation
 		o.index.add(known.keys, known)
 	}
 	o.index.sort()
 	for id, slot := range o.slots {
 		if duties[id] == (duty{}) {
-			if slot.duty != (duty{}) {
+			// Such a replica is forgotten without a call. A later Drop could free the data of its parts.
+			mayExist := slot.duty == idle && list.omitsIdle()
+			if slot.duty != (duty{}) && !mayExist {
 				slot.retire(fresh)
 			}
 			slot.precede(fresh)
@@ -344,7 +330,7 @@ func (o *Owner) work(slot *slot) {
 			s.mu.Unlock()
 			o.serve(slot)
 			continue
-		case current.State == "prepare" && slot.completed != current:
+		case current.State == "prepare" && current.Move != 0 && slot.completed != current:
 			ctx, cancel := context.WithCancel(o.ctx)
 			slot.stopPrepare = cancel
 			s.mu.Unlock()
@@ -401,7 +387,14 @@ func (o *Owner) serve(slot *slot) {
 func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
 	pause := backoff{last: 50 * time.Millisecond}
 	for o.handler.Prepare != nil {
-		err := o.handler.Prepare(ctx, slot.id, slot.keys)
+		// The source of the last attempt can have ended.
+		o.session.mu.Lock()
+		attempt := context.WithValue(ctx, preparationKey{}, slot.preparation)
+		o.session.mu.Unlock()
+		if ctx.Err() != nil {
+			return
+		}
+		err := o.handler.Prepare(attempt, slot.id, slot.keys)
 		if err == nil {
 			break
 		}

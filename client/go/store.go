@@ -1,0 +1,92 @@
+package folkmoot
+
+import "context"
+
+// DataState is the state of a member's own data for a partition. A later release can add values.
+type DataState string
+
+const (
+	// DataEmpty means that the replica was never ready. Any data is left from an earlier replica or attempt.
+	DataEmpty DataState = "empty"
+	// DataBehind means that the replica can have missed writes.
+	DataBehind DataState = "behind"
+	// DataCurrent means that the replica has the data of the last owner.
+	DataCurrent DataState = "current"
+)
+
+// Preparation is the starting point of a call of Prepare: copy from the source, or else open your own data.
+type Preparation struct {
+	Data DataState
+	// Source is nil if the partition has no owner.
+	Source *Source
+	// Literals must name their fields, so that a later release can add some.
+	_ struct{}
+}
+
+// Source is the owner from which a replica copies.
+type Source struct {
+	Member, Address string
+	// Token is the owner's fencing token.
+	Token Zxid
+	_     struct{}
+}
+
+type preparationKey struct{}
+
+// PreparationFrom returns the preparation in the context of Prepare, as of the beginning of that call. It
+// returns false for other contexts, and at a server before 0.1.2. An owner can exist in that case.
+func PreparationFrom(ctx context.Context) (Preparation, bool) {
+	preparation, _ := ctx.Value(preparationKey{}).(Preparation)
+	return preparation, preparation.Data != ""
+}
+
+// OwnReplicas is [Member.Own] for a member whose data outlasts its process. Once the group has a map, it calls
+// started with all replicas under the member's id, also those of former incarnations. The member can delete
+// the data of all other keys. Compare keys, not ids: ranges can have been split or merged meanwhile.
+//
+// started runs at most once, and returns before any function of the handler runs. OwnReplicas does not wait
+// for it. Each of these replicas gets Drop, Split or Merge when it ends.
+//
+// A server before 0.1.2 cannot list all replicas. If the first map comes from one, started never runs.
+func (m *Member) OwnReplicas(ctx context.Context, handler Handler, started func(replicas map[PartitionID]Keys)) (*Owner, error) {
+	return m.own(ctx, handler, started)
+}
+
+// idle is the duty for a replica that still carries a former incarnation.
+var idle = duty{State: "idle"}
+
+// startup is the state of the function started.
+type startup struct {
+	// started is nil after the first list with a map.
+	started func(map[PartitionID]Keys)
+	// hasStarted is nil unless the function was called, and is closed when it has returned.
+	hasStarted chan struct{}
+}
+
+// replicasLocked returns the replicas that the handler tracks, and calls started when that is due.
+func (o *Owner) replicasLocked(list holding) []listedReplica {
+	all := list.Partitions
+	for _, listed := range list.Idle {
+		listed.duty = idle
+		all = append(all, listed)
+	}
+	if started := o.started; started != nil && list.Layout != 0 {
+		// A later call would delete data beside the handler's work.
+		o.started = nil
+		if list.Idle == nil {
+			o.session.client.warn("the server cannot list all replicas, so unused data stays: upgrade it", "member", o.member.id)
+			return list.Partitions
+		}
+		replicas, done := make(map[PartitionID]Keys, len(all)), make(chan struct{})
+		for _, listed := range all {
+			replicas[listed.Partition] = listed.keys()
+		}
+		o.hasStarted = done
+		o.spawnLocked(func() { started(replicas); close(done) })
+	}
+	if o.hasStarted == nil {
+		// The handler does not expect the end of a replica that it has never received.
+		return list.Partitions
+	}
+	return all
+}
