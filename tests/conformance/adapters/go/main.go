@@ -438,8 +438,13 @@ func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err er
 		return nil
 	}
 	handler := folkmoot.Handler{
-		Prepare: func(_ context.Context, id folkmoot.PartitionID, _ folkmoot.Keys) error {
-			c.event("prepare", fields{"partition": id})
+		Prepare: func(ctx context.Context, id folkmoot.PartitionID, _ folkmoot.Keys) error {
+			preparation, _ := folkmoot.PreparationFrom(ctx)
+			facts := fields{"partition": id, "data": preparation.Data}
+			if it := preparation.Source; it != nil {
+				facts["source"] = fields{"member": it.Member, "address": it.Address, "token": it.Token}
+			}
+			c.event("prepare", facts)
 			return nil
 		},
 		Follow: func(id folkmoot.PartitionID, _ folkmoot.Keys) { c.event("follow", fields{"partition": id}) },
@@ -456,6 +461,8 @@ func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err er
 	} else {
 		handler.Serve = func(partition *folkmoot.Partition) { _ = serve(partition) }
 	}
-	o.Owner, err = stored[*folkmoot.Member](c.Of).Own(ctx, handler)
+	o.Owner, err = stored[*folkmoot.Member](c.Of).OwnReplicas(ctx, handler, func(replicas map[folkmoot.PartitionID]folkmoot.Keys) {
+		c.event("started", fields{"partitions": slices.AppendSeq([]folkmoot.PartitionID{}, maps.Keys(replicas))})
+	})
 	return o, err
 }

@@ -4,6 +4,7 @@ import json
 import threading
 from asyncio import Event
 from collections.abc import Callable, Coroutine
+from dataclasses import asdict
 from typing import Any, Protocol
 
 import folkmoot
@@ -59,8 +60,13 @@ class Handler(api.PartitionHandler):
         if not c.get("slow"):
             self.proceed.set()
 
+    async def replicas_at_start(self, replicas: list[folkmoot.Partition]) -> None:
+        write(event="started", of=self.of, partitions=[it.id for it in replicas])
+
     async def prepare(self, partition: folkmoot.Partition) -> None:
-        write(event="prepare", of=self.of, partition=partition.id)
+        preparation = folkmoot.Preparation.current()
+        assert preparation is not None
+        write(event="prepare", of=self.of, partition=partition.id, **asdict(preparation))
 
     async def keep_following(self, partition: folkmoot.Partition) -> None:
         write(event="follow", of=self.of, partition=partition.id)

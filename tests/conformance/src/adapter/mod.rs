@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_client::{
-    Barrier, ChangeKind, Client, ClientConfig, Counter, Delivery, Election, Grant, GrantGuard,
-    GrantRequest, Group, Guard, Latch, Lock, Member, MemberSpec, Multi, NodeKind, Participant,
-    PartitionHandler, PartitionId, PartitionKey, PartitionOwner, PrepareError, Queue, RateLimit,
-    Router, Semaphore, Session, Watch, WatchOptions,
+    Barrier, ChangeKind, Client, ClientConfig, Counter, DataState, Delivery, Election, Grant,
+    GrantGuard, GrantRequest, Group, Guard, Latch, Lock, Member, MemberSpec, Multi, NodeKind,
+    Participant, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, Preparation,
+    PrepareError, Queue, RateLimit, Router, Semaphore, Session, Watch, WatchOptions,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -468,8 +468,25 @@ impl Handler {
 }
 
 impl PartitionHandler for Handler {
+    async fn started(&self, replicas: &[(PartitionId, PartitionKey)]) {
+        let partitions = Vec::from_iter(replicas.iter().map(|(partition, _)| partition));
+        emit(&json!({"event": "started", "of": self.id, "partitions": partitions}));
+    }
+
     async fn prepare(&self, partition: PartitionId, _: &PartitionKey) -> Result<(), PrepareError> {
-        emit(&json!({"event": "prepare", "of": self.id, "partition": partition}));
+        let preparation = Preparation::current().expect("a preparation");
+        let mut event = json!({"event": "prepare", "of": self.id, "partition": partition});
+        event["data"] = match preparation.data {
+            DataState::Empty => "empty".into(),
+            DataState::Behind => "behind".into(),
+            DataState::Current => "current".into(),
+            _ => Value::Null,
+        };
+        if let Some(it) = preparation.source {
+            event["source"] =
+                json!({"member": it.member, "address": it.address, "token": it.token});
+        }
+        emit(&event);
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Groups, owners of partitions and routers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use folkmoot_client::{Group, Layout, MapConfig, MemberSpec, PartitionId, PartitionMap};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::driver::{Driver, Id, eventually, number};
 use crate::stage::Stage;
 use crate::verdict::{Verdict, ensure, same};
 
-/// The session timeout of owners that stay connected. A first partition can wait for a heartbeat.
+/// The session timeout of owners that stay connected.
 pub(super) const STEADY: Duration = Duration::from_secs(25);
 
 pub(super) fn join(stage: &Stage, member: &str) -> Value {
@@ -154,6 +154,21 @@ pub(super) fn handover(stage: &Stage) -> Verdict {
         .client
         .ok(first.write(&node, partition, "again"))
         .map(drop)
+}
+
+/// A partition moves to a new member before any regular heartbeat is due.
+pub(super) fn handover_between_heartbeats(stage: &Stage) -> Verdict {
+    const RULE: &str = "a new owner does not wait for a regular heartbeat";
+    const LONGEST: Duration = Duration::from_secs(300);
+    let (map, partition) = map_of_one(stage, MapConfig::default());
+    let begun = Instant::now();
+    let mut first = Owner::join(stage, stage.client_with(LONGEST)?, "first", false)?;
+    first.gets(RULE, "assigned", 0)?;
+    let mut next = Owner::join(stage, stage.client_with(LONGEST)?, "next", false)?;
+    stage.must(map.move_to(partition, vec!["next".to_owned()]));
+    next.gets(RULE, "assigned", 0)?;
+    let took = begun.elapsed();
+    ensure(RULE, took < LONGEST / 5, format!("{took:?}"))
 }
 
 /// Each client finds the partitions that the cluster's own hash function gives.

@@ -14,6 +14,7 @@ mod recipes;
 mod replicas;
 mod scale;
 mod stopping;
+mod stores;
 
 use serde_json::{Value, json};
 
@@ -88,6 +89,8 @@ pub const CASES: &[Case] = cases![
     One outages::abandoned_take BothPythons,
     One groups::handover Balanced,
     One replicas::failing_handler BothPythons,
+    One stores::restarted_store BothPythons,
+    One groups::handover_between_heartbeats,
     One holders::second_owner,
     One holders::second_holder,
     One replicas::life_of_a_follower,
