@@ -221,3 +221,33 @@ tests:
             exp_annotations:
               summary: Cluster bad refuses calls of /a.
               runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmountthrottled
+
+  - name: a member is awaited, and data is lost; a short restart, and an earlier loss
+    interval: 1m
+    input_series:
+      - *scraped
+      - *current
+      - {series: 'folkmoot_awaiting_partitions{cluster_id="bad", server_id="1", group="g", member="a", ends="command"}', values: 3x9}
+      - {series: 'folkmoot_awaiting_partitions{cluster_id="bad", server_id="1", ends="timeout"}', values: 3x9}
+      - {series: 'folkmoot_awaiting_partitions{cluster_id="near", server_id="1", ends="command"}', values: 0 8 8 8 0x5}
+      - {series: 'folkmoot_partition_losses_total{cluster_id="bad", server_id="1"}', values: 0 0 2x7}
+      - {series: 'folkmoot_partition_losses_total{cluster_id="near", server_id="1"}', values: 2x4 0x4}
+    promql_expr_test:
+      - eval_time: 9m
+        expr: *ever
+        exp_samples:
+          - {labels: '{alertname="FolkmootMemberAwaited", cluster_id="bad", group="g"}', value: 1}
+          - {labels: '{alertname="FolkmootMemberAwaited", cluster_id="bad"}', value: 1}
+          - {labels: '{alertname="FolkmootPartitionDataLost", cluster_id="bad"}', value: 1}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: FolkmootMemberAwaited
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster_id: bad, group: g, member: a, ends: command}
+            exp_annotations:
+              summary: Partitions of g in cluster bad wait for the data of a, until you run `folkmoot partition accept-loss`.
+              runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemberawaited
+          - exp_labels: {severity: warning, cluster_id: bad, ends: timeout}
+            exp_annotations:
+              summary: Partitions of a group in cluster bad wait for the data of a member, until its delay ends.
+              runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemberawaited

@@ -193,3 +193,20 @@ groups:
         annotations:
           summary: Partitions of {{ or $labels.group "a group" }} in cluster {{ $labels.cluster_id }} have no owner.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootpartitionsownerless
+
+      - alert: FolkmootMemberAwaited
+        expr: max by (namespace, cluster_id, group, member, ends) (folkmoot_awaiting_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Partitions of {{ or $labels.group "a group" }} in cluster {{ $labels.cluster_id }} wait for the data of {{ or $labels.member "a member" }},
+            until {{ if eq $labels.ends "command" }}you run `folkmoot partition accept-loss`{{ else }}its delay ends{{ end }}.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemberawaited
+
+      - alert: FolkmootPartitionDataLost
+        expr: max by (namespace, cluster_id) (increase(folkmoot_partition_losses_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A map in cluster {{ $labels.cluster_id }} has given up the newest data of partitions.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootpartitiondatalost

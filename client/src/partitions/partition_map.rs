@@ -1,5 +1,6 @@
 //! Partition maps, for operators who create, inspect and change them.
 
+mod loss;
 mod ranges;
 mod view;
 
@@ -204,8 +205,8 @@ impl PartitionMap {
     ///
     /// # Errors
     ///
-    /// The partition or a member does not exist, the partition is already moving, or a member is
-    /// not allowed to have it.
+    /// The partition or a member does not exist, the partition is already moving or waits for its
+    /// newest data, or a member is not allowed to have it.
     pub async fn move_to(
         &self,
         partition: PartitionId,
@@ -215,7 +216,7 @@ impl PartitionMap {
     }
 
     /// Cancels a move. This is possible until the owner is asked to release the partition
-    /// (rule R36).
+    /// (rule R36). Cancelling the catch-up of a replica changes nothing.
     ///
     /// # Errors
     ///
@@ -245,7 +246,8 @@ impl PartitionMap {
         self.ask(MapOperation::Approve).await
     }
 
-    /// Splits a range into two halves, which stay with its owner (rule R39).
+    /// Splits a range into two halves, which stay with its owner (rule R39). Each half gets the
+    /// whole weight: use [`PartitionMap::split_at`] to divide it.
     ///
     /// # Errors
     ///

@@ -26,6 +26,7 @@
 pub mod access;
 pub mod batch;
 pub mod bootstrap;
+pub mod calendar;
 pub mod client;
 pub mod codec;
 pub mod detector;

@@ -1,12 +1,14 @@
 //! Partition maps through the command line: assignment, failures, and operator commands.
 
+mod loss;
+
 use std::collections::BTreeMap;
 
 use folkmoot_client::{Client, Group, MemberSpec, Refusal, WriteError};
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, guest, wait_until};
 use serde_json::Value;
 
-use crate::support::{cli_without, client_config, idle_member, runtime, words};
+use crate::support::{cli_without, client_config, idle_member, runtime, start_script, words};
 
 /// Joins a member that does not use the partition API. Its partitions are taken by force.
 fn member(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
@@ -219,6 +221,7 @@ fn operators_freeze_pin_and_configure_partitions() {
     }
 
     let token = row(4)["owner"]["token"].clone();
+    cli.run_ok(&words("partition set workers 4 --weight 100"));
     cli.run_ok(&["partition", "split", "workers", "4"]);
     let partitions = map(&cli)["partitions"].as_array().unwrap().len();
     assert_eq!(partitions, 13);
@@ -227,6 +230,9 @@ fn operators_freeze_pin_and_configure_partitions() {
     assert_eq!(explained["partition"]["why"], "split");
     let unknown = (1, "unknown-partition");
     assert_refused(&cli, "explain workers 4", unknown, "no partition 4");
+    cli.run_ok(&words("partition merge workers 12 13"));
+    assert_eq!(row(11)["weights"], serde_json::json!([100]));
+    cli.run_ok(&words("partition split workers 14"));
 
     // Options that are not given keep their values.
     cli.run_ok(&words("partition configure workers --min-residence 1.5"));
@@ -249,6 +255,25 @@ fn operators_freeze_pin_and_configure_partitions() {
     assert!(picture.starts_with("<svg ") && picture.ends_with("</svg>\n"));
     let refused = draw("/nowhere/map.svg");
     assert_eq!(refused.code, Some(2), "{refused}");
+}
+
+#[test]
+fn a_dropped_proposal_shows_its_reason() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    // The map has too many ranges, and no budget to merge them.
+    cli.run_ok(&words(
+        "partition create workers --ranges 16 --readiness false --policy auto-shard \
+         --policy-config {\"merge_after_ms\":1} --min-partitions 1 --max-partitions 8 \
+         --balance-per-minute 0",
+    ));
+    let reports = r#"while read -r event id rest <&3; do
+        [ "$event" != assigned ] || echo "load $id 1" >&4
+    done"#;
+    let _owner = start_script(&cli, "member join workers --id a --partitions", reports);
+    let reason = "cannot merge a range, because its move would have to wait (--balance-per-minute";
+    let text = || cli.text(&words("partition map workers"));
+    wait_until(reason, || text().contains(reason).then_some(()), text);
 }
 
 #[test]
@@ -303,6 +328,7 @@ fn invalid_partition_commands_are_refused_with_a_code() {
         "configure g --replicas 2",
         "move g 0 w1",
         "cancel g 0",
+        "accept-loss g",
         "freeze g",
         "approve g",
         "split g 0",
@@ -350,6 +376,11 @@ fn invalid_partition_commands_are_refused_with_a_code() {
         "create g --ranges 1 --policy-config {}",
         without,
         "name one",
+    );
+    refused(
+        "create g --ranges 1 --readiness false --on-loss wait",
+        without,
+        "needs reports",
     );
     // Invalid usage is refused before the cluster is contacted.
     for usage in [

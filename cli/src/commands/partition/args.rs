@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use folkmoot_admin::inspect::ranges::KeyHash;
 
 use super::choice::{Choice, one, several};
@@ -70,6 +70,12 @@ pub(crate) enum Partition {
         #[arg(long = "move", value_name = "ID")]
         move_id: Option<u64>,
     },
+    /// Give up the newest data of partitions that wait for it, so that they get an owner again.
+    ///
+    /// An outdated replica becomes the owner, or else an empty one, so acknowledged writes can be
+    /// lost. If you can, start the awaited member instead: `partition map` names it.
+    #[command(after_help = "Example: folkmoot partition accept-loss shards --member w1")]
+    AcceptLoss(AcceptLoss),
     /// Stop rebalancing a map, or keep only the given partitions where they are.
     #[command(after_help = "Example: folkmoot partition freeze shards")]
     Freeze(MapOrPartitions),
@@ -197,6 +203,10 @@ pub(crate) struct Options {
     /// Seconds for which the partitions of an absent member wait for its return. [new maps: 30]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) offline_delay: Option<Duration>,
+    /// What happens if the member with a partition's newest data does not return in time.
+    /// [new maps: continue]
+    #[arg(long, value_name = "ACTION")]
+    pub(crate) on_loss: Option<LossAction>,
     /// Seconds for a new replica to catch up; at least 0.1. [new maps: 60]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) prepare_timeout: Option<Duration>,
@@ -232,6 +242,26 @@ pub(crate) struct Options {
     /// Remove both limits, so that the policy neither splits nor merges.
     #[arg(long, conflicts_with_all = ["min_partitions", "max_partitions"])]
     pub(crate) fixed_ranges: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum LossAction {
+    /// Promote an outdated replica, or else an empty one.
+    Continue,
+    /// Leave the partition without an owner, until the member returns or you run `accept-loss`.
+    Wait,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AcceptLoss {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Partitions, as N, N-M or NAME. [default: all that wait]
+    #[arg(value_name = "PARTITIONS", value_parser = several)]
+    pub(crate) partitions: Vec<Choice>,
+    /// Give up only the data of this member.
+    #[arg(long, value_name = "ID")]
+    pub(crate) member: Option<String>,
 }
 
 #[derive(Debug, Args)]

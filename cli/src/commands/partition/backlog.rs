@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_client::{MapConfig, MapView, PartitionId, ReadError, ReadRefusal, Session};
+use folkmoot_client::{
+    MapConfig, MapView, OnLoss, PartitionId, PartitionMap, ReadError, ReadRefusal, Session,
+};
 use folkmoot_proto::partition::{Declined, Waiting, declined_path, waiting_path};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,6 +17,7 @@ use crate::failure::Failure;
 pub(super) struct Backlog {
     waiting: Vec<Waiting>,
     pub(super) declined: Vec<Declined>,
+    pub(super) on_loss: OnLoss,
 }
 
 async fn read<T: DeserializeOwned>(session: &Session, path: String) -> Result<Vec<T>, Failure> {
@@ -31,6 +34,7 @@ impl Backlog {
         Ok(Self {
             waiting: read(session, waiting_path(group)).await?,
             declined: read(session, declined_path(group)).await?,
+            on_loss: PartitionMap::new(session, group).on_loss().await?,
         })
     }
 
@@ -102,6 +106,9 @@ fn describe(waiting: &Waiting, config: &MapConfig) -> String {
                 "partitions for which the policy finds no place: {partitions} ({words})"
             );
         }
+        ("dropped-proposal", _) => {
+            return format!("dropped proposals of the policy's last plan: {partitions} ({detail})");
+        }
         ("max-moves", _) => format!(
             "for one of {} places (--max-moves)",
             config.moves_in_flight_max
@@ -126,9 +133,25 @@ fn describe(waiting: &Waiting, config: &MapConfig) -> String {
             "until their partitions have stayed for {} s (--min-residence)",
             config.min_residence_ms as f64 / 1000.0
         ),
+        ("permit", _) => "for a permit to stop".to_owned(),
+        ("room", _) => format!("for room on members such as {detail}"),
+        ("room-cycle", _) => format!(
+            "for each other to make room on {}",
+            detail.replace(',', ", ")
+        ),
+        ("slow-copies", _) => {
+            format!("because copies to {detail} have timed out, and now run fewer at a time")
+        }
         (later, _) => format!("for {later}"),
     };
-    format!("moves for {class} that wait {cause}: {partitions}")
+    let advice = match reason.as_str() {
+        "permit" => "; finish the restart, or let the permit of `member safe-to-stop` expire",
+        "room" => "; if no partition leaves that member, raise its capacity or add a member",
+        "room-cycle" => "; raise a capacity, add a member, or use `partition move` for one of them",
+        "slow-copies" => "; lower --max-moves-per-member, or raise --prepare-timeout",
+        _ => "",
+    };
+    format!("moves for {class} that wait {cause}: {partitions}{advice}")
 }
 
 #[cfg(test)]
@@ -166,6 +189,11 @@ mod tests {
                 "14 a minute (--balance-per-minute): 3",
             ),
             ("balance", "residence", "", "1.5 s (--min-residence): 3"),
+            ("drain", "permit", "", "`member safe-to-stop` expire"),
+            ("drain", "room", "a", "its capacity or add a member"),
+            ("drain", "room-cycle", "a,b", "for one of them"),
+            ("drain", "slow-copies", "a", "raise --prepare-timeout"),
+            ("", "dropped-proposal", "why", "last plan: 3 (why)"),
             ("drain", "new", "", "moves for drain that wait for new: 3"),
             ("", "unplaced", "no GPU", "no place: 3 (no GPU)"),
             ("", "unplaced", "", "no place: 3 (it gives no reason)"),

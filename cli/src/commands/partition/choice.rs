@@ -57,7 +57,7 @@ pub(super) fn id(view: &MapView, chosen: Choice) -> Result<PartitionId, Failure>
 }
 
 /// An id that exists takes precedence over a name, so that a number keeps its meaning in scripts.
-fn find(view: &MapView, chosen: &[Choice]) -> Result<Vec<PartitionId>, Failure> {
+pub(super) fn find(view: &MapView, chosen: &[Choice]) -> Result<Vec<PartitionId>, Failure> {
     let partitions = view.partitions.iter();
     let names: BTreeMap<&str, PartitionId> = partitions
         .filter_map(|it| Some((it.name()?, it.partition)))

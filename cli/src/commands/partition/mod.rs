@@ -3,6 +3,8 @@
 pub(crate) mod args;
 mod backlog;
 mod choice;
+mod explain;
+mod loss;
 mod names;
 mod picture;
 mod range_text;
@@ -15,11 +17,10 @@ mod waits;
 
 use std::time::Duration;
 
-use folkmoot_admin::inspect::maps::{FullMap, Routed, key};
-use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges, hashes};
+use folkmoot_admin::inspect::maps::{FullMap, Routed};
 use folkmoot_client::{
-    Explanation, Group, Layout, MapConfig, MapError, PartitionChange, PartitionMap, PartitionView,
-    PolicyConfig, Session, Zxid,
+    Group, Layout, MapConfig, MoveView, OnLoss, PartitionChange, PartitionMap, PolicyConfig,
+    Session, Zxid,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -28,13 +29,9 @@ use crate::args::Global;
 use crate::components;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
-use crate::renamed::with_former_key;
 use crate::ui::{Changed, Output, note};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
-use backlog::Backlog;
-use choice::Choice;
 pub(crate) use show::maps;
-use waits::Wait;
 
 /// The time for which `configure` waits for the first plan of a new policy.
 const FIRST_PLAN: Duration = Duration::from_secs(10);
@@ -57,7 +54,9 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
         Partition::List => show::list(session, out).await,
         Partition::Map(arguments) => show::map(session, &arguments, out).await,
         Partition::Plan { group, policy } => plan(session, &group, policy, out).await,
-        Partition::Explain { group, partition } => explain(session, &group, partition, out).await,
+        Partition::Explain { group, partition } => {
+            explain::explain(session, &group, partition, out).await
+        }
         Partition::Move {
             group,
             partition,
@@ -69,25 +68,8 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
             let text = format!("moving partition {partition} to {to}");
             print_change(&group, &text, zxid, out)
         }
-        Partition::Cancel {
-            chosen: OnePartition { group, partition },
-            move_id,
-        } => {
-            let partition = id(&group, partition).await?;
-            if let Some(expected) = move_id {
-                let view = map(&group).view().await?;
-                let present = view
-                    .partition(partition)
-                    .and_then(|of| of.movement.as_ref());
-                if present.is_none_or(|movement| movement.id.0 != expected) {
-                    let text = format!("move {expected} has ended, so nothing was cancelled");
-                    return Err(Code::GuardFailed.because(text));
-                }
-            }
-            let zxid = map(&group).cancel_move(partition).await?;
-            let text = format!("cancelled the move of partition {partition}");
-            print_change(&group, &text, zxid, out)
-        }
+        Partition::Cancel { chosen, move_id } => cancel(session, chosen, move_id, out).await,
+        Partition::AcceptLoss(arguments) => loss::accept(session, arguments, out).await,
         Partition::Freeze(chosen) => freeze(session, &chosen, true, out).await,
         Partition::Unfreeze(chosen) => freeze(session, &chosen, false, out).await,
         Partition::Approve { group } => {
@@ -128,6 +110,34 @@ fn print_change(group: &str, text: &str, zxid: Zxid, out: Output) -> Result<(), 
     out.print_at(&format!("{group}: {text}"), zxid, Changed::Group { group })
 }
 
+async fn cancel(
+    session: &Session,
+    OnePartition { group, partition }: OnePartition,
+    move_id: Option<u64>,
+    out: Output,
+) -> Result<(), Failure> {
+    let map = PartitionMap::new(session, &group);
+    let view = map.view().await?;
+    let partition = choice::id(&view, partition)?;
+    let present = view
+        .partition(partition)
+        .and_then(|it| it.movement.as_ref());
+    if let Some(expected) = move_id
+        && present.is_none_or(|movement| movement.id.0 != expected)
+    {
+        let text = format!("move {expected} has ended, so nothing was cancelled");
+        return Err(Code::GuardFailed.because(text));
+    }
+    // A leader of an earlier release would drop the replica that catches up.
+    if present.is_some_and(MoveView::is_catch_up) {
+        let text = format!("partition {partition} only catches up, so nothing was cancelled");
+        return print_change(&group, &text, view.zxid, out);
+    }
+    let zxid = map.cancel_move(partition).await?;
+    let text = format!("cancelled the move of partition {partition}");
+    print_change(&group, &text, zxid, out)
+}
+
 async fn create(session: &Session, arguments: Create, out: Output) -> Result<(), Failure> {
     let limits = ranges::limits(None, &arguments.options)?;
     if limits.is_some() && arguments.ranges.is_none() {
@@ -139,18 +149,31 @@ async fn create(session: &Session, arguments: Create, out: Output) -> Result<(),
         Some(count) => Layout::Ranges(count),
         None => Layout::Names(arguments.name),
     };
-    let partitions = layout.count();
+    let (partitions, on_loss) = (layout.count(), arguments.options.on_loss);
     let config = configured(session, MapConfig::default(), arguments.options).await?;
     let group = &arguments.group;
     let map = PartitionMap::new(session, group);
+    let on_loss = loss::checked_change(&map, OnLoss::default(), on_loss, &config).await?;
     let zxid = map.create(config, layout).await?;
-    if limits.is_some()
-        && let Err(error) = map.limit_ranges(limits).await
-    {
+    let incomplete = |what: &str| {
         note(format!(
-            "created the map, but setting its limits failed: use `folkmoot partition configure {group}`"
+            "created the map, but setting {what} failed: use `folkmoot partition configure {group}`"
         ));
-        return Err(error.into());
+    };
+    if let Some(on_loss) = on_loss {
+        let what = if limits.is_some() {
+            "--on-loss and its limits"
+        } else {
+            "--on-loss"
+        };
+        map.set_on_loss(on_loss)
+            .await
+            .inspect_err(|_| incomplete(what))?;
+    }
+    if limits.is_some() {
+        map.limit_ranges(limits)
+            .await
+            .inspect_err(|_| incomplete("its limits"))?;
     }
     let plural = if partitions == 1 { "" } else { "s" };
     let text = format!("{group}: created a map of {partitions} partition{plural}");
@@ -175,7 +198,9 @@ async fn configure(
     let before = changes.read(|full| Some(full.map.as_ref()?.config.clone()))?;
     let limits_before = map.range_limits().await?;
     let limits = ranges::limits(limits_before, &options)?;
+    let on_loss = options.on_loss;
     let config = configured(session, before.clone(), options).await?;
+    let mut on_loss = loss::checked_change(&map, map.on_loss().await?, on_loss, &config).await?;
     if let Some(choice) = &config.policy
         && config.policy != before.policy
     {
@@ -188,7 +213,17 @@ async fn configure(
     if limits != limits_before && config.validate().is_ok() {
         map.limit_ranges(limits).await?;
     }
+    // As far as readiness allows, the map waits between the two requests, so that no mixture of old and
+    // new settings gives up data.
+    let is_first = before.readiness && (on_loss == Some(OnLoss::Wait) || !config.readiness);
+    if let Some(on_loss) = on_loss.take_if(|_| is_first && config.validate().is_ok()) {
+        map.set_on_loss(on_loss).await?;
+    }
     let zxid = map.configure(config).await?;
+    if let Some(on_loss) = on_loss {
+        let text = "changed the configuration, but setting --on-loss failed: repeat the command";
+        map.set_on_loss(on_loss).await.inspect_err(|_| note(text))?;
+    }
     let awaits_plan = |full: &FullMap| {
         let record = full.map.as_ref()?;
         let mut partitions = full.partitions.values();
@@ -413,140 +448,6 @@ fn plan_text(plan: &Value) -> Vec<String> {
         "{moves} partitions would change, at a cost of {cost}; {unplaced} would have too few replicas{ranges}"
     ));
     lines
-}
-
-#[derive(Serialize)]
-struct Explained {
-    #[serde(flatten)]
-    explanation: Explanation,
-    /// What the partition waits for, and the options that limit the wait.
-    waits: Vec<String>,
-    #[serde(flatten)]
-    ranges: Ranges,
-}
-
-async fn explain(
-    session: &Session,
-    group: &str,
-    chosen: Choice,
-    out: Output,
-) -> Result<(), Failure> {
-    let map = PartitionMap::new(session, group);
-    let changes = map.watch().await?;
-    let view = changes.view()?;
-    let partition = choice::id(&view, chosen)?;
-    let members = Group::new(session, group).members().await?;
-    let backlog = Backlog::read(session, group).await?;
-    let mut explanation = view.explain(partition, &members).ok_or_else(|| {
-        let group = group.to_owned();
-        MapError::NoPartition { group, partition }
-    })?;
-    for entry in backlog
-        .declined
-        .iter()
-        .filter(|it| it.partition == partition)
-    {
-        let reason = if entry.failed {
-            "it has just failed at it"
-        } else {
-            "it has given it back"
-        };
-        let mut candidates = explanation.members.iter_mut();
-        if let Some(candidate) = candidates.find(|it| it.member == entry.member) {
-            candidate.reasons_against.push(reason.to_owned());
-        }
-    }
-    let waits = match Wait::find(&explanation.partition, &waits::absent(&view, &members)) {
-        Some(wait) => vec![format!("for {}", wait.text()), wait.limit(&view)],
-        None if explanation.partition.live_owner().is_some() => Vec::new(),
-        None => Some(backlog.for_recovery().waits(&view))
-            .filter(|it| !it.is_empty())
-            .unwrap_or_else(|| {
-                vec![format!(
-                    "for a plan that places it: see `folkmoot partition plan {group}`"
-                )]
-            }),
-    };
-    let mut ranges = Ranges::default();
-    if let Some(hashes) = hashes(&explanation.partition.key) {
-        let notes = RangeNotes::read(&map).await?;
-        ranges = changes.read(|full| Some(notes.ranges(full, hashes, 1)))?;
-    }
-    let explained = Explained {
-        explanation,
-        waits,
-        ranges,
-    };
-    let document = with_former_key(&explained, "reasons_against", "not");
-    let has_policy = changes.read(|full| Some(full.map.as_ref()?.config.policy.is_some()))?;
-    out.print_lines(explanation_text(group, &explained, has_policy), &document)
-}
-
-fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec<String> {
-    let (explanation, waits) = (&explained.explanation, &explained.waits);
-    let (partition, members) = (&explanation.partition, &explanation.members);
-    let (id, key) = (partition.partition, key(&partition.key));
-    let mut lines = vec![format!("partition {id} of {group}: {key}")];
-    lines.push(format!("owner     {}", owner(partition)));
-    let replicas = partition.replicas.iter().map(|replica| {
-        let is = match (replica.lives, replica.ready) {
-            (false, _) => "gone",
-            (true, true) => "ready",
-            (true, false) => "catching up",
-        };
-        format!("{} {is}", replica.member)
-    });
-    let replicas = replicas.collect::<Vec<_>>().join(", ");
-    lines.push(format!("replicas  {replicas}"));
-    if let Some(movement) = &partition.movement {
-        let (to, status) = (movement.target.join(", "), picture::status(movement));
-        lines.push(match partition.is_dropping() {
-            true => format!("dropping  {status}"),
-            false => format!("moving    to {to}: {status}"),
-        });
-    }
-    let headings = std::iter::once("waits")
-        .chain(std::iter::repeat(""))
-        .zip(waits);
-    lines.extend(headings.map(|(heading, wait)| format!("{heading:10}{wait}")));
-    let weights: Vec<String> = partition.weights.iter().map(u64::to_string).collect();
-    let (weights, cost) = (weights.join(","), partition.move_cost);
-    lines.push(format!("weight    {weights}, move cost {cost}"));
-    lines.extend(range_text::explanation(&explained.ranges, has_policy));
-    if !partition.label.is_empty() {
-        lines.push(format!("label     {}", partition.label));
-    }
-    if let Some(pin) = &partition.pin {
-        lines.push(format!("pinned    to {pin}"));
-    }
-    if !partition.allowed.is_empty() {
-        lines.push(format!("allowed   {}", partition.allowed.join(", ")));
-    }
-    if partition.frozen {
-        lines.push("frozen    the policy cannot move it".to_owned());
-    }
-    lines.extend(members.iter().map(|member| {
-        let has = member.has.map_or(String::new(), |has| format!(" ({has})"));
-        match member.reasons_against.as_slice() {
-            [] => format!("  {}{has} can own it", member.member),
-            not => format!("  {}{has} cannot own it: {}", member.member, not.join("; ")),
-        }
-    }));
-    lines
-}
-
-fn owner(partition: &PartitionView) -> String {
-    let why = partition.why.name();
-    match &partition.owner {
-        None => "none".to_owned(),
-        Some(owner) if owner.lives => {
-            format!("{}, token {}, reason {why}", owner.member, owner.token)
-        }
-        Some(owner) => format!(
-            "none: {}, the last owner, is gone or has restarted",
-            owner.member
-        ),
-    }
 }
 
 async fn route(

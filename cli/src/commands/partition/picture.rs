@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use folkmoot_admin::inspect::awaited::AwaitedData;
 use folkmoot_admin::inspect::ranges::hashes;
 use folkmoot_client::{MapView, MemberInfo, MovePhase, MoveView, PartitionId, PartitionView};
 
@@ -92,6 +93,7 @@ impl Picture {
     pub(super) fn lay_out(
         view: &MapView,
         members: &[MemberInfo],
+        awaited: &[AwaitedData],
         policy: &str,
         age: Duration,
         width: usize,
@@ -129,8 +131,9 @@ impl Picture {
             title: title(view, policy, age),
             notes: [
                 notes(view),
+                awaited.iter().map(awaited_note).collect(),
                 waits::avoided(members),
-                waits::notes(view, &waits::absent(view, members)),
+                waits::notes(view, &waits::absent(view, members), awaited),
             ]
             .concat(),
             names: names(view),
@@ -233,10 +236,10 @@ fn notes(view: &MapView) -> Vec<String> {
         ));
     }
     let lacks_replicas = |partition: &&PartitionView| {
-        let live = partition.replicas.iter().filter(|replica| replica.lives);
+        let ready = partition.replicas.iter().filter(|it| it.lives && it.ready);
         partition.live_owner().is_some()
             && !partition.is_dropping()
-            && live.count() < view.config.replicas as usize
+            && ready.count() < view.config.replicas as usize
     };
     let short = Vec::from_iter(
         view.partitions
@@ -252,6 +255,14 @@ fn notes(view: &MapView) -> Vec<String> {
         ));
     }
     notes
+}
+
+fn awaited_note(awaited: &AwaitedData) -> String {
+    format!(
+        "partitions {} wait for {}",
+        spans(&awaited.partitions),
+        awaited.text
+    )
 }
 
 fn names(view: &MapView) -> Vec<String> {
@@ -311,7 +322,7 @@ fn moves(rows: &[Row], columns: &[&[&PartitionView]]) -> Vec<Moving> {
     let mut moves = Vec::new();
     for (column, partitions) in columns.iter().enumerate() {
         for partition in *partitions {
-            let Some(movement) = &partition.movement else {
+            let Some(movement) = partition.movement.as_ref().filter(|it| !it.is_catch_up()) else {
                 continue;
             };
             let from = partition.live_owner().map(|owner| owner.member.clone());
@@ -436,7 +447,7 @@ pub(super) mod tests {
         for (partition, label) in view.partitions.iter_mut().zip(["eu", "us", "eu"]) {
             label.clone_into(&mut partition.label);
         }
-        let picture = Picture::lay_out(&view, &members, "p", Duration::from_millis(1500), 96);
+        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::from_millis(1500), 96);
         let rows: Vec<_> = picture
             .rows
             .iter()
@@ -468,6 +479,19 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
     }
 
     #[test]
+    fn a_replica_that_catches_up_is_missing_and_is_no_move() {
+        let (mut view, members) = moving();
+        view.config.replicas = 2;
+        let movement = view.partitions[2].movement.as_mut().unwrap();
+        (movement.phase, movement.reason) = (MovePhase::Preparing, MoveReason::Rejoin);
+        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::ZERO, 96);
+        let drawn = terminal::draw(&picture).join("\n");
+        assert!(drawn.contains("too few replicas: 1 (2)"), "{drawn}");
+        assert!(drawn.contains("does not catch up within 60 s"), "{drawn}");
+        assert!(!drawn.contains("move "), "{drawn}");
+    }
+
+    #[test]
     fn an_avoided_member_is_named_with_its_failure() {
         let (_, mut members) = moving();
         assert!(waits::avoided(&members).is_empty());
@@ -485,7 +509,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
             .end("session-expired", LogTime(9), WallTime(u64::MAX));
         let mut options = |change: fn(&mut MapConfig)| {
             change(&mut view.config);
-            let mut notes = waits::notes(&view, &waits::absent(&view, &members));
+            let mut notes = waits::notes(&view, &waits::absent(&view, &members), &[]);
             notes.extend(waits::reached_limit(&view));
             let notes = notes.join(" ");
             let words = notes.split([' ', '(', ')']);
@@ -509,7 +533,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
         let owner = |id: u32| if id < 6 { "w1" } else { "w2" };
         let partitions = (0..40).map(|id| partition(id, Some((owner(id), true)), &[]));
         let (view, members) = view(partitions.collect());
-        let picture = Picture::lay_out(&view, &members, "p", Duration::ZERO, 10);
+        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::ZERO, 10);
         assert_eq!(picture.columns.len(), 10);
         let w1 = picture.rows.iter().find(|row| row.member == "w1").unwrap();
         assert_eq!(
@@ -527,7 +551,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
     #[test]
     fn an_svg_picture_is_well_formed_and_escapes_text() {
         let (view, members) = moving();
-        let picture = Picture::lay_out(&view, &members, "p", Duration::ZERO, 96);
+        let picture = Picture::lay_out(&view, &members, &[], "p", Duration::ZERO, 96);
         let drawn = svg::draw(&picture);
         assert!(drawn.contains("g&lt;1&gt;"), "{drawn}");
         assert!(!drawn.contains("g<1>"), "{drawn}");

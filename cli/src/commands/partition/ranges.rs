@@ -64,20 +64,21 @@ pub(super) async fn split(
     let map = PartitionMap::new(session, group);
     let before = map.view().await?;
     let partition = choice::id(&before, chosen.partition)?;
+    let mut points = BTreeSet::from_iter(at.iter().map(|hash| hash.0));
     if at.is_empty() {
-        let zxid = map.split(partition).await?;
-        // The split has succeeded, even if its halves cannot be read.
-        let after = map.view().await.ok();
-        let text = match after.and_then(|after| successors(&before, partition, &after)) {
-            Some([lower, upper]) if lower != upper => {
-                format!("split partition {partition} into {lower}, {upper}")
-            }
-            _ => format!("split partition {partition}"),
-        };
-        return print_change(group, &text, zxid, out);
+        // Without a middle, the leader reports why the partition cannot be split.
+        let range = before.partition(partition).and_then(|it| hashes(&it.key));
+        points.extend(range.and_then(|it| it.start().midpoint(*it.end()).checked_add(1)));
     }
-    let points = BTreeSet::from_iter(at.iter().map(|hash| hash.0));
-    let split = map.split_at(partition, Vec::from_iter(points)).await?;
+    let split = map.split_at(partition, Vec::from_iter(points)).await;
+    let split = match split.map_err(Failure::from) {
+        Err(failure) if at.is_empty() && failure.code == Code::UpgradeNeeded => {
+            let zxid = map.split(partition).await?;
+            note("each half has the whole weight, because a server has an earlier release");
+            return print_change(group, &format!("split partition {partition}"), zxid, out);
+        }
+        split => split?,
+    };
     let partitions = &split.partitions;
     let parts = Vec::from_iter(partitions.iter().map(PartitionId::to_string)).join(", ");
     let text = format!("{group}: split partition {partition} into {parts}");
@@ -136,8 +137,8 @@ pub(super) async fn merge(session: &Session, arguments: Merge, out: Output) -> R
         tokio::time::sleep(POLL_EVERY).await;
     }
     let after = map.view().await?;
-    match [partition, into].map(|id| successors(&before, id, &after)) {
-        [Some([whole, _]), Some([other, _])] if other == whole => {
+    match [partition, into].map(|id| successor(&before, id, &after)) {
+        [Some(whole), Some(other)] if other == whole => {
             let text = format!("{group}: merged {both} into {whole}");
             let partitions = &[whole];
             out.print_at(&text, after.layout, Created { group, partitions })
@@ -150,14 +151,10 @@ pub(super) async fn merge(session: &Session, arguments: Merge, out: Output) -> R
     }
 }
 
-/// Returns the ranges of `after` with the first and the last hash that `id` had `before`.
-fn successors(before: &MapView, id: PartitionId, after: &MapView) -> Option<[PartitionId; 2]> {
-    let (first, last) = hashes(&before.partition(id)?.key)?.into_inner();
-    let find = |hash: u64| {
-        let mut partitions = after.partitions.iter();
-        let found =
-            partitions.find(|it| hashes(&it.key).is_some_and(|hashes| hashes.contains(&hash)));
-        found.map(|it| it.partition)
-    };
-    Some([find(first)?, find(last)?])
+/// Returns the range of `after` with the first hash that `id` had `before`.
+fn successor(before: &MapView, id: PartitionId, after: &MapView) -> Option<PartitionId> {
+    let first = *hashes(&before.partition(id)?.key)?.start();
+    let mut partitions = after.partitions.iter();
+    let found = partitions.find(|it| hashes(&it.key).is_some_and(|hashes| hashes.contains(&first)));
+    found.map(|it| it.partition)
 }

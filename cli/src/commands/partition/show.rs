@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use folkmoot_admin::files;
+use folkmoot_admin::inspect::awaited::{AwaitedData, awaited};
 use folkmoot_admin::inspect::maps::{policy_name, summary};
 use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges};
 use folkmoot_client::{
-    Group, MapChanges, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap,
+    Group, MapChanges, MapError, MapMember, MapView, MemberInfo, MemberState, OnLoss, PartitionMap,
     PluginInfo, ReadError, ReadRefusal, Session,
 };
 use folkmoot_proto::group::GROUPS;
@@ -103,13 +104,14 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
                 plugins = session.plugins().await?;
             }
         }
-        let (view, ranges) = changes.read(|full| {
+        let known = members.view().members;
+        let (view, ranges, awaited) = changes.read(|full| {
             let view = MapView::with_partitions(full, full.partitions.iter())?;
-            Some((view, notes.ranges(full, 0..=u64::MAX, rows)))
+            let awaited = awaited(full, .., &known, backlog.on_loss)?;
+            Some((view, notes.ranges(full, 0..=u64::MAX, rows), awaited))
         })?;
         let choice = view.config.policy.as_ref();
         let plugin = choice.and_then(|choice| with_digest(&plugins, choice.digest));
-        let known = members.view().members;
         let drawing = Drawing {
             members: &known,
             policy: policy_name(&view.config, &plugins),
@@ -118,6 +120,7 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
             age: changes.age(),
             view,
             ranges,
+            awaited,
         };
         drawing.show(arguments, again, out)?;
         if !arguments.watch || arguments.count.is_some_and(|count| seen >= count) {
@@ -143,6 +146,7 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
 struct Drawing<'a> {
     view: MapView,
     ranges: Ranges,
+    awaited: Vec<AwaitedData>,
     members: &'a [MemberInfo],
     policy: String,
     version: Option<String>,
@@ -171,11 +175,21 @@ impl Drawing<'_> {
     }
 
     fn picture(&self, columns: usize) -> Picture {
-        let policy = match &self.version {
+        let mut policy = match &self.version {
             Some(version) => format!("{}@{version}", self.policy),
             None => self.policy.clone(),
         };
-        let mut picture = Picture::lay_out(&self.view, self.members, &policy, self.age, columns);
+        if self.backlog.on_loss == OnLoss::Wait {
+            policy += ", waits on loss";
+        }
+        let mut picture = Picture::lay_out(
+            &self.view,
+            self.members,
+            &self.awaited,
+            &policy,
+            self.age,
+            columns,
+        );
         picture.notes.extend(self.backlog.notes(&self.view));
         picture
     }
@@ -192,6 +206,7 @@ impl Drawing<'_> {
             age_ms: u64::try_from(self.age.as_millis()).unwrap_or(u64::MAX),
             policy_name: &self.policy,
             policy_version: self.version.as_deref(),
+            awaited: &self.awaited,
             backlog: self.backlog,
             ranges: &self.ranges,
         };
@@ -208,6 +223,7 @@ struct ShownMap<'a> {
     age_ms: u64,
     policy_name: &'a str,
     policy_version: Option<&'a str>,
+    awaited: &'a [AwaitedData],
     #[serde(flatten)]
     backlog: &'a Backlog,
     #[serde(flatten)]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::UNIX_EPOCH;
 
+use folkmoot_admin::inspect::awaited::AwaitedData;
 use folkmoot_client::{MapView, MemberInfo, MemberState, MovePhase, MoveReason, PartitionView};
 
 /// The reason why a partition does not take its next step.
@@ -10,6 +11,8 @@ use folkmoot_client::{MapView, MemberInfo, MemberState, MovePhase, MoveReason, P
 pub(super) enum Wait<'a> {
     /// These members have not reported that their replicas are ready.
     Ready(Vec<&'a str>),
+    /// The same, without a move.
+    CatchUp(Vec<&'a str>),
     /// The owner has not released the partition.
     Release(&'a str),
     /// A process that was taken over may still act as the owner.
@@ -33,6 +36,16 @@ impl<'a> Wait<'a> {
                 .filter(|_| partition.live_owner().is_none())
                 .map(Self::Return);
         };
+        if movement.is_catch_up() {
+            let late = partition.replicas.iter().filter(|it| it.lives && !it.ready);
+            let late = Vec::from_iter(late.map(|it| it.member.as_str()));
+            return match late.is_empty() {
+                true => owner
+                    .filter(|it| !it.lives)
+                    .map(|it| Self::Lease(&it.member)),
+                false => Some(Self::CatchUp(late)),
+            };
+        }
         let is_ready = |id: &&str| {
             let mut replicas = partition.replicas.iter();
             replicas.any(|replica| replica.member == *id && replica.ready && replica.lives)
@@ -51,7 +64,9 @@ impl<'a> Wait<'a> {
     /// Describes the wait, after the words "waits for".
     pub(super) fn text(&self) -> String {
         match self {
-            Self::Ready(members) => format!("{} to report a ready replica", members.join(" and ")),
+            Self::Ready(members) | Self::CatchUp(members) => {
+                format!("{} to report a ready replica", members.join(" and "))
+            }
             Self::Release(owner) => format!("{owner} to release it"),
             Self::Lease(owner) => format!("the end of the lease of {owner}'s former process"),
             Self::Return(owner) => format!("the return of {owner}"),
@@ -71,6 +86,11 @@ impl<'a> Wait<'a> {
             Self::Ready(_) => format!(
                 "a move waits up to {} s for reports of readiness (--prepare-timeout); if the \
                  members send none, run `folkmoot partition configure {group} --readiness false`",
+                seconds(config.prepare_timeout_ms)
+            ),
+            Self::CatchUp(_) => format!(
+                "a replica that does not catch up within {} s (--prepare-timeout) stays until its \
+                 replacement is ready",
                 seconds(config.prepare_timeout_ms)
             ),
             Self::Release(_) => format!(
@@ -134,11 +154,23 @@ pub(super) fn avoided(members: &[MemberInfo]) -> Vec<String> {
     members.iter().filter_map(note).collect()
 }
 
+/// Returns whether a partition waits for its newest data. That wait replaces any [`Wait`].
+fn awaits_data(partition: &PartitionView, awaited: &[AwaitedData]) -> bool {
+    awaited
+        .iter()
+        .any(|it| it.partitions.binary_search(&partition.partition).is_ok())
+}
+
 /// Describes each kind of wait in a map once.
-pub(super) fn notes(view: &MapView, absent: &BTreeSet<&str>) -> Vec<String> {
+pub(super) fn notes(
+    view: &MapView,
+    absent: &BTreeSet<&str>,
+    awaited: &[AwaitedData],
+) -> Vec<String> {
     let waits = view
         .partitions
         .iter()
+        .filter(|it| !awaits_data(it, awaited))
         .filter_map(|it| Wait::find(it, absent));
     let mut waits: Vec<Wait<'_>> = waits.collect();
     waits.sort();

@@ -8,6 +8,7 @@ use folkmoot_client::{
 };
 use serde::Serialize;
 
+use super::awaited::awaited;
 use super::groups;
 use super::maps::{key, named_members};
 use super::ranges::{merging_text, origin_text};
@@ -47,6 +48,11 @@ pub async fn explain(
     let mut why_here = why_here(&view, partition, &members);
     let mut why_moving = why_moving(&view, partition);
     let notes = PartitionMap::new(session, group);
+    let on_loss = notes.on_loss().await?;
+    let waits = map.read(|full| awaited(full, id..=id, &members, on_loss))?;
+    if let Some((first, wait)) = why_here.first_mut().zip(waits.first()) {
+        *first = format!("It has no owner, and waits for {}.", wait.text);
+    }
     if let Some(origin) = notes.origin(id).await? {
         why_here.push(format!("It was {}.", origin_text(&origin)));
     }
@@ -130,6 +136,11 @@ fn why_moving(map: &MapView, partition: &PartitionView) -> Vec<String> {
     let Some(movement) = &partition.movement else {
         return Vec::new();
     };
+    if movement.is_catch_up() {
+        let late = partition.replicas.iter().filter(|it| it.lives && !it.ready);
+        let line = |member| format!("The replica on {member} catches up, which moves nothing.");
+        return late.map(|it| line(&it.member)).collect();
+    }
     let is_ready = |id: &&str| {
         let mut replicas = partition.replicas.iter();
         replicas.any(|replica| replica.member == *id && replica.ready && replica.lives)

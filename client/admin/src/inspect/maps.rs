@@ -57,7 +57,7 @@ pub(super) fn live_owner(full: &FullMap, record: &PartitionRecord) -> Option<Mem
     lives(full, owner.member, owner.incarnation).then_some(owner.member)
 }
 
-fn lives(full: &FullMap, member: MemberIndex, incarnation: Zxid) -> bool {
+pub(super) fn lives(full: &FullMap, member: MemberIndex, incarnation: Zxid) -> bool {
     let member = full.members.get(&member);
     member.is_some_and(|member| member.incarnation == Some(incarnation))
 }
@@ -95,7 +95,7 @@ pub fn shares(full: &FullMap) -> BTreeMap<String, Share> {
             shares.entry(successor).or_default().arriving += 1;
         }
         for replica in &record.assignment.replicas {
-            let follows = Some(replica.member) != owner && replica.ready;
+            let follows = Some(replica.member) != owner && replica.is_ready();
             if follows && lives(full, replica.member, replica.incarnation) {
                 shares.entry(replica.member).or_default().ready += 1;
             }
@@ -288,7 +288,9 @@ impl<'a> Routed<'a> {
 #[cfg(test)]
 pub(super) mod tests {
     use folkmoot_client::{LogTime, MovePhase, MoveReason};
-    use folkmoot_proto::partition::{Assignment, MapRecord, Move, Owner, Replica, RoutedMember};
+    use folkmoot_proto::partition::{
+        Assignment, MapRecord, Move, Owner, Replica, ReplicaState, RoutedMember,
+    };
 
     use super::*;
 
@@ -303,10 +305,10 @@ pub(super) mod tests {
             address: String::new(),
             zone: String::new(),
         };
-        let replica = |number, ready| Replica {
+        let replica = |number, state| Replica {
             member: MemberIndex(number),
             incarnation,
-            ready,
+            state,
         };
         let record = |&(owner, to): &(u32, Option<u32>)| PartitionRecord {
             key: PartitionKey::Name("p".to_owned()),
@@ -317,10 +319,13 @@ pub(super) mod tests {
                     incarnation,
                     token: Zxid(7),
                 }),
-                replicas: [Some(replica(owner, true)), to.map(|to| replica(to, false))]
-                    .into_iter()
-                    .flatten()
-                    .collect(),
+                replicas: [
+                    Some(replica(owner, ReplicaState::Ready)),
+                    to.map(|to| replica(to, ReplicaState::Empty)),
+                ]
+                .into_iter()
+                .flatten()
+                .collect(),
                 movement: to.map(|to| Move {
                     id: Zxid(9),
                     phase: MovePhase::Preparing,

@@ -1,6 +1,7 @@
 //! The documents with which operators look at sessions, mounts, plugins and groups. The command line
 //! prints them, and the HTTP API serves them.
 
+pub mod awaited;
 pub mod explain;
 pub mod groups;
 pub mod maps;

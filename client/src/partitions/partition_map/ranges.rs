@@ -175,7 +175,10 @@ impl PartitionMap {
         Ok(origins)
     }
 
-    async fn note<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ReadError> {
+    pub(super) async fn note<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<Option<T>, ReadError> {
         match self.group.session().get(path).await {
             Ok(node) => Ok(serde_json::from_slice(&node.data).ok()),
             Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(None),

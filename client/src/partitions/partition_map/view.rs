@@ -237,6 +237,14 @@ impl MapView {
     }
 }
 
+impl MoveView {
+    /// Returns whether it moves nothing, and only asks replicas to prepare again.
+    #[must_use]
+    pub fn is_catch_up(&self) -> bool {
+        (self.reason, self.phase) == (MoveReason::Rejoin, MovePhase::Preparing)
+    }
+}
+
 impl MapMember {
     fn new(member: &RoutedMember) -> Self {
         Self {
@@ -271,7 +279,7 @@ impl PartitionView {
         } = record;
         let replicas = assignment.replicas.iter().map(|replica| ReplicaView {
             member: id(&replica.member),
-            ready: replica.ready,
+            ready: replica.is_ready(),
             lives: lives(&replica.member, replica.incarnation),
         });
         Self {
@@ -378,7 +386,9 @@ fn candidate(partition: &PartitionView, member: &MemberInfo) -> Candidate {
 #[cfg(test)]
 mod tests {
     use folkmoot_proto::group::{MemberRecord, MemberSpec};
-    use folkmoot_proto::partition::{Assignment, Move, Owner, PartitionSpec, Replica};
+    use folkmoot_proto::partition::{
+        Assignment, Move, Owner, PartitionSpec, Replica, ReplicaState,
+    };
     use folkmoot_proto::{SessionId, WallTime};
 
     use super::*;
@@ -404,7 +414,7 @@ mod tests {
         let replica = Replica {
             member: MemberIndex(0),
             incarnation: Zxid(8),
-            ready: true,
+            state: ReplicaState::Ready,
         };
         let movement = Move {
             id: Zxid(30),

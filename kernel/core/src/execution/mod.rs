@@ -16,6 +16,7 @@ mod frontend;
 mod hashes;
 mod leader;
 mod listener;
+mod losses;
 mod quotas;
 mod recounts;
 mod request;
@@ -39,6 +40,7 @@ use self::frontend::Frontend;
 use self::hashes::Hashes;
 pub use self::leader::FailingEvent;
 use self::leader::Leader;
+pub use self::losses::DataLoss;
 use self::recounts::Recounts;
 use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
@@ -81,6 +83,7 @@ pub struct Execution {
     /// See [`Execution::take_expiries`].
     expiries: u64,
     range_changes: RangeChanges,
+    losses: Vec<DataLoss>,
 }
 
 impl Execution {
@@ -94,6 +97,7 @@ impl Execution {
             first_term: None,
             expiries: 0,
             range_changes: RangeChanges::default(),
+            losses: Vec::new(),
             frontend: Frontend::new(&state, now.tick, config.watch_bytes_max),
             cx: Context::new(config, state, now),
             deferred: Deferred::default(),
@@ -178,6 +182,12 @@ impl Execution {
     /// ended a session counts it, so the entries that a server applies again after a restart do not count.
     pub fn take_expiries(&mut self) -> u64 {
         core::mem::take(&mut self.expiries)
+    }
+
+    /// Takes the losses that were applied since the last call. Every server has them, because a leader can
+    /// fail before it reports one.
+    pub fn take_losses(&mut self) -> Vec<DataLoss> {
+        core::mem::take(&mut self.losses)
     }
 
     /// Returns the splits and merges that this server has executed as the leader.
@@ -506,6 +516,7 @@ impl Execution {
         };
         cx.overlay_mut().commit_through(entry.last_zxid);
         cx.components_applied(&txns);
+        losses::collect(cx.state(), &txns, &mut self.losses);
         self.hashes.applied(cx, entry.index);
         if let Some(leader) = &mut self.leader {
             leader.applied(cx, entry, &txns);

@@ -33,12 +33,31 @@ use crate::turn::Turn;
 /// The size from which a transaction takes no further proposal. One more fits into the smallest one.
 const TXN_BYTES: usize = 512 * 1024;
 
+// The reasons for which several places drop a proposal.
+const GONE: &str = "it no longer exists";
+const NO_SPACE: &str = "that would exceed a quota or a limit of the cluster";
+const TOO_MANY: &str = "too many ranges change at the same time";
+
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     pub(super) splits: Vec<Split>,
     pub(super) merges: Vec<Merging>,
     /// Without the table, the former report stays.
     hot: Option<Vec<HotKey>>,
+    dropped: Dropped,
+}
+
+/// The numbers of dropped proposals, by a reason for operators. No reason names a range, so there are few.
+#[derive(Debug, Default)]
+struct Dropped(BTreeMap<String, u64>);
+
+impl Dropped {
+    fn add(&mut self, verb: &str, reason: &str, count: usize) {
+        if count > 0 {
+            let text = format!("cannot {verb} a range, because {reason}");
+            *self.0.entry(text).or_default() += count as u64;
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -62,6 +81,14 @@ pub(super) fn read(
     });
     checked.is_overruled |= checked.plan.len() < planned;
     let Some(limits) = notes.limits else {
+        for table in answer
+            .iter()
+            .filter(|it| it.name == "split" || it.name == "merge")
+        {
+            let reason = "the map has fixed ranges (--min-partitions, --max-partitions)";
+            let dropped = &mut checked.proposals.dropped;
+            dropped.add(&table.name, reason, table.rows as usize);
+        }
         return Ok(checked);
     };
     let proposed = tables::read(answer, rows)?;
@@ -73,11 +100,13 @@ pub(super) fn read(
         notes,
         members,
         room: core::mem::take(&mut checked.room),
+        dropped: proposed.dropped,
     };
     checked.proposals = Proposals {
         splits: filter.splits(proposed.splits, limits)?,
         merges: filter.merges(proposed.merges, limits)?,
         hot: proposed.hot,
+        dropped: filter.dropped,
     };
     Ok(checked)
 }
@@ -90,6 +119,7 @@ struct Filter<'a, V: View> {
     members: Members<'a, V>,
     /// The capacities that are left after the plan and the proposals so far.
     room: BTreeMap<MemberIndex, Vec<u64>>,
+    dropped: Dropped,
 }
 
 impl<V: View> Filter<'_, V> {
@@ -100,6 +130,7 @@ impl<V: View> Filter<'_, V> {
         for split in proposed {
             let (id, more) = (split.partition, split.points.len());
             let Some(whole) = view.partition(self.map, id) else {
+                self.dropped.add("split", GONE, 1);
                 continue;
             };
             ranges::parts(whole, &split.points)
@@ -109,12 +140,18 @@ impl<V: View> Filter<'_, V> {
                 .weights
                 .iter()
                 .map(|it| u64::from(*it > 0) * more as u64);
-            if more <= left
-                && self.is_free(id)
-                && self.reserve(&owner_first(&whole.assignment), &Vec::from_iter(added))
-            {
-                left -= more;
-                possible.push(split);
+            let verdict = require(
+                more <= left,
+                "the map would have too many (--max-partitions)",
+            )
+            .and_then(|()| self.check_free(id))
+            .and_then(|()| self.reserve(&owner_first(&whole.assignment), &Vec::from_iter(added)));
+            match verdict {
+                Ok(()) => {
+                    left -= more;
+                    possible.push(split);
+                }
+                Err(reason) => self.dropped.add("split", reason, 1),
             }
         }
         Ok(possible)
@@ -126,15 +163,13 @@ impl<V: View> Filter<'_, V> {
         limits: RangeLimits,
     ) -> Result<Vec<Merging>, String> {
         let surplus = self.members.record.partitions.saturating_sub(limits.min) as usize;
-        let most = surplus
-            .min(MERGING_MAX)
-            .saturating_sub(self.notes.merging.len());
         let mut possible = Vec::new();
         for merge in proposed {
             let Merging {
                 partition, into, ..
             } = merge;
             let Some(pair) = Pair::find(self.members.view, self.map, &merge) else {
+                self.dropped.add("merge", GONE, 1);
                 continue;
             };
             if pair.union().is_none() {
@@ -142,45 +177,66 @@ impl<V: View> Filter<'_, V> {
                     "merge has partitions {partition} and {into}, which are not neighbours"
                 ));
             }
-            if possible.len() < most
-                && self.is_free(partition)
-                && self.is_free(into)
-                && pair.check_new(&mut self.members, self.notes).is_ok()
-                && self.reserve_move(&pair)
-            {
-                possible.push(merge);
+            let waiting = self.notes.merging.len() + possible.len();
+            let verdict = require(
+                waiting < surplus,
+                "the map would have too few (--min-partitions)",
+            )
+            .and(require(waiting < MERGING_MAX, TOO_MANY))
+            .and_then(|()| self.check_free(partition))
+            .and_then(|()| self.check_free(into))
+            .and_then(|()| {
+                pair.check_new(&mut self.members, self.notes)
+                    .map_err(|(_, reason)| reason)
+            })
+            .and_then(|()| self.reserve_move(&pair));
+            match verdict {
+                Ok(()) => possible.push(merge),
+                Err(reason) => self.dropped.add("merge", reason, 1),
             }
         }
         Ok(possible)
     }
 
-    /// Returns whether a range rests with the owner that the policy has seen, and may change.
-    fn is_free(&mut self, id: PartitionId) -> bool {
+    /// Checks that a range rests with the owner that the policy has seen, and may change.
+    fn check_free(&mut self, id: PartitionId) -> Result<(), &'static str> {
         let (view, seen) = (self.members.view, &self.rows.partitions);
         let seen = seen.get(seen.partition_point(|(other, _)| *other < id));
-        view.partition(self.map, id).is_some_and(|record| {
-            seen == Some(&(id, record.assignment.owner))
-                && record.assignment.movement.is_none()
-                && self.members.owner(&record.assignment).is_some()
-                && !record.spec.frozen
-                && (!self.members.record.frozen || mutation::is_on(Mutation::RangesWhileFrozen))
-                && !is_merging(&self.notes.merging, id)
-        })
+        let record = view.partition(self.map, id).ok_or(GONE)?;
+        let assignment = &record.assignment;
+        let is_frozen = self.members.record.frozen && !mutation::is_on(Mutation::RangesWhileFrozen);
+        require(!is_frozen, "the map is frozen")?;
+        require(!record.spec.frozen, "it is frozen")?;
+        require(
+            !is_merging(&self.notes.merging, id),
+            "it already waits for a merge",
+        )?;
+        require(self.members.owner(assignment).is_some(), "it has no owner")?;
+        require(
+            seen == Some(&(id, assignment.owner)),
+            "its owner has changed",
+        )?;
+        match &assignment.movement {
+            Some(movement) if movement.is_catch_up() => Err("one of its replicas is not ready"),
+            Some(_) => Err("it is moving"),
+            None => Ok(()),
+        }
     }
 
     /// Reserves room for the move of a merge, unless a member does not accept it (rule R41).
-    fn reserve_move(&mut self, pair: &Pair<'_>) -> bool {
+    fn reserve_move(&mut self, pair: &Pair<'_>) -> Result<(), &'static str> {
         let (moved, kept) = (&pair.moved.assignment, &pair.kept.assignment);
         let mut new = owner_first(kept);
         new.retain(|member| replica_on(moved, *member).is_none());
         let [from, to] = [moved, kept].map(|it| it.owner.map(|owner| owner.member));
         let mut gaining = new.iter().copied().chain(to.filter(|_| to != from));
-        gaining.all(|it| self.members.facts(it).accepts_partitions())
-            && self.reserve(&new, &pair.moved.spec.weights)
+        let accepts = gaining.all(|it| self.members.facts(it).accepts_partitions());
+        require(accepts, "a member of its neighbour accepts no partitions")?;
+        self.reserve(&new, &pair.moved.spec.weights)
     }
 
     /// Takes weights from the room of all these members, or of none.
-    fn reserve(&mut self, members: &[MemberIndex], weights: &[u64]) -> bool {
+    fn reserve(&mut self, members: &[MemberIndex], weights: &[u64]) -> Result<(), &'static str> {
         let fits = members.iter().all(|it| {
             self.room(*it)
                 .iter()
@@ -190,12 +246,16 @@ impl<V: View> Filter<'_, V> {
         for member in members.iter().filter(|_| fits) {
             subtract(self.room(*member), weights);
         }
-        fits
+        require(fits, "that would exceed the capacity of a member")
     }
 
     fn room(&mut self, member: MemberIndex) -> &mut [u64] {
         self.room.entry(member).or_default().as_mut_slice()
     }
+}
+
+fn require(holds: bool, reason: &'static str) -> Result<(), &'static str> {
+    holds.then_some(()).ok_or(reason)
 }
 
 pub(super) fn subtract(room: &mut [u64], weights: &[u64]) {
@@ -212,22 +272,36 @@ impl Proposals {
 
     /// Takes effect as far as the budget allows, in the turn of [`read`]. The `unmeasured` ranges are not
     /// merged, and new parts join them. So splits and merges come to an end without new loads.
+    ///
+    /// Returns each reason for which proposals were dropped, with their number.
     pub(super) fn carry_out(
         mut self,
         turn: &mut impl Turn,
         (map, group): (MapId, &str),
         unmeasured: &mut BTreeSet<PartitionId>,
-    ) {
+    ) -> Vec<(String, u64)> {
         let mut parts = Vec::new();
-        if !self.splits.is_empty()
-            && turn
-                .grow(|draft| self.split(draft, (map, group), &mut parts))
-                .is_some()
-        {
-            unmeasured.extend(parts);
+        if !self.splits.is_empty() {
+            let mut obstacle = None;
+            let stamp = turn.grow(|draft| {
+                obstacle = self.split(draft, (map, group), &mut parts)?;
+                Ok(())
+            });
+            if stamp.is_none() && !parts.is_empty() {
+                parts.clear();
+                obstacle = None;
+            }
+            let reason = obstacle.unwrap_or(NO_SPACE);
+            self.dropped
+                .add("split", reason, self.splits.len() - parts.len());
+            unmeasured.extend(parts.into_iter().flatten());
         }
+        let proposed = self.merges.len();
         self.merges
             .retain(|it| !unmeasured.contains(&it.partition) && !unmeasured.contains(&it.into));
+        let reason = "its load was not reported since its split";
+        self.dropped
+            .add("merge", reason, proposed - self.merges.len());
         if !self.merges.is_empty() {
             turn.transact(|draft| self.merge(draft, (map, group)));
         }
@@ -238,38 +312,42 @@ impl Proposals {
         {
             turn.transact(|draft| put_note(draft, &path, &hot));
         }
+        Vec::from_iter(self.dropped.0)
     }
 
+    /// Adds the parts of each split to `parts`. Returns the reason if it stops before the last split.
     fn split(
         &self,
         draft: &mut TransactionBuilder,
         (map, group): (MapId, &str),
-        parts: &mut Vec<PartitionId>,
-    ) -> Result<(), Refusal> {
+        parts: &mut Vec<Vec<PartitionId>>,
+    ) -> Result<Option<&'static str>, Refusal> {
         let Some(mut run) = Run::new(draft, map, Places::default()) else {
-            return Ok(());
+            return Ok(Some(GONE));
         };
+        let mut obstacle = None;
         for split in &self.splits {
             let (mark, reason) = (draft.mark(), Some(split.reason.clone()));
-            match ranges::split(draft, group, (split.partition, &split.points), reason) {
+            obstacle = match ranges::split(draft, group, (split.partition, &split.points), reason) {
+                Err(_) => Some(NO_SPACE),
+                Ok(_) if draft.written_bytes() >= TXN_BYTES => Some(TOO_MANY),
                 Ok(new)
-                    if draft.written_bytes() < TXN_BYTES
-                        && (mutation::is_on(Mutation::SplitWithoutBudget)
-                            || run.take_for_balance(draft.stamp().log_time)) =>
+                    if mutation::is_on(Mutation::SplitWithoutBudget)
+                        || run.take_for_balance(draft.stamp().log_time) =>
                 {
-                    parts.extend(new)
+                    parts.push(new);
+                    continue;
                 }
-                _ => {
-                    draft.roll_back(mark);
-                    break;
-                }
-            }
+                Ok(_) => Some("the budget is used up (--balance-per-minute)"),
+            };
+            draft.roll_back(mark);
+            break;
         }
-        run.finish(draft)
+        run.finish(draft).map(|()| obstacle)
     }
 
     fn merge(
-        &self,
+        &mut self,
         draft: &mut TransactionBuilder,
         (map, group): (MapId, &str),
     ) -> Result<(), Refusal> {
@@ -277,12 +355,19 @@ impl Proposals {
             return Ok(());
         };
         for merge in &self.merges {
-            if let Some(pair) = Pair::find(draft.view(), map, merge)
-                && draft.written_bytes() < TXN_BYTES
-                && run.take_for_merge(&pair, draft.stamp().log_time)
-            {
-                pair.begin(draft, &mut run, group)?;
-            }
+            let reason = match Pair::find(draft.view(), map, merge) {
+                None => GONE,
+                Some(_) if draft.written_bytes() >= TXN_BYTES => TOO_MANY,
+                Some(pair) if run.take_for_merge(&pair, draft.stamp().log_time) => {
+                    pair.begin(draft, &mut run, group)?;
+                    continue;
+                }
+                Some(_) => {
+                    "its move would have to wait (--balance-per-minute, --min-residence, \
+                     --max-moves, --max-moves-per-member, or a permit to stop)"
+                }
+            };
+            self.dropped.add("merge", reason, 1);
         }
         run.finish(draft)
     }

@@ -2,7 +2,7 @@
 
 import { read } from '../documents.js';
 import { h } from '../dom.js';
-import { capital, count, duration, number, shortened } from '../format.js';
+import { capital, count, number, shortened } from '../format.js';
 import {
   ROWS,
   actions,
@@ -29,7 +29,7 @@ import { arrivals, mapPicture } from '../pictures/map.js';
 import { strip } from '../pictures/strip.js';
 import { here, page } from '../route.js';
 import { folkmoot } from '../shell.js';
-import { partition } from './partition.js';
+import { isCatchUp, partition } from './partition.js';
 import { ranges } from './ranges.js';
 
 /** @import { Group, GroupDetail, MapPage, MapSummary, Member } from '../api.js' */
@@ -112,7 +112,7 @@ function verdict({ group, map, config, members_live }) {
     map.breaker && [' It is stopped until you approve it: ', h('bdi', {}, map.breaker), '.'],
   ];
   if (map.unowned) {
-    const wait = ` The partitions of an absent member wait ${duration(config?.offline_delay_ms ?? 0)} for its return.`;
+    const wait = ' Open such a partition to see what it waits for.';
     return { tone: 'bad', title: has(`has ${count(map.unowned, 'partition')} without an owner`), lead: [policy, wait] };
   }
   if (map.breaker) return { tone: 'warn', title: has('waits for your approval'), lead: policy };
@@ -309,7 +309,7 @@ function moves(group, map, part) {
             partition,
             change: change(owner?.member, movement.target),
             why: movement.reason,
-            state: badge('moving', capital(movement.phase)),
+            state: badge('moving', isCatchUp(movement) ? 'Catching up' : capital(movement.phase)),
             at: 0,
           },
         ]

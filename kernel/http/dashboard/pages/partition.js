@@ -36,6 +36,12 @@ export function partition(group, id) {
 }
 
 /**
+ * Returns whether a move only asks replicas to prepare again. Cancelling it changes nothing.
+ * @param {Partition['movement']} movement
+ */
+export const isCatchUp = (movement) => movement?.reason === 'rejoin' && movement.phase === 'preparing';
+
+/**
  * @param {Partition} partition
  * @returns {{tone: Tone, title: Child}}
  */
@@ -94,7 +100,8 @@ function explained(group, { partition, members, members_total, keys, why_here, w
       : has && h('strong', {}, capital(has));
   };
   const candidates = members.toSorted((one, other) => Number(!one.has) - Number(!other.has));
-  const began = movement && history.find((step) => step.zxid === movement.id);
+  const catchesUp = isCatchUp(movement);
+  const began = movement && !catchesUp && history.find((step) => step.zxid === movement.id);
   const lead = began && ['The move began ', age(began.at_ms), '. ', began.says && ['Explanation: ', name(began.says)]];
   return [
     hero({ trail, ...verdict(partition), lead }),
@@ -105,7 +112,8 @@ function explained(group, { partition, members, members_total, keys, why_here, w
       h(
         'div',
         {},
-        why_moving.length > 0 && section('Why it is moving', null, reasons('moving', why_moving)),
+        why_moving.length > 0 &&
+          section(catchesUp ? 'Catching up' : 'Why it is moving', null, reasons('moving', why_moving)),
         section(owner?.lives ? 'Why it is here' : 'Why it has no owner', null, reasons('quiet', why_here)),
         section(
           'Partition',
@@ -146,10 +154,8 @@ function explained(group, { partition, members, members_total, keys, why_here, w
     ),
     lastMoves(history),
     actions([
-      movement?.phase === 'preparing' && [
-        'Cancel the move.',
-        folkmoot('partition cancel', [group, id], `--move ${movement.id}`),
-      ],
+      movement?.phase === 'preparing' &&
+        !catchesUp && ['Cancel the move.', folkmoot('partition cancel', [group, id], `--move ${movement.id}`)],
       !movement && [
         'Move it. Fill in its members, the new owner first.',
         folkmoot('partition move', [group, id, 'MEMBER']),
@@ -163,7 +169,13 @@ function explained(group, { partition, members, members_total, keys, why_here, w
 }
 
 /** @type {Record<string, string>} */
-const STEPS = { began: 'Move began', promoted: 'New owner', ended: 'Replicas changed', cancelled: 'Move cancelled' };
+const STEPS = {
+  began: 'Move began',
+  promoted: 'New owner',
+  ended: 'Replicas changed',
+  cancelled: 'Move cancelled',
+  'data-lost': 'Data lost',
+};
 
 /** @param {MoveStep[]} history */
 const lastMoves = (history) =>

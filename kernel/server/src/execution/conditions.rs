@@ -18,6 +18,9 @@ const REVIEW_EVERY_MS: u64 = 1000;
 /// The time after which a condition shows in the status as pending.
 const PENDING_MS: u64 = 5_000;
 
+/// The awaited members that the problem of one group names.
+const AWAITED_MAX: usize = 3;
+
 /// A kind of problem, and the group, the mount or the quota that has it.
 type Subject = (ProblemKind, String);
 
@@ -121,8 +124,15 @@ fn review_maps(state: &State, census: &[Census]) -> Vec<(Subject, String)> {
         let (group, ownerless, short) = (&of.group, of.ownerless, of.short_of_replicas);
         let advice = format!("see `folkmoot partition map {group}` and the group's members");
         if ownerless > 0 {
-            let message =
+            let mut message =
                 format!("group {group} has partitions without an owner ({ownerless}): {advice}");
+            for (wait, count) in of.awaited.iter().take(AWAITED_MAX) {
+                let verb = if *count == 1 { "waits" } else { "wait" };
+                message += &format!("; {count} {verb} for {}", wait.text(group));
+            }
+            if of.awaited.len() > AWAITED_MAX {
+                message += "; more members are awaited";
+            }
             add(ProblemKind::Ownerless, group, message);
         }
         if short > 0 {

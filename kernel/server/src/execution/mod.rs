@@ -5,6 +5,7 @@
 mod announcements;
 mod bugs;
 mod conditions;
+mod losses;
 pub(crate) mod plugins;
 mod policies;
 
@@ -70,6 +71,7 @@ pub(crate) struct ExecutionThread {
 impl ExecutionThread {
     /// Runs until the server stops or the state is wrong.
     pub(crate) fn run(mut self) {
+        let started = clock::now().wall;
         let mut inbox = VecDeque::new();
         let mut announcements = Announcements::default();
         let mut conditions = conditions::Conditions::default();
@@ -127,6 +129,9 @@ impl ExecutionThread {
                 reviewed = Some(Instant::now());
                 self.services.review_expiries();
                 self.plugins.review(&self.execution, &view);
+            }
+            for loss in self.execution.take_losses() {
+                losses::report(&loss, &self.services, started);
             }
             conditions.review(&self.execution, &self.services, began);
             view.set_turn_due(clock::now().tick.plus_millis(IDLE.as_millis() as u64));

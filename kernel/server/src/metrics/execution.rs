@@ -60,6 +60,7 @@ impl Observer {
                 self.proposed.clear();
                 self.metrics.figures().ownerless.clear();
                 self.metrics.figures().hot_keys.clear();
+                self.metrics.figures().awaited.clear();
             }
             ConsensusEvent::ProposeRefused { .. } => self.proposed.clear(),
             _ => {}

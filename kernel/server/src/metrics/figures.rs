@@ -52,6 +52,9 @@ pub(crate) struct Figures {
     /// By group. The empty name stands for the groups without a series of their own.
     pub(super) ownerless: Vec<(String, u64)>,
     pub(super) hot_keys: Vec<(String, u64)>,
+    /// By group, member and end of the wait.
+    pub(super) awaited: Vec<(Vec<String>, u64)>,
+    pub(crate) data_losses: u64,
     pub(super) range_changes: folkmoot_core::execution::RangeChanges,
 
     // The other threads.

@@ -63,6 +63,7 @@ impl Metrics {
         let names_max = if self.0.shows_names { NAMES_MAX } else { 0 };
         self.figures().ownerless = owners::by_group(census, names_max, |of| of.ownerless);
         self.figures().hot_keys = owners::by_group(census, names_max, |of| of.hot_keys);
+        self.figures().awaited = owners::by_awaited(census, names_max);
     }
 
     /// The media type of [`Metrics::text`].

@@ -4,8 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use folkmoot_core::state::{Key, Value, View};
-use folkmoot_proto::partition::{Assignment, HotKey, MemberIndex, PartitionId, hot_keys_path};
+use folkmoot_proto::group::{MemberRecord, members_path};
+use folkmoot_proto::partition::{
+    Assignment, Awaited, HotKey, MapRecord, MemberIndex, PartitionId, WaitEnd, hot_keys_path,
+    on_loss_path,
+};
 use folkmoot_proto::{MapId, Tick};
+use serde::de::DeserializeOwned;
+
+use crate::clock;
 
 /// The partitions of one slice.
 const SLICE: usize = 1024;
@@ -21,6 +28,10 @@ pub(crate) struct Census {
     pub(crate) ownerless: u64,
     pub(crate) short_of_replicas: u64,
     pub(super) hot_keys: u64,
+    /// The waits for the newest data, each with its number of partitions.
+    pub(crate) awaited: Vec<(Awaited, u64)>,
+    /// The same during the count: by the holder, and by whether the loss is accepted.
+    vacancies: BTreeMap<(Option<MemberIndex>, bool), u64>,
 }
 
 #[derive(Debug, Default)]
@@ -58,19 +69,43 @@ impl Owners {
             return None;
         }
         self.due = now.plus_millis(PAUSE_MS + 4 * now.millis_since(count.began));
-        let existing = |(map, census)| {
-            let group = state.map(map)?.group.clone();
-            let note = state.node(&hot_keys_path(&group));
-            let keys = note.and_then(|node| serde_json::from_slice::<Vec<HotKey>>(node.data).ok());
+        let existing = |(map, census): (MapId, Census)| {
+            let record = state.map(map)?;
+            let group = record.group.clone();
+            let keys = read::<Vec<HotKey>>(state, &hot_keys_path(&group));
             let hot_keys = keys.map_or(0, |keys| keys.len() as u64);
             Some(Census {
                 group,
                 hot_keys,
+                awaited: awaited(state, record, &census),
                 ..census
             })
         };
         Some(count.maps.into_iter().filter_map(existing).collect())
     }
+}
+
+fn read<T: DeserializeOwned>(state: &impl View, path: &str) -> Option<T> {
+    serde_json::from_slice(state.node(path)?.data).ok()
+}
+
+fn awaited(state: &impl View, map: &MapRecord, census: &Census) -> Vec<(Awaited, u64)> {
+    let on_loss = read(state, &on_loss_path(&map.group)).unwrap_or_default();
+    let (members, now) = (members_path(&map.group), clock::now().wall);
+    let waits = census
+        .vacancies
+        .iter()
+        .map(|(&(holder, is_accepted), count)| {
+            let name = holder.and_then(|it| map.members.get(it.0 as usize));
+            let record =
+                name.and_then(|it| read::<MemberRecord>(state, &format!("{members}/{it}")));
+            let holder = (name.cloned(), record.as_ref());
+            (
+                Awaited::new(holder, is_accepted, (&map.config, on_loss), now),
+                *count,
+            )
+        });
+    waits.collect()
 }
 
 impl Count {
@@ -94,22 +129,58 @@ impl Count {
                 })
             };
             let Assignment {
-                owner, replicas, ..
+                owner,
+                replicas,
+                vacancy,
+                ..
             } = &partition.assignment;
             let is_owned =
                 owner.is_some_and(|owner| incarnation_of(owner.member) == Some(owner.incarnation));
-            let live = replicas
+            // An outdated replica stays listed until its replacement is ready.
+            let ready = replicas
                 .iter()
-                .filter_map(|replica| incarnation_of(replica.member));
+                .filter(|it| it.is_ready() && incarnation_of(it.member) == Some(it.incarnation));
             let wanted = state.map(map).map_or(0, |record| record.config.replicas);
-            let is_short = live.count() < wanted as usize;
+            let ready = ready.count();
+            let is_short = ready < wanted as usize;
             let census = self.maps.entry(map).or_default();
             census.ownerless += u64::from(!is_owned);
             census.short_of_replicas += u64::from(is_owned && is_short);
+            if let Some(vacancy) = vacancy.as_ref().filter(|_| ready == 0) {
+                let wait = (owner.map(|it| it.member), vacancy.accepted.is_some());
+                *census.vacancies.entry(wait).or_default() += 1;
+            }
             ControlFlow::Continue(())
         });
         next
     }
+}
+
+/// Returns the waiting partitions by group, member and end. Only `names_max` series have the two names.
+pub(super) fn by_awaited(census: &[Census], names_max: usize) -> Vec<(Vec<String>, u64)> {
+    let mut named = Vec::new();
+    let mut others = BTreeMap::from([("command", 0), ("timeout", 0)]);
+    let series = |labels: [&str; 3], count| (labels.map(str::to_owned).to_vec(), count);
+    for map in census {
+        for (wait, count) in &map.awaited {
+            let ends = match wait.ends {
+                WaitEnd::Command => "command",
+                WaitEnd::Timeout => "timeout",
+                _ => continue,
+            };
+            let member = wait.member.as_deref().unwrap_or_default();
+            match named.len() < names_max {
+                true => named.push(series([&map.group, member, ends], *count)),
+                false => *others.entry(ends).or_default() += count,
+            }
+        }
+    }
+    named.extend(
+        others
+            .into_iter()
+            .map(|(ends, count)| series(["", "", ends], count)),
+    );
+    named
 }
 
 /// Returns a figure for at most `names_max` groups, and the sum of the others with

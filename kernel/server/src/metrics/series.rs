@@ -111,6 +111,9 @@ fn state(sample: &Sample) -> Vec<Family> {
         gauge("folkmoot_partitions", "The partitions of all maps.").if_known(counters.map(|of| of.partitions)),
         gauge("folkmoot_ownerless_partitions", "Leader only: the partitions without a live owner, as of some seconds ago.")
             .by(&["group"], ownerless),
+        gauge("folkmoot_awaiting_partitions", "Leader only: the partitions that wait for the member with their newest data. A timeout ends the wait, or only a command. The member is shown only with its group.")
+            .with(&["group", "member", "ends"], figures.awaited.iter().filter(|_| leads(sample)).cloned()),
+        counter("folkmoot_partition_losses_total", "The partitions whose newest data a map has given up. Every server counts them.").is(figures.data_losses),
         gauge("folkmoot_hot_keys", "Leader only: the keys that a policy finds too hot for any member.")
             .by(&["group"], figures.hot_keys.iter().filter(|_| leads(sample)).cloned()),
         counter("folkmoot_range_splits_total", "The splits of ranges, while this server led.").is(figures.range_changes.splits),

@@ -6,7 +6,7 @@ use folkmoot_proto::partition::{HotKey, Merging, PartitionId};
 
 use super::super::plan_check::{reason_text, u32s};
 use super::super::plan_input::Rows;
-use super::{Proposals, Split};
+use super::{Proposals, Split, TOO_MANY};
 use crate::policy::{Cells, Table};
 
 /// The rows of `split` and of `merge` that count, so that a turn stays short (rule R19).
@@ -35,6 +35,10 @@ pub(super) fn read(answer: &[Table], rows: &Rows) -> Result<Proposals, String> {
     };
     let reason = |row: Row<'_>| reason_text(answer, row.number("reason").ok());
     let mut all = Proposals::default();
+    for table in ["split", "merge"].into_iter().filter_map(find) {
+        let excess = (table.rows as usize).saturating_sub(PROPOSALS_MAX);
+        all.dropped.add(&table.name, TOO_MANY, excess);
+    }
     for row in first_rows("split", PROPOSALS_MAX) {
         all.splits.push(Split {
             partition: range(row, "partition")?,

@@ -1,0 +1,183 @@
+//! `folkmoot partition explain`.
+
+use std::collections::BTreeMap;
+
+use folkmoot_admin::inspect::awaited::{AwaitedData, awaited};
+use folkmoot_admin::inspect::maps::{FullMap, key};
+use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges, hashes};
+use folkmoot_client::{
+    Explanation, Group, MapError, PartitionId, PartitionMap, PartitionView, Session,
+};
+use folkmoot_proto::partition::ReplicaState;
+use serde::Serialize;
+
+use super::backlog::Backlog;
+use super::choice::{self, Choice};
+use super::waits::{self, Wait};
+use super::{picture, range_text};
+use crate::failure::Failure;
+use crate::renamed::with_former_key;
+use crate::ui::Output;
+
+#[derive(Serialize)]
+struct Explained {
+    #[serde(flatten)]
+    explanation: Explanation,
+    /// What the partition waits for, and the options that limit the wait.
+    waits: Vec<String>,
+    awaited: Vec<AwaitedData>,
+    /// By member.
+    replica_states: BTreeMap<String, ReplicaState>,
+    #[serde(flatten)]
+    ranges: Ranges,
+}
+
+pub(super) async fn explain(
+    session: &Session,
+    group: &str,
+    chosen: Choice,
+    out: Output,
+) -> Result<(), Failure> {
+    let map = PartitionMap::new(session, group);
+    let changes = map.watch().await?;
+    let view = changes.view()?;
+    let partition = choice::id(&view, chosen)?;
+    let members = Group::new(session, group).members().await?;
+    let backlog = Backlog::read(session, group).await?;
+    let mut explanation = view.explain(partition, &members).ok_or_else(|| {
+        let group = group.to_owned();
+        MapError::NoPartition { group, partition }
+    })?;
+    for entry in backlog
+        .declined
+        .iter()
+        .filter(|it| it.partition == partition)
+    {
+        let reason = if entry.failed {
+            "it has just failed at it"
+        } else {
+            "it has given it back"
+        };
+        let mut candidates = explanation.members.iter_mut();
+        if let Some(candidate) = candidates.find(|it| it.member == entry.member) {
+            candidate.reasons_against.push(reason.to_owned());
+        }
+    }
+    let ids = partition..=partition;
+    let awaited = changes.read(|full| awaited(full, ids, &members, backlog.on_loss))?;
+    let waits = match Wait::find(&explanation.partition, &waits::absent(&view, &members)) {
+        _ if !awaited.is_empty() => awaited
+            .iter()
+            .map(|it| format!("for {}", it.text))
+            .collect(),
+        Some(wait) => vec![format!("for {}", wait.text()), wait.limit(&view)],
+        None if explanation.partition.live_owner().is_some() => Vec::new(),
+        None => Some(backlog.for_recovery().waits(&view))
+            .filter(|it| !it.is_empty())
+            .unwrap_or_else(|| {
+                vec![format!(
+                    "for a plan that places it: see `folkmoot partition plan {group}`"
+                )]
+            }),
+    };
+    let mut ranges = Ranges::default();
+    if let Some(hashes) = hashes(&explanation.partition.key) {
+        let notes = RangeNotes::read(&map).await?;
+        ranges = changes.read(|full| Some(notes.ranges(full, hashes, 1)))?;
+    }
+    let explained = Explained {
+        explanation,
+        waits,
+        awaited,
+        replica_states: changes.read(|full| Some(states(full, partition).unwrap_or_default()))?,
+        ranges,
+    };
+    let document = with_former_key(&explained, "reasons_against", "not");
+    let has_policy = changes.read(|full| Some(full.map.as_ref()?.config.policy.is_some()))?;
+    out.print_lines(explanation_text(group, &explained, has_policy), &document)
+}
+
+fn states(full: &FullMap, partition: PartitionId) -> Option<BTreeMap<String, ReplicaState>> {
+    let assignment = &full.partitions.get(&partition)?.assignment;
+    let states = assignment.replicas.iter().filter_map(|replica| {
+        let member = full.members.get(&replica.member)?;
+        Some((
+            member.id.clone(),
+            assignment.state(replica, member.incarnation),
+        ))
+    });
+    Some(states.collect())
+}
+
+fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec<String> {
+    let (explanation, waits) = (&explained.explanation, &explained.waits);
+    let (partition, members) = (&explanation.partition, &explanation.members);
+    let (id, key) = (partition.partition, key(&partition.key));
+    let mut lines = vec![format!("partition {id} of {group}: {key}")];
+    lines.push(format!("owner     {}", owner(partition)));
+    let replicas = partition.replicas.iter().map(|replica| {
+        let is = match (replica.lives, replica.ready) {
+            (false, _) => "gone",
+            (true, true) => "ready",
+            (true, false) => "catching up",
+        };
+        let data = match explained.replica_states.get(&replica.member) {
+            Some(ReplicaState::Empty) => " (empty)",
+            Some(ReplicaState::Behind) => " (outdated)",
+            Some(ReplicaState::Kept) => " (newest data)",
+            Some(ReplicaState::Ready) | None => "",
+        };
+        format!("{} {is}{data}", replica.member)
+    });
+    let replicas = replicas.collect::<Vec<_>>().join(", ");
+    lines.push(format!("replicas  {replicas}"));
+    if let Some(movement) = partition.movement.as_ref().filter(|it| !it.is_catch_up()) {
+        let (to, status) = (movement.target.join(", "), picture::status(movement));
+        lines.push(match partition.is_dropping() {
+            true => format!("dropping  {status}"),
+            false => format!("moving    to {to}: {status}"),
+        });
+    }
+    let headings = std::iter::once("waits")
+        .chain(std::iter::repeat(""))
+        .zip(waits);
+    lines.extend(headings.map(|(heading, wait)| format!("{heading:10}{wait}")));
+    let weights: Vec<String> = partition.weights.iter().map(u64::to_string).collect();
+    let (weights, cost) = (weights.join(","), partition.move_cost);
+    lines.push(format!("weight    {weights}, move cost {cost}"));
+    lines.extend(range_text::explanation(&explained.ranges, has_policy));
+    if !partition.label.is_empty() {
+        lines.push(format!("label     {}", partition.label));
+    }
+    if let Some(pin) = &partition.pin {
+        lines.push(format!("pinned    to {pin}"));
+    }
+    if !partition.allowed.is_empty() {
+        lines.push(format!("allowed   {}", partition.allowed.join(", ")));
+    }
+    if partition.frozen {
+        lines.push("frozen    the policy cannot move it".to_owned());
+    }
+    lines.extend(members.iter().map(|member| {
+        let has = member.has.map_or(String::new(), |has| format!(" ({has})"));
+        match member.reasons_against.as_slice() {
+            [] => format!("  {}{has} can own it", member.member),
+            not => format!("  {}{has} cannot own it: {}", member.member, not.join("; ")),
+        }
+    }));
+    lines
+}
+
+fn owner(partition: &PartitionView) -> String {
+    let why = partition.why.name();
+    match &partition.owner {
+        None => "none".to_owned(),
+        Some(owner) if owner.lives => {
+            format!("{}, token {}, reason {why}", owner.member, owner.token)
+        }
+        Some(owner) => format!(
+            "none: {}, the last owner, is gone or has restarted",
+            owner.member
+        ),
+    }
+}

@@ -1,0 +1,54 @@
+//! The choice between waiting for a partition's newest data and giving it up (rule R38).
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::KernelOperation;
+use folkmoot_proto::group_call::{AcceptLoss, SetOnLoss};
+use folkmoot_proto::partition::{OnLoss, PartitionId, on_loss_path};
+
+use super::{ChangedPartitions, PartitionMap};
+use crate::error::{ReadError, WriteError};
+
+impl PartitionMap {
+    /// Returns the setting of [`PartitionMap::set_on_loss`], or its default if the group has no map.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::get`](crate::Session::get).
+    pub async fn on_loss(&self) -> Result<OnLoss, ReadError> {
+        let note = self.note(&on_loss_path(self.group.name())).await?;
+        Ok(note.unwrap_or_default())
+    }
+
+    /// Sets what happens when the member with a partition's newest data has not returned in time.
+    /// This also applies to partitions that already wait.
+    ///
+    /// # Errors
+    ///
+    /// The group has no map, a map without [readiness](crate::MapConfig::readiness) would have to
+    /// wait, or a server has an earlier release (a rejection `upgrade-needed`).
+    pub async fn set_on_loss(&self, on_loss: OnLoss) -> Result<Zxid, WriteError> {
+        let group = self.group.name().to_owned();
+        let call = KernelOperation::SetOnLoss(SetOnLoss { group, on_loss });
+        Ok(self.group.call::<()>(call).await?.0)
+    }
+
+    /// Ends the wait of up to 4,096 partitions for their newest data, and returns those that were
+    /// waiting. An outdated replica becomes the owner, or else an empty one, so **acknowledged writes
+    /// can be lost**. Nothing is lost if the awaited member returns first.
+    ///
+    /// # Errors
+    ///
+    /// The group has no map, there are too many partitions, or a server has an earlier release (a
+    /// rejection `upgrade-needed`).
+    pub async fn accept_loss(
+        &self,
+        partitions: Vec<PartitionId>,
+    ) -> Result<ChangedPartitions, WriteError> {
+        let group = self.group.name().to_owned();
+        self.call(KernelOperation::AcceptLoss(AcceptLoss {
+            group,
+            partitions,
+        }))
+        .await
+    }
+}

@@ -1,0 +1,47 @@
+//! The losses of data that a server has applied, for its log and its metrics (rule R38).
+
+use folkmoot_proto::partition::PartitionId;
+use folkmoot_proto::{WallTime, Zxid};
+
+use crate::state::{AppliedTxn, Notice, View};
+
+/// Partitions whose newest data a transaction has given up.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DataLoss {
+    pub zxid: Zxid,
+    pub at: WallTime,
+    /// Empty if the same entry removes the map.
+    pub group: String,
+    pub partitions: Vec<PartitionId>,
+    /// The member that has the data; empty if it has reported its replica as failed.
+    pub holder: String,
+    /// Whether an operator has accepted the loss.
+    pub accepted: bool,
+}
+
+pub(super) fn collect(view: &impl View, txns: &[AppliedTxn], losses: &mut Vec<DataLoss>) {
+    for txn in txns {
+        for notice in &txn.notices {
+            if let Notice::DataLost {
+                map,
+                partitions,
+                holder,
+                accepted,
+            } = notice
+            {
+                losses.push(DataLoss {
+                    zxid: txn.zxid,
+                    at: txn.wall_time,
+                    group: view
+                        .map(*map)
+                        .map(|it| it.group.clone())
+                        .unwrap_or_default(),
+                    partitions: partitions.clone(),
+                    holder: holder.clone(),
+                    accepted: *accepted,
+                });
+            }
+        }
+    }
+}

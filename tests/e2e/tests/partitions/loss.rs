@@ -1,0 +1,128 @@
+//! The wait for a partition's newest data, as an operator sees it (rule R38).
+
+use folkmoot_e2e::monitor::{get, value};
+use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
+use serde_json::json;
+
+use super::{assert_refused, map, owner_of, wait_for_counts};
+use crate::support::{start_script, words};
+
+/// Reports every replica as ready, whatever data it has.
+const WORKER: &str = r#"
+while read -r event partition token rest <&3; do
+    case $event in
+    prepare) echo "ready $partition $token" >&4 ;;
+    revoked | lost) echo "released $partition $token" >&4 ;;
+    esac
+done"#;
+
+fn start(cli: &Cli, id: &str) -> Process {
+    let join = format!("member join workers --id {id} --partitions --restart-delay 3600");
+    start_script(cli, &join, WORKER)
+}
+
+fn stop(mut member: Process) {
+    member.signal(Signal::TERM);
+    let _ = member.end();
+}
+
+/// Waits until a command prints a text, and returns all its output.
+fn shows(cli: &Cli, command: &str, part: &str) -> String {
+    let arguments = [vec!["--output", "text"], words(command)].concat();
+    let text = || {
+        let ran = Process::start(&mut cli.command(&arguments)).end();
+        // The status prints problems to standard error.
+        ran.stdout + &ran.stderr
+    };
+    wait_until(part, || Some(text()).filter(|it| it.contains(part)), text)
+}
+
+#[test]
+fn r38_the_newest_data_is_awaited_until_an_operator_gives_it_up() {
+    let mut cluster = Cluster::init(1);
+    let monitor = cluster.serve_monitor().remove(0);
+    let mut cluster = cluster.start_all();
+    let cli = cluster.cli();
+    let wait_for_metric = |name: &str, labels: &[(&str, &str)], expected: f64| {
+        let text = || get(&monitor, "/metrics").unwrap().1;
+        let found = || (value(&text(), name, labels) == Some(expected)).then_some(());
+        wait_until(name, found, text);
+    };
+    let (losses, busy) = ("folkmoot_partition_losses_total", (1, "partition-busy"));
+
+    cli.run_ok(&words(
+        "partition create workers --ranges 2 --replicas 2 --on-loss wait",
+    ));
+    let a = start(&cli, "a");
+    wait_for_counts(&cli, &[("a", 2)]);
+    let b = start(&cli, "b");
+    shows(&cli, "partition explain workers 0", "b ready");
+    shows(&cli, "partition explain workers 1", "b ready");
+    assert_refused(&cli, "accept-loss workers", busy, "nothing was given up");
+    stop(a);
+    wait_for_counts(&cli, &[("b", 2)]);
+    stop(b);
+    let _a = start(&cli, "a");
+
+    let wait = "for b to return with the newest data, without a time limit: only `folkmoot \
+                partition accept-loss workers --member b`";
+    let text = shows(
+        &cli,
+        "partition explain workers 0",
+        "a catching up (outdated)",
+    );
+    assert!(text.contains("b gone (newest data)"), "{text}");
+    assert!(text.contains(wait) && !text.contains("moving"), "{text}");
+    let text = shows(&cli, "partition map workers", &format!("0-1 wait {wait}"));
+    assert!(
+        !text.contains("move") && !text.contains("--readiness"),
+        "{text}"
+    );
+    shows(&cli, "cluster status", &format!("2 wait {wait}"));
+    let labels = [("group", "workers"), ("member", "b"), ("ends", "command")];
+    wait_for_metric("folkmoot_awaiting_partitions", &labels, 2.0);
+
+    assert_refused(&cli, "move workers 0 a", busy, "waits for its data");
+    assert_refused(&cli, "accept-loss workers --member a", busy, "nothing");
+    assert_refused(
+        &cli,
+        "accept-loss workers 0-2",
+        (1, "unknown-partition"),
+        "2",
+    );
+    assert_refused(
+        &cli,
+        "configure workers --readiness false",
+        (2, "configuration"),
+        "--on-loss",
+    );
+    assert_refused(
+        &cli,
+        "configure workers --on-loss continue --replicas 0",
+        (1, "bad-map"),
+        "replicas",
+    );
+    assert_eq!(map(&cli)["on_loss"], "wait");
+    wait_for_counts(&cli, &[("nobody", 2)]);
+    wait_for_metric(losses, &[], 0.0);
+
+    let accepted = cli.ask(&words("partition accept-loss workers 0"));
+    let lost = json!([{ "member": "b", "outdated": ["a"], "partitions": [0] }]);
+    assert_eq!(accepted["losses"], lost);
+    wait_for_counts(&cli, &[("a", 1), ("nobody", 1)]);
+    let logged = "workers has given up the newest data of partitions 0, because an operator has \
+                  ended the wait for member b";
+    cluster
+        .process(1)
+        .note(logged, |line| line.contains(logged));
+
+    // The other partition still waits for the announced restart, and loses nothing.
+    cli.run_ok(&words("partition configure workers --on-loss continue"));
+    let wait = "partitions 1 wait for b to return with the newest data, at most until 2";
+    shows(&cli, "partition map workers", wait);
+    let _b = start(&cli, "b");
+    wait_for_counts(&cli, &[("a", 1), ("b", 1)]);
+    assert_eq!(owner_of(&cli, 1), "b");
+    assert_eq!(map(&cli)["awaited"], json!([]));
+    wait_for_metric(losses, &[], 1.0);
+}
