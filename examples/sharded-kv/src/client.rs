@@ -1,13 +1,11 @@
 //! The client, which finds the owner of a key and sends it requests.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use folkmoot_client::{Group, Router, Session, Zxid};
-use tokio::net::TcpStream;
 
-use crate::wire::{Answer, Lines, Request, Versioned};
+use crate::wire::{Answer, Connections, Lost, Request, Versioned};
 
 /// The time limit for a reply. A worker that does not reply may be paused or cut off.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -17,7 +15,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(20);
 /// A client of the store.
 pub(crate) struct KvClient {
     router: Router,
-    connections: HashMap<String, Lines>,
+    connections: Connections,
     /// The worker that has sent the last answer.
     pub(crate) answered_by: String,
 }
@@ -30,7 +28,7 @@ impl KvClient {
         }
         Ok(Self {
             router,
-            connections: HashMap::new(),
+            connections: Connections::default(),
             answered_by: String::new(),
         })
     }
@@ -94,7 +92,11 @@ impl KvClient {
             if let Some(route) = route
                 && let Some(owner) = route.owner
             {
-                match self.exchange(&owner.address, &request).await {
+                match self
+                    .connections
+                    .exchange(&owner.address, &request, ANSWER_WITHIN)
+                    .await
+                {
                     Ok(Answer::Moved) => {}
                     Ok(answer) => {
                         self.answered_by = owner.id;
@@ -110,36 +112,4 @@ impl KvClient {
             }
         }
     }
-
-    async fn exchange(&mut self, address: &str, request: &Request) -> Result<Answer, Lost> {
-        let mut lines = match self.connections.remove(address) {
-            Some(lines) => lines,
-            None => {
-                let connecting = TcpStream::connect(address);
-                let connected = tokio::time::timeout(ANSWER_WITHIN, connecting).await;
-                let stream = connected
-                    .map_err(|_| Lost::BeforeSending)?
-                    .map_err(|_| Lost::BeforeSending)?;
-                Lines::new(stream)
-            }
-        };
-        let exchange = async {
-            lines.send(request).await?;
-            lines.receive().await
-        };
-        match tokio::time::timeout(ANSWER_WITHIN, exchange).await {
-            Ok(Ok(Some(answer))) => {
-                self.connections.insert(address.to_owned(), lines);
-                Ok(answer)
-            }
-            _ => Err(Lost::Sent),
-        }
-    }
-}
-
-/// The reason a request has no answer.
-enum Lost {
-    BeforeSending,
-    /// The worker may have executed the request.
-    Sent,
 }

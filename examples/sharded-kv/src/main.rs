@@ -17,9 +17,12 @@
 //! - A read is answered from memory only if the worker still owns the partition *after* it has
 //!   looked up the value, by the same promotion for which the value was cached.
 //! - A write names the version that it replaces, so that a repeated write takes effect only once.
+//!
+//! With `worker --data DIR`, the values are on the workers' own disks instead: see [`store`].
 
 mod client;
 mod load;
+mod store;
 mod wire;
 mod worker;
 

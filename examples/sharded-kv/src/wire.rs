@@ -1,10 +1,15 @@
-//! The protocol between clients and workers: one JSON document per line over TCP.
+//! The protocol of clients and workers: one JSON document per line over TCP.
 
+use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use folkmoot_client::{PartitionId, Zxid};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// A request. It names only a key, so a split or a merge of another range does not delay it.
+/// A request. A client names only a key, so a split or a merge of another range does not delay it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     Get {
@@ -17,6 +22,37 @@ pub(crate) enum Request {
         value: String,
         expected: Option<u64>,
     },
+    /// From an owner to this incarnation of a follower.
+    Replicate {
+        follower: Zxid,
+        update: Update,
+    },
+    /// From a replica that prepares to its owner.
+    Copy(PageRequest),
+}
+
+/// The keys that have one hash. There is almost always just one.
+pub(crate) type Bucket = BTreeMap<String, Versioned>;
+
+/// The owner's data of some hashes, which replaces that of a follower.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Update {
+    pub(crate) partition: PartitionId,
+    pub(crate) token: Zxid,
+    /// The order among the updates with this token. An update can arrive late, on an abandoned connection.
+    pub(crate) sequence: u64,
+    pub(crate) hashes: RangeInclusive<u64>,
+    pub(crate) buckets: BTreeMap<u64, Bucket>,
+}
+
+/// A request to replicate the first page of `hashes` to an incarnation, which prepares for a move.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PageRequest {
+    pub(crate) partition: PartitionId,
+    pub(crate) token: Zxid,
+    pub(crate) movement: Zxid,
+    pub(crate) follower: Zxid,
+    pub(crate) hashes: RangeInclusive<u64>,
 }
 
 /// The answer of a worker.
@@ -30,6 +66,10 @@ pub(crate) enum Answer {
     Conflict,
     /// This worker does not own the key's partition, or does not serve it yet. Nothing was done.
     Moved,
+    /// The follower has the hashes up to this one on its disk.
+    Stored {
+        last: u64,
+    },
 }
 
 /// A value, and the number of times it was replaced.
@@ -63,4 +103,48 @@ impl Lines {
             _ => Ok(Some(serde_json::from_str(&line)?)),
         }
     }
+}
+
+/// The idle connections to workers, by address.
+#[derive(Default)]
+pub(crate) struct Connections(HashMap<String, Lines>);
+
+impl Connections {
+    /// Sends a request, and returns the answer. The time limit applies to connecting, and again to the rest.
+    pub(crate) async fn exchange(
+        &mut self,
+        address: &str,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Answer, Lost> {
+        let mut lines = match self.0.remove(address) {
+            Some(lines) => lines,
+            None => {
+                let connecting = TcpStream::connect(address);
+                let connected = tokio::time::timeout(limit, connecting).await;
+                let stream = connected
+                    .map_err(|_| Lost::BeforeSending)?
+                    .map_err(|_| Lost::BeforeSending)?;
+                Lines::new(stream)
+            }
+        };
+        let exchange = async {
+            lines.send(request).await?;
+            lines.receive().await
+        };
+        match tokio::time::timeout(limit, exchange).await {
+            Ok(Ok(Some(answer))) => {
+                self.0.insert(address.to_owned(), lines);
+                Ok(answer)
+            }
+            _ => Err(Lost::Sent),
+        }
+    }
+}
+
+/// The reason a request has no answer.
+pub(crate) enum Lost {
+    BeforeSending,
+    /// The worker may have executed the request.
+    Sent,
 }

@@ -1,19 +1,22 @@
-//! A worker, which owns partitions and serves their keys.
+//! A worker, which owns partitions and serves their keys. Here, the values are in nodes of the cluster.
+//! With `--data`, [`crate::store`] does the work instead.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use folkmoot_client::{
-    Client, Grant, Group, MemberSpec, NodeKind, PartitionHandler, PartitionId, PartitionOwner,
-    PrepareError, ReadError, ReadRefusal, Refusal, ServiceError, Session, Stop, WriteError, Zxid,
-    key_hash,
+    Client, Grant, Group, Member, MemberSpec, NodeKind, PartitionHandler, PartitionId,
+    PartitionOwner, PrepareError, ReadError, ReadRefusal, Refusal, ServiceError, Session, Stop,
+    WriteError, Zxid, key_hash,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
+use crate::store::{self, Disk};
 use crate::wire::{Answer, Lines, Request, Versioned};
 
 /// The options of a worker.
@@ -31,6 +34,9 @@ pub(crate) struct WorkerOptions {
     /// Node below which the values are stored. Each group needs its own.
     #[arg(long, default_value = "/sharded-kv")]
     root: String,
+    /// Store the values in this directory instead, and replicate them. Each worker needs its own.
+    #[arg(long, value_name = "DIR", conflicts_with = "root")]
+    data: Option<PathBuf>,
     /// Session timeout in seconds, after which the partitions of a crashed worker go to others.
     #[arg(long, default_value_t = 10)]
     pub(crate) session_timeout: u64,
@@ -38,6 +44,8 @@ pub(crate) struct WorkerOptions {
 
 /// Serves requests until it is interrupted, with a new session whenever one expires.
 pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -> Result<()> {
+    let open = |directory| Disk::open(directory, &format!("{} of {group}", options.id));
+    let disk = &options.data.as_deref().map(open).transpose()?;
     let listener = &TcpListener::bind(options.listen).await?;
     let mut terminated = signal(SignalKind::terminate())?;
     let shutdown = async {
@@ -47,9 +55,26 @@ pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -
         }
     };
     let service = client.run(shutdown, |session, stop| async move {
-        work(&session, stop, listener, group, options).await
+        let Some(disk) = disk else {
+            return work(&session, stop, listener, group, options).await;
+        };
+        let member = join(&session, listener, group, options).await?;
+        store::work(&session, stop, listener, group, &member, disk).await
     });
     service.await.map_err(|error| anyhow::anyhow!(error))
+}
+
+async fn join(
+    session: &Session,
+    listener: &TcpListener,
+    group: &str,
+    options: &WorkerOptions,
+) -> Result<Member, ServiceError> {
+    let spec = MemberSpec {
+        zone: options.zone.clone(),
+        ..MemberSpec::at(listener.local_addr()?.to_string())
+    };
+    Ok(Group::new(session, group).join(&options.id, spec).await?)
 }
 
 /// Joins the group, and serves requests for as long as one session lasts.
@@ -61,11 +86,7 @@ async fn work(
     options: &WorkerOptions,
 ) -> Result<(), ServiceError> {
     create_directories(session, &options.root).await?;
-    let spec = MemberSpec {
-        zone: options.zone.clone(),
-        ..MemberSpec::at(listener.local_addr()?.to_string())
-    };
-    let member = Group::new(session, group).join(&options.id, spec).await?;
+    let member = join(session, listener, group, options).await?;
     let shards = Arc::new(Shards {
         session: session.clone(),
         root: options.root.clone(),
@@ -261,6 +282,9 @@ async fn serve(stream: TcpStream, owner: PartitionOwner, shards: Arc<Shards>) ->
                 value,
                 expected,
             } => shards.put(&owner, key, value, expected).await?,
+            Request::Replicate { .. } | Request::Copy(_) => {
+                bail!("this worker runs without --data")
+            }
         };
         lines.send(&answer).await?;
     }

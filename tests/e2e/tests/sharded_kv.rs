@@ -1,5 +1,7 @@
 //! The example `sharded-kv`: shards of a store move while a client increments counters.
 
+mod disks;
+
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::Value;
 
