@@ -318,6 +318,16 @@ pub enum Effect {
         reason: String,
         partitions: Vec<PartitionId>,
     },
+    /// Changes nothing, and records that this transaction gives up the newest data of these partitions
+    /// (rule R38). Since feature level 4.
+    LoseData {
+        map: MapId,
+        partitions: Vec<PartitionId>,
+        /// The member that has the data; empty if it has reported its replica as failed.
+        holder: String,
+        /// Whether an operator has accepted the loss.
+        accepted: bool,
+    },
     /// Changes nothing, and marks the request that this transaction announces as refused (rule R57).
     /// Since feature level 3.
     ExplainRefusal {
@@ -475,6 +485,7 @@ crate::compact_enum!(Effect {
     54 = PublishMap { map, record },
     55 = HideMap { map },
     56 = SweepMap { map, count },
+    57 = LoseData { map, partitions, holder, accepted },
 });
 
 crate::compact_enum!(MountEvent {

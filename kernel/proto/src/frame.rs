@@ -104,9 +104,14 @@ changed_since_v1!(
 
 impl Frame for client::ServerFrame {
     fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
+        let former = match self {
+            Self::Map(update) if version < Version::V5 => update.without_states().map(Self::Map),
+            _ => None,
+        };
+        let frame = former.as_ref().unwrap_or(self);
         match version < Version::V4 {
-            true => to_bytes(&v3::ServerFrame::from(self.clone())),
-            false => to_bytes(self),
+            true => to_bytes(&v3::ServerFrame::from(frame.clone())),
+            false => to_bytes(frame),
         }
     }
 
@@ -120,10 +125,7 @@ impl Frame for client::ServerFrame {
 
 impl Frame for client::ClientFrame {
     fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
-        match version < Version::V4 {
-            true => to_bytes(&*self.to_former()),
-            false => to_bytes(self),
-        }
+        to_bytes(&*self.to_former(version))
     }
 
     fn from_payload(payload: &[u8], _: Version) -> Result<Self, FrameError> {
@@ -134,9 +136,9 @@ impl Frame for client::ClientFrame {
 impl Frame for peer::PeerMessage {
     fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
         match version {
-            Version::V1 => to_bytes(&v1::PeerMessage::from(self.to_former().into_owned())),
-            Version::V2 | Version::V3 => to_bytes(&*self.to_former()),
-            Version::V4 => to_bytes(self),
+            Version::V1 => to_bytes(&v1::PeerMessage::from(self.to_former(version).into_owned())),
+            Version::V2 | Version::V3 | Version::V4 => to_bytes(&*self.to_former(version)),
+            Version::V5 => to_bytes(self),
         }
     }
 

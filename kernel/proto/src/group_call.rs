@@ -1,10 +1,10 @@
-//! The arguments and replies of the operations on a group and its map that need feature level 2 or 3.
+//! The arguments and replies of the operations on a group and its map that need feature level 2 or later.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Zxid;
 use crate::group::GroupConfig;
-use crate::partition::{PartitionId, RangeLimits};
+use crate::partition::{OnLoss, PartitionId, RangeLimits};
 
 /// A named partition for a map that exists.
 #[derive(
@@ -187,6 +187,41 @@ pub struct MergeRanges {
     pub partition: PartitionId,
     /// Its neighbour, whose replicas stay.
     pub into: PartitionId,
+}
+
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct SetOnLoss {
+    pub group: String,
+    pub on_loss: OnLoss,
+}
+
+/// Ends the wait of partitions for their newest data.
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
+pub struct AcceptLoss {
+    pub group: String,
+    pub partitions: Vec<PartitionId>,
 }
 
 /// A member's reports that it cannot keep replicas as they are. Only its own session can send them.

@@ -29,12 +29,14 @@ pub enum Version {
     V3 = 3,
     /// It has a variant for each refusal, and for each operation of the kernel.
     V4 = 4,
+    /// It adds the states of replicas, and the operations on the loss of their data.
+    V5 = 5,
 }
 
 impl Version {
     pub const OLDEST: Self = Self::V1;
-    pub const NEWEST: Self = Self::V4;
-    pub const ALL: [Self; 4] = [Self::V1, Self::V2, Self::V3, Self::V4];
+    pub const NEWEST: Self = Self::V5;
+    pub const ALL: [Self; 5] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5];
 
     #[must_use]
     pub const fn number(self) -> u32 {

@@ -382,6 +382,12 @@ fn every_effect() -> Vec<Effect> {
                 changed: Zxid(5),
             }),
         },
+        Effect::LoseData {
+            map: folkmoot_proto::MapId(7),
+            partitions: vec![folkmoot_proto::partition::PartitionId(300)],
+            holder: "a".to_owned(),
+            accepted: true,
+        },
     ]);
     effects
 }

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod assignments;
 mod batch;
 mod frames;
 mod released;

@@ -302,7 +302,7 @@ pub(crate) fn request(operation: Operation) -> Request {
     }
 }
 
-fn forwarded(request: Request) -> PeerMessage {
+pub(crate) fn forwarded(request: Request) -> PeerMessage {
     let (session, epoch, requests) = (SessionId(1), ConnEpoch(2), vec![request]);
     PeerMessage::Execution(ExecutionMessage::ToLeader(LeaderMessage::Requests {
         session,
@@ -311,7 +311,7 @@ fn forwarded(request: Request) -> PeerMessage {
     }))
 }
 
-fn carried<T: Frame>(frame: &T, version: Version) -> T {
+pub(crate) fn carried<T: Frame>(frame: &T, version: Version) -> T {
     T::from_payload(&frame.to_payload(version).unwrap(), version).unwrap()
 }
 

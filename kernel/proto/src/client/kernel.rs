@@ -3,8 +3,8 @@
 use super::Operation;
 use crate::Zxid;
 use crate::group_call::{
-    AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions, LimitRanges,
-    MergeRanges, RemoveGroup, SplitRange,
+    AcceptLoss, AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions,
+    LimitRanges, MergeRanges, RemoveGroup, SetOnLoss, SplitRange,
 };
 use crate::import::{Apply, CopiedNode, ITEMS_MAX};
 use crate::reply::Refusal;
@@ -62,6 +62,10 @@ pub enum KernelOperation {
     SplitRange(SplitRange),
     /// Replies with `null` when the merge has begun.
     MergeRanges(MergeRanges),
+    /// Replies with `null`. Since feature level 4 and protocol 5, like the next one.
+    SetOnLoss(SetOnLoss),
+    /// Replies with the [`Partitions`](crate::group_call::Partitions) that were waiting.
+    AcceptLoss(AcceptLoss),
 }
 
 impl KernelOperation {
@@ -105,7 +109,8 @@ impl KernelOperation {
             Self::Revoke(_) | Self::Expire(_) | Self::RemoveName(_) => call(),
             Self::ConfigureGroup(_) | Self::ImportAdvance(_) | Self::SkipEvent(_) => call(),
             Self::DeclinePartitions(_) | Self::CordonMember(_) | Self::RemoveGroup(_) => call(),
-            Self::LimitRanges(_) | Self::MergeRanges(_) => call(),
+            Self::LimitRanges(_) | Self::MergeRanges(_) | Self::SetOnLoss(_) => call(),
+            Self::AcceptLoss(loss) => call() + size_of_val(&*loss.partitions),
             Self::SplitRange(split) => call() + size_of_val(&*split.points),
             Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),
             Self::DropPartitions(drop) => call() + text * drop.names.len(),

@@ -10,6 +10,7 @@
 //! token cannot become valid again (rule R36). A move without a target *drops* the partition: it
 //! ends with the partition's removal (rule R59).
 
+mod awaited;
 mod config;
 mod loads;
 mod notes;
@@ -21,11 +22,12 @@ mod update;
 use crate::codec::{Compact, DecodeError, Input};
 use crate::group::GROUPS;
 
+pub use self::awaited::{Awaited, WaitEnd};
 pub use self::config::{
     Layout, MapConfig, PartitionKey, PartitionSpec, PolicyConfig, WEIGHT_MAX, key_hash,
 };
 pub use self::loads::{KeyLoad, LoadsPage, LoadsQuery, RangeLoad};
-pub use self::notes::{Declined, Waiting, declined_path, waiting_path};
+pub use self::notes::{Declined, OnLoss, Waiting, declined_path, on_loss_path, waiting_path};
 pub use self::operation::{MapOperation, PartitionChange, PartitionLoad, PartitionReport};
 pub use self::ranges::{
     HotKey, KeySample, Merging, Origin, RangeLimits, RangeSamples, SAMPLED_RANGES_MAX, SAMPLES_MAX,
@@ -33,7 +35,7 @@ pub use self::ranges::{
 };
 pub use self::record::{
     Assignment, Breaker, Bucket, HiddenMap, MapLedger, MapRecord, Move, MovePhase, MoveReason,
-    Owner, PartitionRecord, Permit, Replica,
+    Owner, PartitionRecord, Permit, Replica, ReplicaState, Vacancy,
 };
 pub use self::update::{
     FullBody, MapDetail, MapUpdate, Removals, RoutedMember, RoutedPartition, RoutingBody,
@@ -256,7 +258,7 @@ mod tests {
         let member = |number: u32| Replica {
             member: MemberIndex(900 + number),
             incarnation: zxid,
-            ready: true,
+            state: ReplicaState::Ready,
         };
         let promoted = |replicas: u32| {
             let effect = crate::effect::Effect::Assign {
@@ -272,6 +274,7 @@ mod tests {
                     movement: None,
                     since: LogTime(1 << 35),
                     why: MoveReason::Balance,
+                    vacancy: None,
                 }),
             };
             effect.to_compact().len()

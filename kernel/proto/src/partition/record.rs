@@ -119,7 +119,8 @@ pub struct PartitionRecord {
 /// The replicas and the owner of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Assignment {
-    /// The owner, as long as that member is alive in that incarnation (rule R33).
+    /// The owner, as long as that member is alive in that incarnation (rule R33). After that, this member
+    /// has the newest data.
     pub owner: Option<Owner>,
     /// All current and future replicas, including the owner.
     pub replicas: Vec<Replica>,
@@ -129,6 +130,19 @@ pub struct Assignment {
     pub since: LogTime,
     /// The reason for the owner's promotion.
     pub why: MoveReason,
+    /// The wait for the newest data, while there is no owner (rule R38).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vacancy: Option<Box<Vacancy>>,
+}
+
+/// The time from the loss of an owner to the next promotion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Vacancy {
+    pub since: LogTime,
+    /// The restart that the owner had announced.
+    pub restart_delay_ms: Option<u64>,
+    /// When an operator accepted the loss of the newest data.
+    pub accepted: Option<LogTime>,
 }
 
 impl Assignment {
@@ -137,6 +151,17 @@ impl Assignment {
     pub fn is_dropping(&self) -> bool {
         let movement = self.movement.as_ref();
         movement.is_some_and(|movement| movement.target.is_empty())
+    }
+
+    /// Returns the state of a replica, given the live incarnation of its member. Like an ownership,
+    /// readiness ends with its incarnation.
+    #[must_use]
+    pub fn state(&self, replica: &Replica, live: Option<Zxid>) -> ReplicaState {
+        match self.owner {
+            _ if !replica.is_ready() || live == Some(replica.incarnation) => replica.state,
+            Some(owner) if owner.member == replica.member => ReplicaState::Kept,
+            _ => ReplicaState::Behind,
+        }
     }
 }
 
@@ -149,19 +174,53 @@ pub struct Owner {
     pub token: Zxid,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub member: MemberIndex,
     /// The incarnation to which the replica was assigned. In a later incarnation, it is not ready.
     pub incarnation: Zxid,
-    /// Whether the replica can be promoted (rule R40).
-    pub ready: bool,
+    pub state: ReplicaState,
+}
+
+impl Replica {
+    /// Returns whether the replica can be promoted while its incarnation lives (rule R40).
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.state == ReplicaState::Ready
+    }
+}
+
+/// The key `ready` is that of the releases without states.
+impl serde::Serialize for Replica {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        use serde::ser::SerializeStruct as _;
+        let mut fields = serializer.serialize_struct("Replica", 4)?;
+        fields.serialize_field("member", &self.member)?;
+        fields.serialize_field("incarnation", &self.incarnation)?;
+        fields.serialize_field("ready", &self.is_ready())?;
+        fields.serialize_field("state", &self.state)?;
+        fields.end()
+    }
+}
+
+/// The data of a replica, from the worst to the best (rule R40).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReplicaState {
+    /// It was never ready.
+    Empty,
+    /// It can have missed writes.
+    Behind,
+    /// It has the data of the last owner, which its member must open again.
+    Kept,
+    /// It is current, and can be promoted.
+    Ready,
 }
 
 /// A move in progress.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Move {
-    /// The zxid of the transaction that began the move (rule R36).
+    /// The zxid of the transaction that began the move, or of a later promotion (rule R36).
     pub id: Zxid,
     pub phase: MovePhase,
     /// The new replicas; the first one becomes the owner. Empty if the partition is being dropped.
@@ -169,6 +228,14 @@ pub struct Move {
     pub reason: MoveReason,
     /// The deadline of the current phase.
     pub deadline: LogTime,
+}
+
+impl Move {
+    /// Returns whether it moves nothing, and only asks replicas to prepare again.
+    #[must_use]
+    pub fn is_catch_up(&self) -> bool {
+        (self.reason, self.phase) == (MoveReason::Rejoin, MovePhase::Preparing)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -265,12 +332,10 @@ crate::compact_struct!(PartitionRecord {
     changed
 });
 
-crate::compact_struct!(Assignment {
-    owner,
-    replicas,
-    movement,
+crate::compact_struct!(Vacancy {
     since,
-    why
+    restart_delay_ms,
+    accepted
 });
 
 crate::compact_struct!(Owner {
@@ -279,10 +344,11 @@ crate::compact_struct!(Owner {
     token
 });
 
-crate::compact_struct!(Replica {
-    member,
-    incarnation,
-    ready
+crate::compact_enum!(ReplicaState {
+    1 = Empty,
+    2 = Behind,
+    3 = Kept,
+    4 = Ready,
 });
 
 crate::compact_struct!(Move {

@@ -8,6 +8,8 @@ use crate::codec::{Compact, DecodeError, Input};
 
 /// The number of [`Removals`] beyond the size of their map. With more, the whole map is hardly larger.
 const SPARE_REMOVALS: usize = 256;
+/// The approximate size of an update without its body.
+const ENVELOPE_BYTES: usize = 64;
 
 /// The level of detail in the updates of a map.
 #[derive(
@@ -56,6 +58,12 @@ pub struct MapUpdate {
 }
 
 impl MapUpdate {
+    /// Returns the size that counts against a stream until the update is sent.
+    #[must_use]
+    pub fn backlog_bytes(&self) -> usize {
+        self.body.len() + self.group.len() + ENVELOPE_BYTES
+    }
+
     /// Returns the body and, if it is a difference to another layout, the removed partitions. These can
     /// include partitions that the client has never received.
     ///

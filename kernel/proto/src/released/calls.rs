@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::client::{KernelOperation, Operation, Request, request_bytes};
 use crate::codec::Compact;
+use crate::handshake::Version;
 use crate::import::decode_items;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::reply::KernelRefusal;
@@ -70,6 +71,14 @@ impl Request {
 }
 
 impl KernelOperation {
+    /// Returns the first version of the protocol that has this variant.
+    pub(super) const fn first_version(&self) -> Version {
+        match self {
+            Self::SetOnLoss(_) | Self::AcceptLoss(_) => Version::V5,
+            _ => Version::V4,
+        }
+    }
+
     /// Returns the name of the call, which the audit log shows too.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -84,6 +93,8 @@ impl KernelOperation {
             Self::DeclinePartitions(_) => "decline-partitions",
             Self::CordonMember(_) => "cordon-member",
             Self::LimitRanges(_) => "limit-ranges",
+            Self::SetOnLoss(_) => "set-on-loss",
+            Self::AcceptLoss(_) => "accept-loss",
             Self::SplitRange(_) => "split-range",
             Self::MergeRanges(_) => "merge-ranges",
             Self::RemoveGroup(_) => "remove-group",
@@ -107,6 +118,8 @@ impl KernelOperation {
             Self::DropPartitions(arguments) => json(arguments),
             Self::DeclinePartitions(arguments) => json(arguments),
             Self::LimitRanges(arguments) => json(arguments),
+            Self::SetOnLoss(arguments) => json(arguments),
+            Self::AcceptLoss(arguments) => json(arguments),
             Self::SplitRange(arguments) => json(arguments),
             Self::MergeRanges(arguments) => json(arguments),
             Self::RemoveGroup(arguments) => json(arguments),
@@ -145,6 +158,8 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "decline-partitions" => Decoded::DeclinePartitions(arguments(payload)?),
         "cordon-member" => Decoded::CordonMember(arguments(payload)?),
         "limit-ranges" => Decoded::LimitRanges(arguments(payload)?),
+        "set-on-loss" => Decoded::SetOnLoss(arguments(payload)?),
+        "accept-loss" => Decoded::AcceptLoss(arguments(payload)?),
         "split-range" => Decoded::SplitRange(arguments(payload)?),
         "merge-ranges" => Decoded::MergeRanges(arguments(payload)?),
         "remove-group" => Decoded::RemoveGroup(arguments(payload)?),

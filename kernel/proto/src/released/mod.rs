@@ -3,6 +3,7 @@
 //! The rest of the software uses the present types. Only this module recognises anything by a text.
 //! [`crate::frame`] converts frames, and the client library converts the errors that it returns.
 
+mod assignments;
 mod calls;
 mod conversions;
 mod errors;

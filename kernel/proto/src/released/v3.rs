@@ -1,4 +1,5 @@
-//! The frames that versions 1 to 3 encode differently from version 4.
+//! The frames that versions 1 to 3 encode differently from version 4, and the variants that later
+//! versions add.
 
 use std::borrow::Cow;
 
@@ -8,6 +9,7 @@ use crate::client::{
     self, AttachRefused, Change, ClientFrame, NotAdmitted, Operation, ReadOutcome, Request,
     SnapshotNode,
 };
+use crate::handshake::Version;
 use crate::partition::{MapDetail, MapUpdate};
 use crate::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, PeerMessage};
 use crate::{ConnEpoch, ReadId, RequestId, SessionId, Ticket, WatchId, Zxid};
@@ -41,25 +43,26 @@ former!(enum ServerFrame = client::ServerFrame {
     Closing { reason: String, },
 });
 
-/// A frame that version 4 extends only by variants at the ends of enums. Earlier versions use the same
-/// type, without these variants.
+/// A frame that versions 4 and 5 extend only by variants at the ends of enums. Earlier versions use the
+/// same type, without these variants.
 pub(crate) trait Extended: Clone {
-    /// Returns the frame with former variants in place of the new ones.
-    fn to_former(&self) -> Cow<'_, Self>;
+    /// Returns the frame with former variants in place of those that `version` lacks.
+    fn to_former(&self, version: Version) -> Cow<'_, Self>;
 
     /// Replaces the former variants that stand for new ones. Frames of all versions need this, because
     /// a program can still call the kernel by name.
     fn into_present(self) -> Self;
 }
 
-fn is_for_kernel(request: &Request) -> bool {
-    matches!(request.operation, Operation::Kernel(_))
+/// Returns whether `version` can carry a request only as a call by name.
+fn needs_call(request: &Request, version: Version) -> bool {
+    matches!(&request.operation, Operation::Kernel(operation) if version < operation.first_version())
 }
 
 impl Extended for ClientFrame {
-    fn to_former(&self) -> Cow<'_, Self> {
+    fn to_former(&self, version: Version) -> Cow<'_, Self> {
         match self {
-            Self::Request(request) if is_for_kernel(request) => {
+            Self::Request(request) if needs_call(request, version) => {
                 let mut request = request.clone();
                 request.operation.encode_kernel_call();
                 Cow::Owned(Self::Request(request))
@@ -68,7 +71,7 @@ impl Extended for ClientFrame {
                 group,
                 detail,
                 since,
-            } => Cow::Owned(Self::WatchMap {
+            } if version < Version::V4 => Cow::Owned(Self::WatchMap {
                 group: group.clone(),
                 detail: *detail,
                 since: *since,
@@ -86,14 +89,14 @@ impl Extended for ClientFrame {
 }
 
 impl Extended for PeerMessage {
-    fn to_former(&self) -> Cow<'_, Self> {
+    fn to_former(&self, version: Version) -> Cow<'_, Self> {
         let differs = match self {
             Self::Execution(ExecutionMessage::ToLeader(LeaderMessage::Requests {
                 requests,
                 ..
-            })) => requests.iter().any(is_for_kernel),
+            })) => requests.iter().any(|it| needs_call(it, version)),
             Self::Execution(ExecutionMessage::ToFrontend(FrontendMessage::Recording(answer))) => {
-                answer.1.is_err()
+                version < Version::V4 && answer.1.is_err()
             }
             _ => false,
         };
@@ -102,7 +105,11 @@ impl Extended for PeerMessage {
         }
         let former = convert(
             self.clone(),
-            |request| request.operation.encode_kernel_call(),
+            |request| {
+                if needs_call(request, version) {
+                    request.operation.encode_kernel_call();
+                }
+            },
             |refusal| match ReadRefusal::from(refusal) {
                 ReadRefusal::Forbidden { path } => client::ReadRefusal::Forbidden { path },
                 other => other.into(),
@@ -122,7 +129,7 @@ impl Extended for PeerMessage {
 /// Converts the requests and the refusals of reads in a message.
 fn convert(
     mut message: PeerMessage,
-    request: fn(&mut Request),
+    request: impl FnMut(&mut Request),
     refusal: fn(client::ReadRefusal) -> client::ReadRefusal,
 ) -> PeerMessage {
     match &mut message {

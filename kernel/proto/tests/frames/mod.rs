@@ -91,6 +91,12 @@ fn golden_frames() {
             add_frames_of_samples(&mut lines);
             lines.extend(requests_for_ranges());
         }
+        if version >= Version::V5 {
+            let operations = crate::assignments::operations_on_losses();
+            lines.extend(
+                operations.map(|(it, _)| ClientFrame::Request(crate::released::request(it.into()))),
+            );
+        }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
     }
