@@ -171,6 +171,13 @@ fn describe(line: &Line) -> String {
             line.unlogged
         ));
     }
+    for loss in &line.losses {
+        let ids = Vec::from_iter(loss.partitions.iter().map(ToString::to_string)).join(",");
+        add(format_args!("; partitions {ids} lose their newest data"));
+        if !loss.holder.is_empty() {
+            add(format_args!(", which {} has", loss.holder));
+        }
+    }
     for wait in &line.waits {
         let (zxid, result) = (wait.zxid, &wait.result);
         add(format_args!("; the wait of {zxid} ends: {result}"));

@@ -132,6 +132,8 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         KernelOperation::LimitRanges(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::SplitRange(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::MergeRanges(it) => set(call, "", Some(&group_target(&it.group))),
+        KernelOperation::SetOnLoss(it) => set(call, "", Some(&group_target(&it.group))),
+        KernelOperation::AcceptLoss(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::RemoveGroup(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::ConfigureGroup(configure) => {
             set(call, "", Some(&group_target(&configure.group)))

@@ -4,9 +4,11 @@
 use folkmoot_proto::access::Difference;
 use folkmoot_proto::access::shown_identity;
 use folkmoot_proto::batch::Txn;
+pub use folkmoot_proto::calendar::time_text;
 use folkmoot_proto::intent::TEXT_BYTES_MAX;
+use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::reply::TreeOutcome;
-use folkmoot_proto::{Digest, SessionId, WallTime, Zxid};
+use folkmoot_proto::{Digest, SessionId, Zxid};
 use serde::{Deserialize, Serialize};
 
 use super::summary::{self, Summary};
@@ -54,6 +56,9 @@ pub struct Line {
     pub unlogged: u64,
     #[serde(default)]
     pub waits: Vec<EndedWait>,
+    /// Since feature level 4.
+    #[serde(default)]
+    pub losses: Vec<Loss>,
 }
 
 impl Line {
@@ -87,6 +92,20 @@ pub struct EndedWait {
     pub zxid: Zxid,
     pub session: SessionId,
     pub result: String,
+}
+
+/// Partitions that continue without their newest data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Loss {
+    /// The group, as `group:NAME`.
+    pub target: String,
+    pub partitions: Vec<PartitionId>,
+    /// The member that has the data; empty if it has reported its replica as failed.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub holder: String,
+    /// Whether an operator has accepted the loss.
+    pub accepted: bool,
 }
 
 /// Appends the line of a transaction. The auditor has the zxid of the previous one.
@@ -138,6 +157,10 @@ pub(super) fn write(
             result: summary::result(&completion.reply).to_owned(),
         });
         put(out, b",\"waits\":", &waits.collect::<Vec<_>>());
+    }
+    let losses = summary::losses(auditor, &txn.effects);
+    if !losses.is_empty() {
+        put(out, b",\"losses\":", &losses);
     }
     out.extend_from_slice(b"}\n");
 }
@@ -252,52 +275,4 @@ fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, key: &[u8], value: &T) {
     out.extend_from_slice(key);
     let written = serde_json::to_writer(out, value);
     assert!(written.is_ok(), "texts and numbers can be encoded");
-}
-
-/// Returns a time in UTC as in RFC 3339, with milliseconds. The order of these texts is that of the
-/// times.
-#[must_use]
-pub fn time_text(time: WallTime) -> String {
-    const END_OF_9999: u64 = 253_402_300_799_999;
-    const DAYS_OF_400_YEARS: u64 = 146_097;
-    let time = time.0.min(END_OF_9999);
-    let (mut days, millis) = (time / 86_400_000, time % 86_400_000);
-    let mut year = 1970 + days / DAYS_OF_400_YEARS * 400;
-    days %= DAYS_OF_400_YEARS;
-    let leap_day = |year: u64| {
-        u64::from(year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)))
-    };
-    while days >= 365 + leap_day(year) {
-        days -= 365 + leap_day(year);
-        year += 1;
-    }
-    let mut month = 1;
-    for length in [31, 28 + leap_day(year), 31, 30, 31, 30, 31, 31, 30, 31, 30] {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    let (hour, minute, second) = (millis / 3_600_000, millis / 60_000 % 60, millis / 1000 % 60);
-    let (day, millis) = (days + 1, millis % 1000);
-    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_follow_the_calendar() {
-        for (millis, text) in [
-            (0, "1970-01-01T00:00:00.000Z"),
-            (951_868_799_999, "2000-02-29T23:59:59.999Z"),
-            (1_798_135_200_007, "2026-12-24T18:00:00.007Z"),
-            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
-            (u64::MAX, "9999-12-31T23:59:59.999Z"),
-        ] {
-            assert_eq!(time_text(WallTime(millis)), text);
-        }
-    }
 }

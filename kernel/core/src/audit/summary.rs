@@ -12,7 +12,7 @@ use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::zookeeper::Written;
 use folkmoot_proto::{MapId, SessionId, Zxid, split_last};
 
-use super::{Auditor, Change};
+use super::{Auditor, Change, Loss};
 
 /// The facts of a transaction that do not depend on earlier ones.
 #[derive(Default)]
@@ -160,6 +160,25 @@ pub(super) fn targets<'a>(auditor: &'a Auditor, effects: &[Effect]) -> BTreeSet<
     };
     let targets = effects.iter().filter_map(target);
     targets.map(String::as_str).collect()
+}
+
+/// Returns the data that effects give up, whichever request has caused that.
+pub(super) fn losses(auditor: &Auditor, effects: &[Effect]) -> Vec<Loss> {
+    let loss = |effect: &Effect| match effect {
+        Effect::LoseData {
+            map,
+            partitions,
+            holder,
+            accepted,
+        } => Some(Loss {
+            target: auditor.maps.get(map).cloned().unwrap_or_default(),
+            partitions: partitions.clone(),
+            holder: holder.clone(),
+            accepted: *accepted,
+        }),
+        _ => None,
+    };
+    effects.iter().filter_map(loss).collect()
 }
 
 /// Returns the changes of nodes, in order.

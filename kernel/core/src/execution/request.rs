@@ -59,6 +59,8 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
             | KernelOperation::CordonMember(_)
             | KernelOperation::LimitRanges(_)
             | KernelOperation::MergeRanges(_)
+            | KernelOperation::SetOnLoss(_)
+            | KernelOperation::AcceptLoss(_)
             | KernelOperation::RemoveGroup(_)
             | KernelOperation::ImportAdvance(_)
             | KernelOperation::ImportRemove(_)
@@ -77,8 +79,8 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
     }
 }
 
-/// Returns the group in whose map an operation changes the set of partitions, or its limits.
-pub(in crate::execution) fn changed_layout(operation: &Operation) -> Option<&str> {
+/// Returns the group whose map needs a new plan after an operation of the kernel.
+pub(in crate::execution) fn replanned_group(operation: &Operation) -> Option<&str> {
     let Operation::Kernel(operation) = operation else {
         return None;
     };
@@ -88,6 +90,8 @@ pub(in crate::execution) fn changed_layout(operation: &Operation) -> Option<&str
         KernelOperation::LimitRanges(call) => Some(&call.group),
         KernelOperation::SplitRange(call) => Some(&call.group),
         KernelOperation::MergeRanges(call) => Some(&call.group),
+        KernelOperation::SetOnLoss(call) => Some(&call.group),
+        KernelOperation::AcceptLoss(call) => Some(&call.group),
         _ => None,
     }
 }

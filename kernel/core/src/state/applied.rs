@@ -125,6 +125,15 @@ pub enum Notice {
         map: MapId,
         partitions: Vec<PartitionId>,
     },
+    /// Partitions continue without their newest data (rule R38).
+    DataLost {
+        map: MapId,
+        partitions: Vec<PartitionId>,
+        /// The member that has the data; empty if it has reported its replica as failed.
+        holder: String,
+        /// Whether an operator has accepted the loss.
+        accepted: bool,
+    },
     /// An upload is complete and waits for its examination.
     UploadSealed {
         digest: Digest,

@@ -1,13 +1,13 @@
 //! The last holders of each lock and the last moves of each partition, for operators. Each server
 //! remembers those that it has applied. They are no part of the replicated state.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use folkmoot_proto::access::shown_identity;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::SHORT_PATH_BYTES_MAX;
-use folkmoot_proto::partition::{Assignment, MemberIndex, MoveReason, PartitionId};
+use folkmoot_proto::partition::{Assignment, MemberIndex, Move, MoveReason, PartitionId, Replica};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{MapId, MountId, SessionId, WallTime, Zxid, split_last};
 use serde::Serialize;
@@ -71,6 +71,8 @@ pub enum Step {
     /// The move has changed only replicas.
     Ended,
     Cancelled,
+    /// A replica without the newest data has become ready, and replaces that data.
+    DataLost,
 }
 
 /// What an effect adds to the chronicle.
@@ -89,16 +91,22 @@ pub(crate) struct Occasion {
     /// The session that ends, and whether it has expired.
     ending: Option<(SessionId, bool)>,
     reasons: BTreeMap<PartitionId, String>,
+    losses: BTreeSet<(MapId, PartitionId)>,
 }
 
 impl Occasion {
     pub(crate) fn new(stamp: Stamp, txn: &Txn) -> Self {
-        let (mut ending, mut reasons) = (None, BTreeMap::new());
+        let (mut ending, mut reasons, mut losses) = (None, BTreeMap::new(), BTreeSet::new());
         for effect in &txn.effects {
             match effect {
                 Effect::CloseSession { session, expired } => ending = Some((*session, *expired)),
                 Effect::ExplainMoves { reason, partitions } => {
                     reasons.extend(partitions.iter().map(|id| (*id, reason.clone())));
+                }
+                Effect::LoseData {
+                    map, partitions, ..
+                } => {
+                    losses.extend(partitions.iter().map(|id| (*map, *id)));
                 }
                 _ => {}
             }
@@ -109,6 +117,7 @@ impl Occasion {
             sender,
             ending,
             reasons,
+            losses,
         }
     }
 
@@ -120,7 +129,9 @@ impl Occasion {
                 map,
                 partition,
                 assignment,
-            } => self.moved(view, (*map, *partition), assignment),
+            } => self.moved(view, (*map, *partition), |before| {
+                move_step(before, assignment)
+            }),
             _ => None,
         }
     }
@@ -164,34 +175,30 @@ impl Occasion {
         Some(Happened::GrantEnded((mount, name.to_owned()), holder))
     }
 
+    /// Describes the loss of data in an effect, which precedes the effect's other step.
+    pub(crate) fn describe_loss(&self, view: &impl View, effect: &Effect) -> Option<Happened> {
+        let Effect::Assign {
+            map,
+            partition,
+            assignment,
+        } = effect
+        else {
+            return None;
+        };
+        let key = (*map, *partition);
+        self.losses
+            .contains(&key)
+            .then(|| self.moved(view, key, |before| loss_step(before, assignment)))?
+    }
+
     fn moved(
         &self,
         view: &impl View,
         (map, partition): (MapId, PartitionId),
-        after: &Assignment,
+        step_from: impl FnOnce(&Assignment) -> Option<Taken>,
     ) -> Option<Happened> {
         let before = &view.partition(map, partition)?.assignment;
-        let token = |of: &Assignment| of.owner.map(|owner| owner.token);
-        let promoted = after.owner.filter(|_| token(after) != token(before));
-        let (step, to, reason) = match (promoted, &before.movement, &after.movement) {
-            (Some(owner), ..) => (Step::Promoted, vec![owner.member], after.why),
-            (_, old, Some(new)) if old.as_ref().is_none_or(|old| old.id != new.id) => {
-                (Step::Began, new.target.clone(), new.reason)
-            }
-            (_, Some(old), None) => {
-                let has =
-                    |member: &MemberIndex| after.replicas.iter().any(|of| of.member == *member);
-                let owner = after.owner.map(|owner| owner.member);
-                let is_done = old.target.iter().all(has) && old.target.first().copied() == owner;
-                let step = if is_done {
-                    Step::Ended
-                } else {
-                    Step::Cancelled
-                };
-                (step, old.target.clone(), old.reason)
-            }
-            _ => return None,
-        };
+        let (step, to, reason) = step_from(before)?;
         let members = &view.map(map)?.members;
         let name = |member: MemberIndex| members.get(member.0 as usize).cloned();
         let step = MoveStep {
@@ -205,6 +212,44 @@ impl Occasion {
         };
         Some(Happened::Moved((map, partition), step))
     }
+}
+
+/// A step with its members and its reason.
+type Taken = (Step, Vec<MemberIndex>, MoveReason);
+
+fn loss_step(before: &Assignment, after: &Assignment) -> Option<Taken> {
+    let mut ready = after.replicas.iter().filter(|it| it.is_ready());
+    let successor = ready.find(|it| !before.replicas.contains(it))?;
+    Some((Step::DataLost, vec![successor.member], MoveReason::Recovery))
+}
+
+fn move_step(before: &Assignment, after: &Assignment) -> Option<Taken> {
+    let token = |of: &Assignment| of.owner.map(|owner| owner.token);
+    let promoted = after.owner.filter(|_| token(after) != token(before));
+    let ended = |old: &Move| {
+        let mut kept = old
+            .target
+            .iter()
+            .map(|member| after.replicas.iter().find(|it| it.member == *member));
+        let owner = after.owner.map(|owner| owner.member);
+        let is_done = kept.all(|it| it.is_some_and(Replica::is_ready))
+            && (old.is_catch_up() || old.target.first().copied() == owner);
+        let step = if is_done {
+            Step::Ended
+        } else {
+            Step::Cancelled
+        };
+        (step, old.target.clone(), old.reason)
+    };
+    Some(match (promoted, &before.movement, &after.movement) {
+        // A promotion also renews the id of a move that continues.
+        (Some(owner), ..) => (Step::Promoted, vec![owner.member], after.why),
+        (_, Some(old), None) => ended(old),
+        (_, Some(old), Some(new)) if new.is_catch_up() && !old.is_catch_up() => ended(old),
+        (_, Some(old), Some(new)) if (old.id, old.reason) == (new.id, new.reason) => return None,
+        (_, _, Some(new)) => (Step::Began, new.target.clone(), new.reason),
+        (_, None, None) => return None,
+    })
 }
 
 #[derive(Debug, Default)]
@@ -284,7 +329,58 @@ impl<K: Ord + Clone, V: Clone> Recent<K, V> {
 
 #[cfg(test)]
 mod tests {
+    use folkmoot_proto::LogTime;
+    use folkmoot_proto::partition::{MovePhase, Owner, ReplicaState};
+
     use super::*;
+
+    /// Returns an assignment whose member 0 is the owner, and whose move is to members 0 and 1.
+    fn assignment(
+        token: u64,
+        states: &[ReplicaState],
+        movement: Option<(u64, MoveReason)>,
+    ) -> Assignment {
+        let incarnation = Zxid(1);
+        let replicas = (0..).map(MemberIndex).zip(states);
+        Assignment {
+            owner: Some(Owner {
+                member: MemberIndex(0),
+                incarnation,
+                token: Zxid(token),
+            }),
+            replicas: Vec::from_iter(replicas.map(|(member, &state)| Replica {
+                member,
+                incarnation,
+                state,
+            })),
+            movement: movement.map(|(id, reason)| Move {
+                id: Zxid(id),
+                phase: MovePhase::Preparing,
+                target: vec![MemberIndex(0), MemberIndex(1)],
+                reason,
+                deadline: LogTime(9),
+            }),
+            ..Assignment::default()
+        }
+    }
+
+    #[test]
+    fn the_steps_of_a_move_do_not_depend_on_its_id_alone() {
+        use MoveReason::{Balance, Rejoin};
+        use ReplicaState::{Behind, Empty, Ready};
+        let step = |before, after| move_step(before, after).map(|it| (it.0, it.2));
+        let moving = assignment(2, &[Ready, Empty, Behind], Some((3, Balance)));
+        let renewed = assignment(4, &[Ready, Empty, Behind], Some((4, Balance)));
+        let done = assignment(2, &[Ready, Ready, Behind], Some((3, Rejoin)));
+        let cancelled = assignment(2, &[Ready, Empty, Behind], Some((3, Rejoin)));
+        let calm = assignment(2, &[Ready; 3], None);
+        assert_eq!(step(&moving, &renewed), Some((Step::Promoted, renewed.why)));
+        assert_eq!(step(&moving, &done), Some((Step::Ended, Balance)));
+        assert_eq!(step(&moving, &cancelled), Some((Step::Cancelled, Balance)));
+        assert_eq!(step(&cancelled, &moving), Some((Step::Began, Balance)));
+        assert_eq!(step(&cancelled, &done), None);
+        assert_eq!(step(&done, &calm), Some((Step::Ended, Rejoin)));
+    }
 
     #[test]
     fn a_busy_key_displaces_only_its_own_values_and_all_are_limited() {

@@ -127,6 +127,8 @@ impl State {
                 | Effect::DeleteNode { path, .. } => self.acls(path),
                 _ => None,
             };
+            let loss = occasion.describe_loss(self, effect).map(Box::new);
+            notices.extend(loss.map(Notice::Happened));
             let happened = occasion.describe(self, effect).map(Box::new);
             notices.extend(happened.map(Notice::Happened));
             planted::trip(Site::Apply, effect);
@@ -234,6 +236,17 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
         Effect::PutPartition { map, partition, .. } => {
             Notice::PartitionDescribed { map, partition }
         }
+        Effect::LoseData {
+            map,
+            ref partitions,
+            ref holder,
+            accepted,
+        } => Notice::DataLost {
+            map,
+            partitions: partitions.clone(),
+            holder: holder.clone(),
+            accepted,
+        },
         Effect::CreateMap { .. } => Notice::MapChanged {
             map: MapId(stamp.zxid.0),
         },

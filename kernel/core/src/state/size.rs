@@ -108,6 +108,8 @@ pub(super) fn reserved_bytes(hidden: &HiddenMap, each: u64) -> u64 {
     u64::from(hidden.reserved) * each + u64::from(hidden.reserved_name_bytes)
 }
 
+/// The fixed size includes the assignment and its vacancy. Otherwise, the failure of an owner could
+/// fill a quota, which would then refuse its return.
 fn partition_bytes(partition: &PartitionRecord) -> u64 {
     let name = match &partition.key {
         PartitionKey::Name(name) => name.len(),

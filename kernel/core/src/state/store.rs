@@ -2,9 +2,7 @@
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::import::History;
-use folkmoot_proto::partition::{
-    MemberIndex, MovePhase, MoveReason, PartitionId, PartitionKey, PartitionRecord,
-};
+use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionKey, PartitionRecord};
 use folkmoot_proto::zookeeper::ROOT;
 
 use super::apply::Stamp;
@@ -115,7 +113,7 @@ fn partition_indexes(
     let mut keys = vec![Key::ChangedAt(map, record.changed, partition)];
     if let Some(movement) = &assignment.movement {
         keys.push(Key::Moving(map, partition));
-        if (movement.reason, movement.phase) != (MoveReason::Rejoin, MovePhase::Preparing) {
+        if !movement.is_catch_up() {
             keys.push(Key::Handover(map, partition));
         }
         members.extend(&movement.target);

@@ -448,9 +448,10 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::PutMount { path, config, .. } => path.len() + config.len(),
         Effect::PutChunk { data, .. } => data.len(),
         Effect::PutComponent { description, .. } => description.len(),
-        Effect::NameComponent { .. } | Effect::MoveUpload { .. } | Effect::ExplainMoves { .. } => {
-            compact_bytes(effect)
-        }
+        Effect::NameComponent { .. }
+        | Effect::MoveUpload { .. }
+        | Effect::ExplainMoves { .. }
+        | Effect::LoseData { .. } => compact_bytes(effect),
         Effect::CreateMap { record, layout } => compact_bytes(record) + compact_bytes(layout),
         Effect::ReserveMap { hidden } => compact_bytes(hidden),
         Effect::FillMap { keys, .. } => compact_bytes(keys),

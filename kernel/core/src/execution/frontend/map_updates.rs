@@ -182,7 +182,7 @@ impl Encoded {
 fn routed((partition, record): Partition<'_>, with_key: bool) -> RoutedPartition {
     let owner = record.assignment.owner.map(|owner| owner.member);
     let replicas = record.assignment.replicas.iter();
-    let followers = replicas.filter(|it| it.ready && Some(it.member) != owner);
+    let followers = replicas.filter(|it| it.is_ready() && Some(it.member) != owner);
     RoutedPartition {
         partition,
         key: with_key.then(|| record.key.clone()),

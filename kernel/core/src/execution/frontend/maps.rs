@@ -28,8 +28,6 @@ use crate::state::{AppliedTxn, Notice, State, View};
 const BACKLOG_BYTES_MAX: usize = 1024 * 1024;
 /// Once this many bytes of a map were copied in one step, its other watchers wait for the next one.
 const STEP_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The approximate size of an update without its body.
-const ENVELOPE_BYTES: usize = 64;
 /// Examining a member for an update counts like copying this many bytes.
 const MEMBER_BYTES: usize = 256;
 /// Finding that an update needs several steps counts like copying this many bytes.
@@ -355,7 +353,7 @@ impl MapWatches {
 
     fn send_update(&mut self, cx: &mut Context, stream: StreamId, update: MapUpdate) {
         if let Some(receiver) = self.streams.get_mut(&stream) {
-            receiver.backlog += update.body.len() + update.group.len() + ENVELOPE_BYTES;
+            receiver.backlog += update.backlog_bytes();
             receiver.behind = receiver.backlog > BACKLOG_BYTES_MAX;
         }
         cx.send_frame(stream, ServerFrame::Map(update));

@@ -12,7 +12,8 @@ use crate::access::Permitted;
 use crate::mutation::{self, Mutation};
 use crate::partitions;
 use crate::state::{
-    LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_RANGES, LEVEL_OF_REMOVALS, View,
+    LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_RANGES, LEVEL_OF_REMOVALS,
+    LEVEL_OF_REPLICA_STATES, View,
 };
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
@@ -141,6 +142,14 @@ fn kernel_operation(
         KernelOperation::MergeRanges(call) => change_group(draft, &call.group, |draft| {
             revocations::check_level(draft.view(), LEVEL_OF_RANGES)?;
             partitions::merges::request(draft, &call)
+        }),
+        KernelOperation::SetOnLoss(call) => change_group(draft, &call.group, |draft| {
+            revocations::check_level(draft.view(), LEVEL_OF_REPLICA_STATES)?;
+            partitions::loss::set(draft, &call)
+        }),
+        KernelOperation::AcceptLoss(call) => change_group(draft, &call.group, |draft| {
+            revocations::check_level(draft.view(), LEVEL_OF_REPLICA_STATES)?;
+            partitions::loss::accept(draft, &call)
         }),
         KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
         KernelOperation::Malformed { operation, payload } => {

@@ -19,7 +19,7 @@ use crate::audit::intent;
 use crate::execution::context::Context;
 use crate::execution::quotas;
 use crate::execution::request::{
-    changed_layout, check_former_leases, is_expensive, least_growth, takes_room,
+    check_former_leases, is_expensive, least_growth, replanned_group, takes_room,
 };
 use crate::execution::results::Excess;
 use crate::mutation::{self, Mutation};
@@ -357,10 +357,10 @@ impl Leader {
             .as_ref()
             .is_ok_and(|request| calls_guest(&request.operation));
         let operation = admitted.as_ref().ok().map(|request| &request.operation);
-        let changes_layout = operation.and_then(changed_layout).is_some();
+        let needs_plan = operation.and_then(replanned_group).is_some();
         let group = operation.and_then(|operation| match operation {
             Operation::Map { group, .. } => Some(group.as_str()),
-            other => changed_layout(other),
+            other => replanned_group(other),
         });
         let map = group.and_then(|group| Some(draft.view().map_of(group)?.0));
         let mut reply = match admitted {
@@ -402,7 +402,7 @@ impl Leader {
         match &reply {
             Err(_) => draft.roll_back(mark),
             Ok(Outcome::Waiting(ticket)) => self.policy_requests.began(*ticket),
-            Ok(outcome) if changes_layout || *outcome == Outcome::MapChanged => {
+            Ok(outcome) if needs_plan || *outcome == Outcome::MapChanged => {
                 map.into_iter().for_each(|map| self.maps.replan(map));
             }
             Ok(_) => {}

@@ -191,8 +191,8 @@ pub(super) fn assign<S: Store>(
     Ok(())
 }
 
-/// A token is the zxid of the promotion, and a move's id that of its beginning, so that neither is
-/// ever reused (rules R33, R36).
+/// A token is the zxid of the promotion, and a move's id that of its beginning or of a promotion, so
+/// that neither is ever reused (rules R33, R36).
 fn check_assignment(zxid: Zxid, before: &Assignment, after: &Assignment) -> Result<(), ApplyError> {
     if let Some(owner) = after.owner
         && before.owner != Some(owner)
@@ -202,8 +202,8 @@ fn check_assignment(zxid: Zxid, before: &Assignment, after: &Assignment) -> Resu
             .replicas
             .iter()
             .find(|replica| replica.member == owner.member);
-        let ready =
-            has.is_some_and(|replica| replica.ready && replica.incarnation == owner.incarnation);
+        let ready = has
+            .is_some_and(|replica| replica.is_ready() && replica.incarnation == owner.incarnation);
         check(ready, "only a ready replica can be promoted")?;
     }
     if let Some(movement) = &after.movement {

@@ -213,7 +213,8 @@ fn apply_strictly<S: Store>(
         | Effect::Announce { .. }
         | Effect::ExplainExpiry { .. }
         | Effect::ExplainRefusal { .. }
-        | Effect::ExplainMoves { .. } => Ok(()),
+        | Effect::ExplainMoves { .. }
+        | Effect::LoseData { .. } => Ok(()),
         Effect::BeginSessionEnd { session, end } => sessions::begin_end(store, *session, *end),
     }
 }

@@ -47,6 +47,9 @@ pub(super) struct StreamOutput {
     pub(super) frames: Vec<u8>,
     /// Whether execution limits some of the frames by what the client has read.
     pub(super) is_metered: bool,
+    /// The bytes that execution has counted, and that the stream's version leaves out. They must count
+    /// as sent, or they would add up until the client gets no more updates.
+    pub(super) omitted: usize,
     pub(super) has_reply: bool,
     /// Close the stream after these frames.
     pub(super) close: bool,
@@ -114,11 +117,15 @@ impl Frames {
         output.has_reply |= is_reply;
         output.is_metered |= !is_reply;
         output.denials.extend(denied_read(frame));
+        let before = output.frames.len();
         if let Err(error) = frame::encode(frame, stream_version(stream), &mut output.frames) {
             // Execution keeps replies and pages below the size limit, so this is a bug. The client
             // finds its stream closed, and resumes the session.
             tracing::error!(stream = stream.0, %error, "cannot encode a frame: the session's stream is closed");
             output.close = true;
+        } else if let ServerFrame::Map(update) = frame {
+            let encoded = output.frames.len() - before;
+            output.omitted += update.backlog_bytes().saturating_sub(encoded);
         }
     }
 
@@ -131,6 +138,7 @@ impl Frames {
             stream,
             frames: Vec::new(),
             is_metered: false,
+            omitted: 0,
             has_reply: false,
             close: false,
             denials: Vec::new(),
@@ -140,7 +148,13 @@ impl Frames {
 
 #[cfg(test)]
 mod tests {
+    use folkmoot_proto::Zxid;
     use folkmoot_proto::client::Closure;
+    use folkmoot_proto::codec::Compact as _;
+    use folkmoot_proto::partition::{
+        Assignment, FullBody, MapDetail, MapUpdate, PartitionId, PartitionKey, PartitionRecord,
+        PartitionSpec,
+    };
 
     use super::*;
 
@@ -166,6 +180,36 @@ mod tests {
         assert_eq!(output.streams[&StreamId(1)].frames, expected);
         assert!(output.streams[&StreamId(1)].close);
         assert!(!output.streams[&StreamId(2)].close);
+    }
+
+    #[test]
+    fn an_update_that_shrinks_for_a_released_client_leaves_no_backlog() {
+        let record = PartitionRecord {
+            key: PartitionKey::Name("a".to_owned()),
+            spec: PartitionSpec::default(),
+            assignment: Assignment {
+                vacancy: Some(Box::default()),
+                ..Assignment::default()
+            },
+            created: Zxid(1),
+            changed: Zxid(1),
+        };
+        let body = FullBody {
+            partitions: vec![(PartitionId(0), record); 1000],
+            ..FullBody::default()
+        };
+        let update = MapUpdate {
+            group: "g".to_owned(),
+            detail: MapDetail::Full,
+            base: None,
+            through: Zxid(1),
+            body: body.to_compact(),
+        };
+        let (counted, mut output) = (update.backlog_bytes(), Frames::default());
+        output.send_on_stream(StreamId(4), &ServerFrame::Map(update));
+        let sent = &output.streams[&StreamId(4)];
+        assert!(sent.frames.len() < counted);
+        assert_eq!(sent.frames.len() + sent.omitted, counted);
     }
 
     #[test]

@@ -373,6 +373,9 @@ impl Clients {
             return;
         };
         session.is_metered |= output.is_metered;
+        if let bytes @ 1.. = output.omitted {
+            inputs.push(ExecutionInput::Client(ClientEvent::Drained { stream, bytes }).into());
+        }
         let connection = self.connections.get(&session.connection);
         let client = connection.map(|connection| &connection.client);
         for reason in &output.denials {

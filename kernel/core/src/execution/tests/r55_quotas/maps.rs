@@ -4,8 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use folkmoot_proto::client::{KernelOperation, Operation};
-use folkmoot_proto::group_call::{AddPartitions, LimitRanges, RemoveGroup};
-use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, RangeLimits};
+use folkmoot_proto::group_call::{AcceptLoss, AddPartitions, LimitRanges, RemoveGroup, SetOnLoss};
+use folkmoot_proto::partition::{
+    Layout, MapConfig, MapOperation, OnLoss, PartitionId, RangeLimits,
+};
 use folkmoot_proto::reply::Refusal;
 use serde_json::json;
 
@@ -62,6 +64,31 @@ fn r55_partitions_beyond_a_quota_are_refused_before_the_work() {
         .call(&mut pay, create_map("pay.g", 1985))
         .expect("it fits");
     teams.as_root(create_map("pay.root", 300)).expect("exempt");
+}
+
+#[test]
+fn r55_only_its_team_decides_on_the_losses_of_a_map_even_without_room() {
+    let quotas = json!({"pay": {"on": ["group:pay.*"], "bytes": 100}});
+    let mut teams = Teams::new(quotas, json!({}));
+    let [mut pay, mut shop] = ["pay/a", "shop/a"].map(|name| teams.open(name));
+    let (config, layout) = (MapConfig::default(), Layout::Ranges(1));
+    let created = map_write("pay.g", MapOperation::Create { config, layout });
+    teams.as_root(created).expect("exempt");
+    teams.cluster.server(server(1)).execution.set_state_limit(0);
+    for operation in [
+        KernelOperation::SetOnLoss(SetOnLoss {
+            group: "pay.g".to_owned(),
+            on_loss: OnLoss::Wait,
+        }),
+        KernelOperation::AcceptLoss(AcceptLoss {
+            group: "pay.g".to_owned(),
+            partitions: vec![PartitionId(0)],
+        }),
+    ] {
+        let reply = teams.call(&mut shop, operation.clone().into());
+        assert!(matches!(reply, Err(Refusal::AccessDenied(_))), "{reply:?}");
+        teams.call(&mut pay, operation.into()).expect("a repair");
+    }
 }
 
 #[test]
