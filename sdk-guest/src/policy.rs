@@ -17,6 +17,8 @@ pub struct PolicyDescription {
     version: &'static str,
     summary: &'static str,
     needs: Vec<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    wants: Vec<&'static str>,
     #[serde(skip_serializing_if = "Value::is_null")]
     configuration: Value,
 }
@@ -30,6 +32,7 @@ impl PolicyDescription {
             version,
             summary,
             needs: Vec::new(),
+            wants: Vec::new(),
             configuration: Value::Null,
         }
     }
@@ -55,6 +58,20 @@ impl PolicyDescription {
             "request.partitions-min",
             "request.partitions-max",
             "samples.hash",
+        ]);
+        self
+    }
+
+    /// Requests [the earlier loads](crate::rebalancer::PartitionDetails::earlier_loads) of partitions. A
+    /// kernel that keeps none still accepts the policy.
+    #[must_use]
+    pub fn wants_earlier_loads(mut self) -> Self {
+        self.wants.extend([
+            "partitions.earlier-load-1",
+            "partitions.earlier-load-2",
+            "partitions.earlier-load-3",
+            "partitions.earlier-load-4",
+            "partitions.earlier-load-5",
         ]);
         self
     }

@@ -101,7 +101,7 @@ pub struct Manifest {
     pub state_version: u64,
     /// Empty for policies.
     pub operations: Vec<OperationManifest>,
-    /// The columns that a policy requires, as `table.column`.
+    /// The columns that a policy requires, and the known ones that it wants, as `table.column`.
     pub needs: Vec<String>,
     /// The description that the cluster stores: the component's own, with the fields `world` and
     /// `needs_feature_level` set by the host.
@@ -137,6 +137,8 @@ struct RecipeDescription {
 struct PolicyDescription {
     #[serde(default)]
     needs: Vec<String>,
+    #[serde(default)]
+    wants: Vec<String>,
 }
 
 impl Manifest {
@@ -179,7 +181,9 @@ impl Manifest {
             json,
         };
         if let Some(policy) = world.policy() {
-            manifest.needs = read::<PolicyDescription>(&manifest.json)?.needs;
+            let PolicyDescription { needs, mut wants } = read(&manifest.json)?;
+            wants.retain(|column| policy.has_column(column));
+            manifest.needs = [needs, wants].concat();
             let missing = manifest.needs.iter().find(|need| !policy.has_column(need));
             if let Some(column) = missing.cloned() {
                 return Err(ExamineError::MissingColumn { column, world });

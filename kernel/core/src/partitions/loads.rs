@@ -19,7 +19,7 @@ use folkmoot_proto::{Digest, MapId, SessionId, Tick, Zxid};
 
 use super::Maps;
 use super::plan_input::Rows;
-use super::range_loads::{Load, RangeLoads, Sample};
+use super::range_loads::{EARLIER, Load, RangeLoads, Sample};
 use crate::policy::{Cells, Table};
 use crate::state::{Key, Value, View};
 
@@ -146,7 +146,8 @@ impl Loads {
     pub(super) fn add_to(&self, tables: &mut [Table], rows: &Rows, active: Tick) {
         for table in tables {
             if table.name == "partitions" && rows.range_loads.iter().any(Option::is_some) {
-                add_columns(table, rows.range_loads.clone(), active);
+                add_columns(table, &rows.range_loads, active);
+                add_earlier(table, &rows.range_loads);
             } else if table.name == "partitions" && !self.known.is_empty() {
                 // Both are in ascending order of ids.
                 let mut known = self.known.iter().peekable();
@@ -156,7 +157,9 @@ impl Loads {
                         .next_if(|(other, _)| *other == partition)
                         .map(|it| *it.1)
                 });
-                add_columns(table, loads.collect(), active);
+                let loads = Vec::from_iter(loads);
+                add_columns(table, &loads, active);
+                add_earlier(table, &loads);
             } else if let Some(Cells::Strings(names)) = table.column("name")
                 && table.name == "members"
                 && !self.members.is_empty()
@@ -164,8 +167,8 @@ impl Loads {
                 let loads = names
                     .iter()
                     .map(|name| self.members.get(name).map(|it| it.1));
-                let loads = loads.collect();
-                add_columns(table, loads, active);
+                let loads = Vec::from_iter(loads);
+                add_columns(table, &loads, active);
             }
         }
     }
@@ -181,12 +184,25 @@ pub(super) fn sample_table(samples: &[(u32, Sample)]) -> Table {
         .with("before", Cells::F64s(all().map(|it| it.1.before).collect()))
 }
 
-fn add_columns(table: &mut Table, loads: Vec<Option<Load>>, active: Tick) {
+fn add_columns(table: &mut Table, loads: &[Option<Load>], active: Tick) {
     let cells =
         |it: Option<Load>| it.map_or((0.0, u64::MAX), |it| (it.load, active.millis_since(it.at)));
-    let (loads, ages) = loads.into_iter().map(cells).unzip();
+    let (loads, ages) = loads.iter().copied().map(cells).unzip();
     table.add("load", Cells::F64s(loads));
     table.add("load-age", Cells::U64s(ages));
+}
+
+/// Adds the earlier reports of partitions. A missing one is -1.
+fn add_earlier(table: &mut Table, loads: &[Option<Load>]) {
+    for back in 0..EARLIER {
+        let cell = |it: &Option<Load>| {
+            let load = it.as_ref().and_then(|it| it.earlier.get(back));
+            load.filter(|it| !it.is_nan())
+                .map_or(-1.0, |it| f64::from(*it))
+        };
+        let name = format!("earlier-load-{}", back + 1);
+        table.add(name.as_str(), Cells::F64s(loads.iter().map(cell).collect()));
+    }
 }
 
 impl Maps {
@@ -214,7 +230,7 @@ impl Maps {
                 let is_same =
                     |(_, name): &(_, &str)| view.incarnation(group, name) == Some(incarnation);
                 if let Some((_, name)) = member.filter(is_same) {
-                    let load = (incarnation, Load { load, at: active });
+                    let load = (incarnation, Load::new(load, active));
                     controller.loads.members.insert(name.to_owned(), load);
                     controller.loads.new = true;
                     controller.planner.measured();
@@ -223,16 +239,14 @@ impl Maps {
         }
         let mut owned = owned_by(view, (map, record), session);
         self.take_hints((map, record), loads, |known, report| {
-            let load = Load {
-                load: report.load as f64,
-                at: active,
-            };
+            let load = Load::new(report.load as f64, active);
             match owned(report.partition, report.token) {
                 Some(&PartitionKey::Range { first, last }) => {
                     known.ranges.report((first, last), load)
                 }
                 Some(PartitionKey::Name(_)) => {
-                    known.known.insert(report.partition, load);
+                    let last = known.known.entry(report.partition).or_insert(load);
+                    *last = load.after(*last);
                 }
                 None => return false,
             }

@@ -11,14 +11,40 @@ use folkmoot_proto::partition::{KeySample, SAMPLES_MAX};
 /// The age from which samples do not apply to a new load, in milliseconds.
 const SAMPLES_MS: u64 = 30_000;
 
+/// The number of earlier reports that a load keeps.
+pub(super) const EARLIER: usize = 5;
+/// Only the last report of each such period is kept, in milliseconds. It is shorter than the interval of
+/// a client's reports, so that a delay loses none of them.
+const PERIOD_MS: u64 = 4_000;
+
 /// The first and the last hash of a range.
 pub(super) type Hashes = (u64, u64);
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
     pub(super) load: f64,
     /// When it arrived, on the leader's active clock.
     pub(super) at: Tick,
+    /// The reports before it, the newest first. A missing one is NaN, and so is each sum with it.
+    pub(super) earlier: [f32; EARLIER],
+}
+
+impl Load {
+    pub(super) fn new(load: f64, at: Tick) -> Self {
+        let earlier = [f32::NAN; EARLIER];
+        Self { load, at, earlier }
+    }
+
+    /// Returns this load as the successor of another one.
+    pub(super) fn after(mut self, last: Self) -> Self {
+        let period = |it: Self| it.at.millis_since(Tick::ZERO) / PERIOD_MS;
+        self.earlier = last.earlier;
+        if period(self) != period(last) {
+            self.earlier.rotate_right(1);
+            self.earlier[0] = last.load as f32;
+        }
+        self
+    }
 }
 
 /// A [`KeySample`] in the unit of loads.
@@ -60,7 +86,6 @@ impl Span {
             before: self.load.load,
         };
         let even = self.samples.is_empty().then_some(&even);
-        let width = |first: u64, last: u64| (last - first) as f64 + 1.0;
         for sample in self.samples.iter().chain(even) {
             let (start, hash) = (from.max(first), sample.hash.min(last));
             if start <= hash {
@@ -82,6 +107,10 @@ impl Span {
     fn rank(&self, first: u64) -> (u64, u64) {
         (self.load.load as u64, first)
     }
+}
+
+fn width(first: u64, last: u64) -> f64 {
+    (last - first) as f64 + 1.0
 }
 
 fn sum(samples: &[Sample]) -> f64 {
@@ -112,17 +141,31 @@ impl RangeLoads {
         }
         let (mut samples, mut next) = (Vec::new(), start);
         let (mut at, mut sampled_at) = (lowest.load.at, None);
+        let mut earlier = [0.0; EARLIER];
         for (&from, span) in self.spans.range(start..=last) {
             if from != next {
                 break;
             }
+            let begin = samples.len();
             span.cut(from, (first, last), &mut samples);
+            // Earlier reports keep no samples, so they are divided like the last one.
+            let part = if span.load.load > 0.0 {
+                sum(samples.split_at(begin).1) / span.load.load
+            } else if span.last >= first {
+                width(from.max(first), span.last.min(last)) / width(from, span.last)
+            } else {
+                0.0
+            };
+            for (sum, load) in earlier.iter_mut().zip(span.load.earlier) {
+                *sum += load * part as f32;
+            }
             at = at.min(span.load.at);
             sampled_at = sampled_at.max(span.samples.first().map(|_| span.sampled_at));
             if span.last >= last {
                 let load = Load {
                     load: sum(&samples),
                     at,
+                    earlier,
                 };
                 if sampled_at.is_none() || samples.len() > 2 * SAMPLES_MAX {
                     samples = Vec::new();
@@ -144,12 +187,12 @@ impl RangeLoads {
     pub(super) fn report(&mut self, (first, last): Hashes, load: Load) {
         let known = self.spans.get_mut(&first);
         if let Some(span) = known.filter(|it| it.last == last && it.samples.is_empty()) {
-            span.load = load;
+            span.load = load.after(span.load);
             return;
         }
-        let recent = self
-            .get((first, last))
-            .filter(|it| load.at.millis_since(it.sampled_at) < SAMPLES_MS);
+        let known = self.get((first, last));
+        let load = known.as_ref().map_or(load, |it| load.after(it.load));
+        let recent = known.filter(|it| load.at.millis_since(it.sampled_at) < SAMPLES_MS);
         let (samples, sampled_at) = recent
             .map(|it| (it.samples, it.sampled_at))
             .unwrap_or_default();
@@ -233,7 +276,7 @@ mod tests {
 
     fn report(loads: &mut RangeLoads, range: Hashes, load: f64, at_ms: u64) {
         let at = Tick::ZERO.plus_millis(at_ms);
-        loads.report(range, Load { load, at });
+        loads.report(range, Load::new(load, at));
     }
 
     /// Puts half of a range's load on one hash, and the other half before it.
@@ -280,6 +323,28 @@ mod tests {
         assert_eq!((merged.load, merged.at), (12.0, Tick::ZERO));
         report(&mut loads, (10, 39), 1.0, 9);
         assert_eq!((load(&loads, (10, 39)), loads.spans.len()), (Some(1), 1));
+    }
+
+    #[test]
+    fn earlier_reports_follow_splits_and_merges() {
+        let mut loads = RangeLoads::default();
+        let earlier = |loads: &RangeLoads, range| {
+            let all = loads.get(range).unwrap().load.earlier;
+            Vec::from_iter(all.into_iter().filter(|it| !it.is_nan()))
+        };
+        report(&mut loads, (0, 39), 1.0, 0);
+        report(&mut loads, (0, 39), 8.0, PERIOD_MS - 1);
+        assert!(earlier(&loads, (0, 39)).is_empty());
+        report(&mut loads, (0, 39), 4.0, PERIOD_MS);
+        report(&mut loads, (0, 9), 0.0, 2 * PERIOD_MS);
+        assert_eq!(earlier(&loads, (0, 9)), [1.0, 2.0]);
+        assert_eq!(earlier(&loads, (0, 4)), [0.5, 1.0]);
+        report(&mut loads, (10, 39), 9.0, 2 * PERIOD_MS);
+        assert_eq!(earlier(&loads, (0, 39)), [4.0, 8.0]);
+        for period in 3..7 {
+            report(&mut loads, (0, 39), 2.0, period * PERIOD_MS);
+        }
+        assert_eq!(earlier(&loads, (0, 39)), [2.0, 2.0, 2.0, 9.0, 4.0]);
     }
 
     #[test]

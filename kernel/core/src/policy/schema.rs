@@ -64,11 +64,16 @@ pub struct Schema {
 use Kind::{F64, Text, U32, U64};
 
 /// The columns that a rebalancer gets only if it needs them, so that they cost the others no fuel.
-const ON_REQUEST: [(&str, &str); 6] = [
+const ON_REQUEST: [(&str, &str); 11] = [
     ("partitions", "first"),
     ("partitions", "last"),
     ("partitions", "created"),
     ("partitions", "merging"),
+    ("partitions", "earlier-load-1"),
+    ("partitions", "earlier-load-2"),
+    ("partitions", "earlier-load-3"),
+    ("partitions", "earlier-load-4"),
+    ("partitions", "earlier-load-5"),
     ("request", "partitions-min"),
     ("request", "partitions-max"),
 ];
@@ -107,6 +112,11 @@ const REBALANCER_INPUT: [Schema; 8] = [
             ("last", U64),
             ("created", U64),
             ("merging", U32),
+            ("earlier-load-1", F64),
+            ("earlier-load-2", F64),
+            ("earlier-load-3", F64),
+            ("earlier-load-4", F64),
+            ("earlier-load-5", F64),
         ],
     },
     Schema {

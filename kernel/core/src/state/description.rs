@@ -52,13 +52,18 @@ impl Component {
         self.described().map(|Field { world }| world)
     }
 
-    /// Returns whether the policy lists this column, written as `table.column`, as required.
+    /// Returns whether the policy lists this column, written as `table.column`, as required or wanted.
     pub(crate) fn needs_column(&self, column: &str) -> bool {
         #[derive(Deserialize)]
         struct Field {
+            #[serde(default)]
             needs: Vec<String>,
+            #[serde(default)]
+            wants: Vec<String>,
         }
-        (self.described()).is_some_and(|Field { needs }| needs.iter().any(|name| name == column))
+        (self.described()).is_some_and(|Field { needs, wants }| {
+            needs.iter().chain(&wants).any(|name| name == column)
+        })
     }
 
     /// Returns whether the recipe declares an optional event.

@@ -34,6 +34,9 @@ pub struct PartitionDetails {
     pub created_ms: u64,
     /// Whether it waits for a merge.
     pub merging: bool,
+    /// Up to five loads that were reported before the last one, the newest first. It is `None` without a load, without
+    /// [`wants_earlier_loads`](crate::policy::PolicyDescription::wants_earlier_loads), or if the kernel keeps none.
+    pub earlier_loads: Option<Vec<f64>>,
 }
 
 impl Input {

@@ -3,6 +3,15 @@
 use super::*;
 use crate::table::{Cell, NONE, Table, TableError, table};
 
+/// The columns of earlier loads, in which a negative cell stands for no report.
+const EARLIER_LOADS: [&str; 5] = [
+    "earlier-load-1",
+    "earlier-load-2",
+    "earlier-load-3",
+    "earlier-load-4",
+    "earlier-load-5",
+];
+
 impl Input {
     /// Converts the input to the tables `partitions`, `replicas`, `members`, `allowed`, `moves`,
     /// `request`, `meta` and `samples`.
@@ -58,10 +67,23 @@ impl Input {
         let (partitions, members) = (table(tables, "partitions")?, table(tables, "members")?);
         let names = partitions.optional::<String>("name")?.unwrap_or_default();
         let since = cells_or(partitions, "since", 0)?;
+        let mut earlier = Vec::new();
+        for name in EARLIER_LOADS {
+            earlier.extend(partitions.optional::<f64>(name)?);
+        }
         for row in self.specs.rows() {
             let details = &mut self.partition_details[row];
             details.name = names.get(row.place()).cloned().unwrap_or_default();
             details.since_ms = since.of(row.place());
+            if !earlier.is_empty() && self.specs[row].load.is_some() {
+                let mut loads = Vec::with_capacity(earlier.len());
+                loads.extend(
+                    earlier
+                        .iter()
+                        .map_while(|it| it.get(row.place()).copied().filter(|it| *it >= 0.0)),
+                );
+                details.earlier_loads = Some(loads);
+            }
         }
         let (failures, failed) = (
             cells_or(members, "failures", 0)?,
@@ -122,6 +144,12 @@ impl Input {
             );
         let details = self.partition_details.values();
         table = table.with("since", cells(details, |it| it.since_ms));
+        if details.iter().any(|it| it.earlier_loads.is_some()) {
+            for (back, name) in EARLIER_LOADS.into_iter().enumerate() {
+                let load = |it: &PartitionDetails| it.earlier_loads.as_ref()?.get(back).copied();
+                table = table.with(name, cells(details, |it| load(it).unwrap_or(-1.0)));
+            }
+        }
         if details.iter().any(|it| !it.name.is_empty()) {
             table = table.with("name", cells(details, |it| it.name.clone()));
         }
