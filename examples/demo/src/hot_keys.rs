@@ -24,7 +24,7 @@ pub(crate) fn run(cluster: &mut Cluster) -> Vec<Row> {
     let cli = cluster.cli();
     let limits = format!("--min-partitions {RANGES} --max-partitions 96");
     // By default, no range merges in its first minute. And this load is steadier than a random one.
-    let config = r#"{"merge_after_ms":20000,"noise":2}"#;
+    let config = r#"{"merge_after_ms":20000,"noise":2,"reports":1}"#;
     let groups = [
         ("fixed", "sticky-balanced".to_owned()),
         (

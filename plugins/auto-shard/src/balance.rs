@@ -77,7 +77,7 @@ pub(crate) struct Balancer<'a> {
     /// The cost of a move and of a point, as a width.
     overhead: f64,
     may_cut: bool,
-    has_given: bool,
+    pub(crate) has_given: bool,
     work: usize,
 }
 
@@ -137,7 +137,7 @@ impl<'a> Balancer<'a> {
         let keys = details
             .samples
             .iter()
-            .map(|it| (Some(it.hash), it.load / loads.unit));
+            .map(|it| (Some(it.hash), it.load * loads.sample_scale[row]));
         let lumps = keys
             .filter(|it| is_divisible && it.1 >= least)
             .chain((!is_divisible).then_some((None, load)));
@@ -172,7 +172,7 @@ impl<'a> Balancer<'a> {
                     let samples = input
                         .samples(row)
                         .iter()
-                        .map(|it| (row, it.hash, it.load / loads.unit));
+                        .map(|it| (row, it.hash, it.load * loads.sample_scale[row]));
                     keys.extend(samples.filter(|it| it.2 > share * self.level(1.0)));
                 }
             }
@@ -235,14 +235,19 @@ impl<'a> Balancer<'a> {
         self.placement.heat(member) * share - self.deferred[member] - allowed
     }
 
+    /// Returns the part of a member's heat that some of the reports do not show.
+    fn doubt(&self, member: MemberRow) -> f64 {
+        (self.heat_before[member] - self.placement.loads.extremes[member].0).max(0.0)
+    }
+
     fn relieve_all(&mut self, level: f64) {
         for giver in Vec::from_iter(self.placement.members().rev()) {
-            if self.placement.heat(giver) > self.level(level) {
+            if self.placement.heat(giver) - self.doubt(giver) > self.level(level) {
                 while !self.is_spent() && self.pass_lump(giver) {}
             }
         }
         for giver in Vec::from_iter(self.placement.members().rev()) {
-            if self.excess(giver, level) > 0.0 {
+            if self.excess(giver, level) > self.doubt(giver) * self.placement.loads.shares[giver] {
                 self.relieve(giver);
             }
         }
@@ -315,7 +320,7 @@ impl<'a> Balancer<'a> {
                 0
             };
             if points > 0 {
-                piece.survey(input, loads.unit, AIM * self.band);
+                piece.survey(input, loads, AIM * self.band);
             }
             let (true, [first, inner @ .., _]) =
                 (points > 0 && piece.marks.len() > 2, &piece.marks[..])
@@ -351,7 +356,13 @@ impl<'a> Balancer<'a> {
                 .next()
                 .map_or(0.0, |it| this.placement.heat(it))
         };
-        if lowest(self) >= usual * self.level(IDLE.0) || usual < 0.5 {
+        let highest = |it| {
+            self.placement
+                .heat(it)
+                .max(self.placement.loads.extremes[it].1)
+        };
+        let is_idle = |it: &MemberRow| highest(*it) < usual * self.level(IDLE.0);
+        if !members.iter().any(is_idle) || usual < 0.5 {
             return;
         }
         let enough = usual * self.level(IDLE.1);
@@ -404,7 +415,7 @@ impl<'a> Balancer<'a> {
                 };
                 let mut found = (0.0, piece.all());
                 if points_left > 0 {
-                    piece.survey(input, loads.unit, grain);
+                    piece.survey(input, loads, grain);
                     self.work += piece.marks.len();
                     found = piece.best_span(self.placement.room(taker, demand.part_up_to), worth);
                 }
@@ -491,7 +502,7 @@ impl<'a> Balancer<'a> {
         pieces
             .filter(|(_, it)| it.row == lump.row)
             .find_map(|(at, piece)| {
-                piece.survey(input, loads.unit, AIM * self.band);
+                piece.survey(input, loads, AIM * self.band);
                 let span = lump
                     .key
                     .map_or(Some(piece.all()), |hash| piece.around(hash))?;

@@ -5,10 +5,12 @@
 //! and cuts out only the pieces that it wants to move. One plan splits, and the next one moves.
 //!
 //! Balancing begins near the edge of a band around the mean, and ends far inside it, so that noise
-//! moves nothing afterwards. Only the owner of a range has its load.
+//! moves nothing afterwards. Only the owner of a range has its load, and only load that lasts counts.
+//! Followers move to balance the data.
 
 mod balance;
 mod cuts;
+mod followers;
 mod loads;
 mod merges;
 mod piece;
@@ -19,7 +21,9 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::balance::Balancer;
-use crate::loads::Loads;
+use crate::cuts::Cuts;
+use crate::followers::Followers;
+use crate::loads::{Loads, REPORTS_MAX};
 use crate::placement::Placement;
 
 /// The time in milliseconds after which the policy continues its changes at the latest.
@@ -33,6 +37,8 @@ pub struct AutoShard {
     band: f64,
     /// Small counts vary by chance, so the band is at least this over the root of a member's mean load.
     noise: f64,
+    /// The number of reports in a row that must show an imbalance.
+    reports: usize,
     /// The age at which reports are ignored, in milliseconds.
     stale_ms: u64,
     /// The age at which a range can be merged, in milliseconds.
@@ -44,6 +50,7 @@ impl Default for AutoShard {
         Self {
             band: 0.2,
             noise: 4.0,
+            reports: 5,
             stale_ms: 30_000,
             merge_after_ms: 60_000,
         }
@@ -54,13 +61,14 @@ impl Rebalancer for AutoShard {
     fn describe() -> PolicyDescription {
         let summary = "Splits hot ranges, moves their parts, and merges cold ones.";
         PolicyDescription::new("auto-shard", env!("CARGO_PKG_VERSION"), summary)
-            .needs_ranges()
+            .needs_ranges().wants_earlier_loads()
             .needs("partitions.since")
             .configured_by(json!({
                 "type": "object",
                 "properties": {
                     "band": {"type": "number", "minimum": 0.01, "maximum": 10, "default": 0.2},
                     "noise": {"type": "number", "minimum": 0, "default": 4.0},
+                    "reports": {"type": "integer", "minimum": 1, "maximum": REPORTS_MAX, "default": 5},
                     "stale_ms": {"type": "integer", "minimum": 0, "default": 30_000},
                     "merge_after_ms": {"type": "integer", "minimum": 0, "default": 60_000},
                 },
@@ -74,6 +82,8 @@ impl Rebalancer for AutoShard {
             "band must be between 0.01 and 10"
         } else if self.noise < 0.0 {
             "noise must not be negative"
+        } else if !(1..=REPORTS_MAX).contains(&self.reports) {
+            "reports must be between 1 and 6"
         } else {
             return Ok(());
         };
@@ -81,11 +91,19 @@ impl Rebalancer for AutoShard {
     }
 
     fn plan(&self, input: &Input) -> Result<Plan, Rejection> {
-        let loads = Loads::read(input, self.stale_ms);
+        let loads = Loads::read(input, self.stale_ms, self.reports);
         let mut placement = Placement::keep(input, &loads);
         placement.fill(|_| true);
-        if !loads.are_known || input.request.mode != Mode::Full {
-            return Ok(placement.draft.into_plan("it cannot stay where it is"));
+        if input.request.mode != Mode::Full {
+            return Ok(placement.draft.into_plan(reason(false, false)));
+        }
+        if !loads.are_known {
+            let followers = Followers::balance(&mut placement, &Cuts::new(input));
+            let mut plan = placement
+                .draft
+                .into_plan(reason(false, followers.have_moved));
+            plan.again_ms = (followers.have_moved || followers.must_wait).then_some(AGAIN_MS);
+            return Ok(plan);
         }
         let band = self.band.max(self.noise / loads.unit.sqrt());
         let before = placement.hottest();
@@ -94,15 +112,22 @@ impl Rebalancer for AutoShard {
         balancer.balance();
         let Balancer {
             mut placement,
-            cuts,
+            mut cuts,
+            has_given,
             ..
         } = balancer;
         // The moves can have made room for missing replicas. A plan cannot assign a range that it splits.
         placement.fill(|row| !cuts.contains(row));
+        let followers = Followers::balance(&mut placement, &cuts);
+        if !has_given {
+            followers.halve_wide_ranges(&placement, &mut cuts);
+        }
         let merges = merges::choose(&mut placement, &cuts, band, self.merge_after_ms);
         let after = placement.hottest();
 
-        let mut plan = placement.draft.into_plan("the next owner has less load");
+        let mut plan = placement
+            .draft
+            .into_plan(reason(has_given, followers.have_moved));
         cuts.write(&mut plan);
         for (partition, into, reason) in merges {
             plan.merge(partition, into, reason);
@@ -113,8 +138,18 @@ impl Rebalancer for AutoShard {
             plan.report_hot_key(hash, load * loads.unit, reason);
         }
         plan.score("hottest-to-mean", before, after);
-        plan.again_ms = (!plan.is_empty()).then_some(AGAIN_MS);
+        plan.again_ms = (!plan.is_empty() || followers.must_wait).then_some(AGAIN_MS);
         Ok(plan)
+    }
+}
+
+/// Explains the moves of a plan that neither repair nor drain.
+fn reason(moves_owners: bool, moves_followers: bool) -> &'static str {
+    match (moves_owners, moves_followers) {
+        (false, false) => "it cannot stay where it is",
+        (true, false) => "the next owner has less load",
+        (false, true) => "the next follower has less data",
+        (true, true) => "the next owner has less load, or the next follower less data",
     }
 }
 

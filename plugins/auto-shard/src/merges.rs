@@ -2,6 +2,7 @@
 //!
 //! Normally, a merge must move next to no keys. Only a map near its maximum pays for room with moves.
 
+use folkmoot_sdk::rebalancer::RangeLimits;
 use folkmoot_sdk::rebalancer::prelude::*;
 
 use crate::balance::WARM;
@@ -35,7 +36,7 @@ pub(crate) fn choose(
         .filter(|row| input.partition_details(*row).merging);
     let count = input.specs().len() - waiting.count().div_ceil(2);
     let members = placement.members().count().max(1);
-    let crowded = (limits.max - limits.max.saturating_sub(limits.min).div_ceil(4)) as usize;
+    let crowded = crowded(limits);
     let kept = (RANGES_KEPT * members)
         .min(crowded)
         .max(limits.min as usize);
@@ -133,6 +134,11 @@ pub(crate) fn choose(
         merges.push((row, into, reason));
     }
     merges
+}
+
+/// Returns the number of ranges above which a map is near its maximum.
+pub(crate) fn crowded(limits: RangeLimits) -> usize {
+    (limits.max - limits.max.saturating_sub(limits.min).div_ceil(4)) as usize
 }
 
 /// Returns whether a merge keeps all that an operator has set.

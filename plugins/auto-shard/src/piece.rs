@@ -43,7 +43,7 @@ impl Piece {
 
     /// Sets marks around each sampled key. The load between samples counts as even, and gets a mark
     /// after each `grain` of it.
-    pub(crate) fn survey(&mut self, input: &Input, unit: f64, grain: f64) {
+    pub(crate) fn survey(&mut self, input: &Input, loads: &Loads, grain: f64) {
         let Some(range) = input.range(self.row).filter(|_| self.marks.is_empty()) else {
             return;
         };
@@ -76,14 +76,19 @@ impl Piece {
             }
             next = last.checked_add(1);
         };
+        let (samples, scale) = (input.samples(self.row), loads.sample_scale[self.row]);
+        // The load that the samples do not explain counts as even.
+        let sampled: f64 = samples.iter().map(|it| (it.before + it.load) * scale).sum();
+        let density = (self.load - sampled).max(0.0) / range.width();
+        let even = |last| density * HashRange { last, ..range }.width();
         let mut total = 0.0;
-        for sample in input.samples(self.row) {
-            total += sample.before / unit;
+        for sample in samples {
+            total += sample.before * scale;
             if let Some(last) = sample.hash.checked_sub(1).filter(|_| sample.load > 0.0) {
-                extend(last, total, false);
+                extend(last, total + even(last), false);
             }
-            total += sample.load / unit;
-            extend(sample.hash, total, sample.load > 0.0);
+            total += sample.load * scale;
+            extend(sample.hash, total + even(sample.hash), sample.load > 0.0);
         }
         extend(range.last, self.load, false);
     }

@@ -381,7 +381,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
         let replicas = assignment.replicas.iter();
         let new = replicas
             .clone()
-            .filter(|it| !it.ready && moving.target.contains(&it.member));
+            .filter(|it| !it.is_ready() && moving.target.contains(&it.member));
         let new = new.map(|replica| replica.member);
         // A member that returns still has its data.
         let is_new = moving.reason != MoveReason::Rejoin;

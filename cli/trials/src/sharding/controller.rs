@@ -28,7 +28,7 @@ use crate::rebalancing::Planner;
 
 const GROUP: &str = "trial";
 /// The time in seconds between two reports of a member, as in the client.
-const REPORT_S: u64 = 5;
+pub(super) const REPORT_S: u64 = 5;
 /// The time in seconds in which a new replica catches up.
 const MOVE_S: u64 = 10;
 /// The time in seconds in which even the largest map is placed.
@@ -44,7 +44,11 @@ pub fn run(trace: &Trace, name: &str, policy: &mut Planner<'_>) -> Measures {
     let mut cluster = Cluster::start(trace);
     for now_s in 0..END_S {
         cluster.now_s = now_s;
-        cluster.server.advance_millis(1000);
+        cluster.join();
+        // The leader counts a longer step as a stall, in which loads do not age.
+        for _ in 0..10 {
+            cluster.server.advance_millis(100);
+        }
         if now_s.is_multiple_of(REPORT_S) {
             cluster.serve();
         }
@@ -78,55 +82,41 @@ impl<'a> Cluster<'a> {
     fn start(trace: &'a Trace) -> Self {
         let mut server = Server::for_policies(Limits::default());
         let (mut operator, group) = (server.open(), || GROUP.to_owned());
-        let description = PolicyDescription::new("caller", "0.0.0", "").needs_ranges();
+        let description = PolicyDescription::new("caller", "0.0.0", "")
+            .needs_ranges()
+            .wants_earlier_loads();
         let config = MapConfig {
             policy: Some(server.install_rebalancer(&mut operator, &description)),
             moves_in_flight_max: MOVES_IN_FLIGHT_MAX,
             member_moves_in_flight_max: MOVES_IN_FLIGHT_MAX,
             balance_per_minute: MapConfig::default().recovery_per_minute,
             approval_percent: 100,
+            replicas: trace.replicas(),
             ..MapConfig::default()
         };
-        let mut members = BTreeMap::new();
-        for index in (0..).map(MemberIndex).take(trace.members) {
-            let mut client = server.open();
-            let operation = GroupOperation::Join {
-                spec: MemberSpec::at(""),
-                predecessor: None,
-            };
-            execute(
-                &mut server,
-                &mut client,
-                Operation::Group {
-                    group: group(),
-                    member: name(index),
-                    operation,
-                },
-            );
-            members.insert(index, (client, KeySampler::default()));
-        }
-        let operation = MapOperation::Create {
-            config,
-            layout: Layout::Ranges(trace.partitions as u32),
-        };
-        execute(
-            &mut server,
-            &mut operator,
-            Operation::Map {
-                group: group(),
-                operation,
-            },
-        );
         let mut cluster = Self {
             trace,
             server,
-            members,
+            members: BTreeMap::new(),
             now_s: 0,
             rates: trace.rates(0),
             dice: Dice::new(trace.seed, 0),
             ready_s: BTreeMap::new(),
             measures: Measures::default(),
         };
+        cluster.join();
+        let operation = MapOperation::Create {
+            config,
+            layout: Layout::Ranges(trace.partitions as u32),
+        };
+        execute(
+            &mut cluster.server,
+            &mut operator,
+            Operation::Map {
+                group: group(),
+                operation,
+            },
+        );
         for _ in 0..PLACEMENT_S {
             cluster.server.advance_millis(1000);
             while cluster.answer_question(&mut |input| Ok(deal(input))) || cluster.report_moves() {}
@@ -146,11 +136,36 @@ impl<'a> Cluster<'a> {
         cluster
     }
 
+    /// Adds the members whose time has come.
+    fn join(&mut self) {
+        let due = (0..)
+            .map(MemberIndex)
+            .take(self.trace.members_at(self.now_s));
+        for index in due.skip(self.members.len()) {
+            let mut client = self.server.open();
+            let operation = GroupOperation::Join {
+                spec: MemberSpec::at(""),
+                predecessor: None,
+            };
+            execute(
+                &mut self.server,
+                &mut client,
+                Operation::Group {
+                    group: GROUP.to_owned(),
+                    member: name(index),
+                    operation,
+                },
+            );
+            self.members.insert(index, (client, KeySampler::default()));
+        }
+    }
+
     /// Lets each member serve the requests of one report, and measures the true loads.
     fn serve(&mut self) {
         self.rates = self.trace.rates(self.now_s);
         let state = self.server.state();
         let mut owned: BTreeMap<MemberIndex, Vec<_>> = BTreeMap::new();
+        let mut data: BTreeMap<MemberIndex, f64> = BTreeMap::new();
         for partition in state
             .map_of(GROUP)
             .map(|(map, _)| state.partitions(map))
@@ -159,6 +174,9 @@ impl<'a> Cluster<'a> {
             if let Some((range, record)) = self.range(partition)
                 && let Some(Owner { member, token, .. }) = record.assignment.owner
             {
+                for replica in &record.assignment.replicas {
+                    *data.entry(replica.member).or_default() += range.width();
+                }
                 owned.entry(member).or_default().push((
                     range,
                     PartitionLoad {
@@ -181,6 +199,10 @@ impl<'a> Cluster<'a> {
             .push((self.now_s, [busiest, measures.keys_moved]));
         if self.now_s >= STEADY_S {
             measures.steady = measures.steady.max(busiest);
+            let share = data.values().sum::<f64>() / self.members.len() as f64;
+            measures.fullest = data
+                .values()
+                .fold(measures.fullest, |most, it| most.max(it / share));
             measures.bound = self.rates.iter().copied().fold(mean, f64::max) / mean;
         }
         for (member, ranges) in owned {
@@ -299,7 +321,7 @@ impl<'a> Cluster<'a> {
         !due.is_empty()
     }
 
-    /// Returns the report that is due for a moving range, and counts the move at its release.
+    /// Returns the report that is due for a moving range, and counts the moves that end with it.
     fn next_report(&mut self, partition: PartitionId) -> Option<(MemberIndex, PartitionReport)> {
         let (range, PartitionRecord { assignment, .. }) = self.range(partition)?;
         let moving = assignment.movement.as_ref()?;
@@ -309,7 +331,7 @@ impl<'a> Cluster<'a> {
         {
             self.measures.keys_moved += range.width();
             self.measures.load_moved += self.load(range) / self.rates.iter().sum::<f64>();
-            self.measures.late_changes += usize::from(self.now_s >= STEADY_S);
+            self.count_move();
             return Some((
                 member,
                 PartitionReport::Released {
@@ -319,12 +341,16 @@ impl<'a> Cluster<'a> {
                 },
             ));
         }
-        let member = assignment.replicas.iter().find(|it| !it.ready)?.member;
+        let member = assignment.replicas.iter().find(|it| !it.is_ready())?.member;
+        let follows = moving.target.first() != Some(&member);
         let takes_s = assignment.owner.map_or(0, |_| MOVE_S);
         let ready_s = *self
             .ready_s
             .entry((partition, movement))
             .or_insert(self.now_s + takes_s);
+        if follows && ready_s <= self.now_s {
+            self.count_move();
+        }
         (ready_s <= self.now_s).then_some((
             member,
             PartitionReport::Ready {
@@ -332,6 +358,11 @@ impl<'a> Cluster<'a> {
                 movement,
             },
         ))
+    }
+
+    fn count_move(&mut self) {
+        self.measures.moves += 1;
+        self.measures.late_changes += usize::from(self.now_s >= STEADY_S);
     }
 
     fn range(&self, partition: PartitionId) -> Option<(HashRange, &PartitionRecord)> {

@@ -4,7 +4,7 @@ use crate::rebalancing::plot::{LEFT, RIGHT, keys, lines};
 use crate::svg::Svg;
 
 /// The headings of the table.
-pub const HEADINGS: [&str; 10] = [
+pub const HEADINGS: [&str; 12] = [
     "trace",
     "policy",
     "busiest",
@@ -15,6 +15,8 @@ pub const HEADINGS: [&str; 10] = [
     "late changes",
     "ranges",
     "hot keys",
+    "moves",
+    "fullest",
 ];
 
 /// The results of a policy on a trace.
@@ -38,6 +40,10 @@ pub struct Measures {
     pub ranges: usize,
     /// The keys that the last plan reports, and that have a range of their own.
     pub hot_keys: usize,
+    /// The changes of owners, and the new followers.
+    pub moves: usize,
+    /// The hashes in the replicas of the fullest member relative to the mean, at the worst moment of the steady phase.
+    pub fullest: f64,
     /// The first rejection of the policy, or the reason for which the kernel has stopped it.
     pub first_refusal: Option<String>,
     /// Times in seconds, with the load of the busiest member and `keys_moved` so far.
@@ -53,6 +59,7 @@ impl Measures {
         cells.extend([self.busiest, self.steady, self.bound].map(|it| format!("{it:.2}")));
         cells.extend([self.keys_moved, self.load_moved].map(|it| format!("{:.1} %", 100.0 * it)));
         cells.extend([self.late_changes, self.ranges, self.hot_keys].map(|it| it.to_string()));
+        cells.extend([self.moves.to_string(), format!("{:.2}", self.fullest)]);
         cells
     }
 }

@@ -4,6 +4,7 @@ use core::f64::consts::TAU;
 
 use folkmoot_sdk::rebalancer::mix;
 
+use super::controller::REPORT_S;
 use crate::detection::dice::Dice;
 use crate::rebalancing::Options;
 
@@ -20,6 +21,12 @@ const CHANGES_S: u64 = 4 * STAY_S;
 pub(super) const STEADY_S: u64 = CHANGES_S + STAY_S;
 pub(super) const END_S: u64 = STEADY_S + 300;
 
+/// The time in seconds between two members that join in turn.
+const JOIN_S: u64 = 5;
+/// The number of sequential keys that are hot at the same time, and the seconds for which each one is.
+const NEWEST: u64 = 10;
+const NEW_S: u64 = 2;
+
 /// The kind of a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
@@ -33,15 +40,21 @@ pub enum Shape {
     DailyWave,
     /// One key has a quarter of the load.
     HotKey,
+    /// The load is even, each range has two replicas, and the members join in turn.
+    Joins,
+    /// The newest keys have 40 % of the load, also in the steady phase. The rest is even.
+    SequentialKeys,
 }
 
 /// The traces, by name.
-pub const TRACES: [(&str, Shape); 5] = [
+pub const TRACES: [(&str, Shape); 7] = [
     ("zipf", Shape::Zipf),
     ("shifting-zipf", Shape::ShiftingZipf),
     ("moving-spot", Shape::MovingSpot),
     ("daily-wave", Shape::DailyWave),
     ("hot-key", Shape::HotKey),
+    ("joins", Shape::Joins),
+    ("sequential-keys", Shape::SequentialKeys),
 ];
 
 /// A group, and the requests for its keys.
@@ -80,9 +93,23 @@ impl Trace {
         }
     }
 
-    /// Returns the expected requests per second for each key.
+    pub(super) fn replicas(&self) -> u32 {
+        if self.shape == Shape::Joins { 2 } else { 1 }
+    }
+
+    /// Returns the number of members that have joined. A large group is complete long before the steady phase.
+    pub(super) fn members_at(&self, at_s: u64) -> usize {
+        let joined = (at_s / JOIN_S).max(at_s * self.members as u64 / STAY_S);
+        match self.shape {
+            Shape::Joins => self.members.min(1 + joined as usize),
+            _ => self.members,
+        }
+    }
+
+    /// Returns the expected requests per second for each key, during one report.
     pub(super) fn rates(&self, at_s: u64) -> Vec<f64> {
         const SPOT: usize = KEYS / 500;
+        let newest = at_s * NEWEST / NEW_S..(at_s + REPORT_S) * NEWEST / NEW_S;
         let at_s = at_s.min(CHANGES_S);
         let place = |draw: u64| Dice::new(self.seed, draw + 1).below((KEYS - SPOT) as u64) as usize;
         let mut rates = vec![0.0; KEYS];
@@ -103,6 +130,18 @@ impl Trace {
         match self.shape {
             Shape::Zipf | Shape::MovingSpot | Shape::HotKey => add_zipf(0, 1.0 - part),
             Shape::ShiftingZipf => add_zipf(place(at_s / STAY_S), 1.0),
+            Shape::Joins => rates.fill(total / KEYS as f64),
+            Shape::SequentialKeys => {
+                rates.fill(0.6 * total / KEYS as f64);
+                let each = 0.4 * total / (newest.end - newest.start) as f64;
+                for number in newest {
+                    if let Some(rate) =
+                        rates.get_mut((mix(self.seed, number) % KEYS as u64) as usize)
+                    {
+                        *rate += each;
+                    }
+                }
+            }
             Shape::DailyWave => {
                 for (region, size) in [(0, 0.6), (1, 0.25), (2, 0.15)] {
                     let hour = at_s as f64 / CHANGES_S as f64 + region as f64 / 3.0;

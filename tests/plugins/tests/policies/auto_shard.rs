@@ -227,6 +227,109 @@ fn the_partitions_of_a_member_have_different_followers() {
     }
 }
 
+/// Returns the hashes that the fullest member holds, relative to the mean.
+fn fullest(cluster: &TestCluster) -> f64 {
+    let input = cluster.input();
+    let mut data = Each::filled(input.members().len(), 0.0);
+    for partition in input.partitions() {
+        for replica in partition.replicas {
+            data[replica.member] += input.range(partition.row).unwrap().width();
+        }
+    }
+    let data = data.values();
+    data.iter().copied().fold(0.0, f64::max) * data.len() as f64 / data.iter().sum::<f64>()
+}
+
+#[test]
+fn members_that_join_in_turn_get_equal_parts_of_the_data() {
+    for (members, ranges, replicas) in [
+        (6, 24, 2),
+        (5, 1, 2),
+        (7, 4, 3),
+        (9, 2, 2),
+        (20, 12, 3),
+        (4, 200, 2),
+    ] {
+        let cluster = TestCluster::new(1, ranges)
+            .ranges(1, 400)
+            .replicas(replicas);
+        let mut cluster = (0..ranges).fold(cluster, |it, at| it.load(at, 1e5));
+        for member in 1..members {
+            cluster = plans(cluster.join(&format!("m{member}"), ""), 1);
+        }
+        let fullest = fullest(&settle(cluster));
+        assert!(fullest <= 1.3, "{members} members: {fullest}");
+    }
+}
+
+#[test]
+fn followers_are_balanced_without_loads() {
+    let policy = AutoShard::default();
+    let cluster = TestCluster::new(2, 24).replicas(2).check(&policy);
+    let cluster = cluster.join("c", "").join("d", "").check(&policy);
+    assert!(cluster.counts().values().all(|it| (11..=13).contains(it)));
+    assert_eq!(cluster.owner_moves(), 0);
+    assert!(cluster.check(&policy).plan().is_empty());
+}
+
+#[test]
+fn followers_settle_beside_a_partition_whose_pinned_member_drains() {
+    let policy = AutoShard::default();
+    let mut cluster = TestCluster::vacant(4, 14).replicas(3).zones(&["x", "y"]);
+    for (name, capacity) in [("a", 15), ("b", 2), ("c", 15), ("d", 2)] {
+        cluster = cluster.with_member(name, |it| it.capacity[0] = capacity);
+    }
+    let cluster = cluster
+        .pin(13, "b")
+        .check(&policy)
+        .drain("b")
+        .check(&policy);
+    let cluster = cluster.join("new 3", "w").check(&policy);
+    assert_eq!(cluster.check(&policy).moves(), 0);
+}
+
+#[test]
+fn a_new_owner_keeps_its_followers_until_a_later_plan() {
+    let policy = AutoShard::default();
+    let cluster = TestCluster::vacant(2, 24).replicas(2).advance_millis(1);
+    let cluster = cluster
+        .check(&policy)
+        .join("c", "")
+        .advance_millis(9_999)
+        .check(&policy);
+    assert!(cluster.plan().is_empty() && cluster.plan().again_ms.is_some());
+    assert!(cluster.advance_millis(1).check(&policy).moves() > 0);
+}
+
+#[test]
+fn only_a_load_in_each_of_the_last_reports_changes_partitions() {
+    let acts = |configuration: &str, earlier: &[f64]| {
+        let input = spot(even(4, 4, 99), KEY, 1e3).input();
+        let details = Vec::from_iter(input.specs().rows().map(|row| {
+            let mut details = input.partition_details(row).clone();
+            details.earlier_loads = Some(if row.0 == 0 {
+                earlier.to_vec()
+            } else {
+                vec![1e3; 5]
+            });
+            details
+        }));
+        let mut policy = AutoShard::default();
+        policy.configure(configuration.as_bytes())?;
+        policy
+            .plan(&input.with_details(&[], &details))
+            .map(|it| !it.is_empty())
+    };
+    assert_eq!(acts("", &[2e3, 2e3, 2e3, 2e3, 1e3]), Ok(true));
+    assert_eq!(acts("", &[2e3, 2e3, 2e3, 1e3, 2e3]), Ok(false));
+    assert_eq!(acts("", &[2e3; 3]), Ok(false));
+    assert_eq!(acts(r#"{"reports":1}"#, &[1e3; 5]), Ok(true));
+    assert_eq!(acts(r#"{"reports":6}"#, &[2e3; 5]), Ok(true));
+    for invalid in [r#"{"reports":0}"#, r#"{"reports":7}"#] {
+        assert!(acts(invalid, &[]).is_err());
+    }
+}
+
 #[test]
 fn a_partition_that_is_split_gets_its_missing_replica_in_a_later_plan() {
     // The only place for the second replica is the one that `b` frees in the same plan.
