@@ -74,7 +74,9 @@ pub use error::{
     Attempt, AttemptError, BackupError, CallError, ChangeError, ConfigError, ConnectError,
     InstallError, MapError, NoResponse, ReadError, RenewError, WriteError,
 };
-pub use folkmoot_client_core::{CLOCK_DRIFT_PERMILLE, Grant, SessionState, WatchError};
+pub use folkmoot_client_core::{
+    CLOCK_DRIFT_PERMILLE, DataState, Grant, SessionState, Source, WatchError,
+};
 pub use folkmoot_proto::client::{
     AttachRefused, CalledPlugin, Change, ChangeKind, DetectorStatus, Guard, ListedServer, NodeKind,
     PeerStatus, PluginUsage, RecordingEnd, ServerStatus, SnapshotNode, Stat, WatchScope,
@@ -85,7 +87,7 @@ pub use folkmoot_proto::group_call::NewPartition;
 pub use folkmoot_proto::health::{Problem, ServerHealth};
 pub use folkmoot_proto::partition::{HotKey, KeyLoad, Merging, Origin, RangeLimits, RangeLoad};
 pub use folkmoot_proto::partition::{
-    Layout, MapConfig, MovePhase, MoveReason, PartitionChange, PartitionId, PartitionKey,
+    Layout, MapConfig, MovePhase, MoveReason, OnLoss, PartitionChange, PartitionId, PartitionKey,
     PolicyConfig, key_hash, owner_path,
 };
 pub use folkmoot_proto::released::{ReadRefusal, Refusal, WatchEnd};
@@ -98,7 +100,7 @@ pub use folkmoot_proto::{
 };
 pub use groups::detectors::DetectorInfo;
 pub use groups::group::{Discovery, Group, GroupView, Member, MemberInfo};
-pub use partitions::owner::{PartitionHandler, PartitionOwner, PrepareError};
+pub use partitions::owner::{PartitionHandler, PartitionOwner, Preparation, PrepareError};
 pub use partitions::partition_map::{
     Candidate, ChangedPartitions, Explanation, MapChanges, MapMember, MapView, MoveView, OwnerView,
     PartitionMap, PartitionView, ReplicaView, StopPermit,

@@ -7,10 +7,11 @@
 //! expired.
 
 mod meter;
+mod preparing;
 mod succession;
 mod table;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use folkmoot_mutation::{self as mutation, Mutation};
@@ -22,10 +23,12 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{Tick, Zxid};
 
+pub use self::preparing::{DataState, Preparing, Source};
 use self::succession::{Keyed, heirs};
 use self::table::{Held, Revoke};
 pub use self::table::{SharedTable, Table};
 use super::Lease;
+use super::backoff::Backoff;
 use super::copies::{ChangedPartitions, FullMap, Keys};
 use super::replicas::{Replicas, Role};
 
@@ -67,6 +70,9 @@ impl Grant {
 pub enum OwnerEvent {
     /// The map has arrived.
     Began,
+    /// The replicas under the member's name, in the first map that contains this incarnation. This
+    /// precedes all events of partitions.
+    Started(Vec<(PartitionId, PartitionKey)>),
     /// Bring a replica up to date.
     Prepare {
         partition: PartitionId,
@@ -145,9 +151,11 @@ pub struct OwnershipTracker {
     /// For each acknowledged heartbeat that does not count yet, the time at which it was sent and
     /// the position up to which the map must be applied.
     acknowledged: VecDeque<(Tick, Zxid)>,
-    /// The replicas that are being brought up to date, each with its move.
-    preparing: BTreeMap<PartitionId, Zxid>,
+    /// Whether to send an extra heartbeat after `pause`, unless the lease is valid by then.
+    wants_heartbeat: bool,
+    pause: Backoff,
     began: bool,
+    started: bool,
     /// Whether the map has changed since the leases were last checked.
     changed: bool,
     /// The time at which the next lease expires.
@@ -170,8 +178,10 @@ impl OwnershipTracker {
             table,
             lease: None,
             acknowledged: VecDeque::new(),
-            preparing: BTreeMap::new(),
+            wants_heartbeat: false,
+            pause: Backoff::default(),
             began: false,
+            started: false,
             changed: false,
             next: None,
             loads_from: Tick::ZERO,
@@ -196,15 +206,19 @@ impl OwnershipTracker {
         self.changed = true;
         if !std::mem::replace(&mut self.began, true) {
             self.events.push(OwnerEvent::Began);
+            self.wants_heartbeat = true;
         }
         let me = map.members.values().find(|member| {
             member.id == self.member && member.incarnation == Some(self.incarnation)
         });
         let me = me.map(|member| member.member);
+        // Any other copy is missing, older than the join, or newer than the end of this incarnation.
+        let starts = me.is_some() && !std::mem::replace(&mut self.started, true);
+        let first_event = self.events.len();
         let partitions: BTreeSet<PartitionId> = match changed {
-            ChangedPartitions::Some(partitions) => partitions.iter().copied().collect(),
-            ChangedPartitions::All => {
-                let known = table.held.keys().chain(self.preparing.keys());
+            ChangedPartitions::Some(partitions) if !starts => partitions.iter().copied().collect(),
+            _ => {
+                let known = table.held.keys().chain(table.preparing.keys());
                 let all = known.chain(table.due.keys()).chain(map.partitions.keys());
                 all.copied().chain(table.replicas.partitions()).collect()
             }
@@ -215,6 +229,7 @@ impl OwnershipTracker {
         let (mut ended, mut fresh) = (Vec::new(), Vec::new());
         for partition in partitions {
             let record = map.partitions.get(&partition);
+            self.apply_replica(&mut table, partition, record, map, me);
             self.apply_record(&mut table, partition, record, me);
             // The end of the member drops nothing: its next incarnation can use the data.
             let Some(me) = me else { continue };
@@ -230,6 +245,9 @@ impl OwnershipTracker {
         }
         for (partition, key) in &fresh {
             table.succession.add(*partition, key);
+        }
+        if starts {
+            self.events.insert(first_event, OwnerEvent::Started(fresh));
         }
     }
 
@@ -267,7 +285,6 @@ impl OwnershipTracker {
         record: Option<&PartitionRecord>,
         me: Option<MemberIndex>,
     ) {
-        self.apply_replica(table, partition, record, me);
         let (Some(record), Some(token)) = (record, self.token_of(record, me)) else {
             return;
         };
@@ -289,6 +306,8 @@ impl OwnershipTracker {
                 released: false,
             };
             table.held.insert(partition, held);
+            // The first extra heartbeat can have been lost, as in an election.
+            (self.wants_heartbeat, self.pause) = (true, Backoff::default());
         }
         let movement = record.assignment.movement.as_ref();
         let revoking = movement.filter(|movement| movement.phase == MovePhase::Revoking);
@@ -319,7 +338,7 @@ impl OwnershipTracker {
     }
 
     /// Records the member's role, and reports that it has become a follower. Returns whether it has a
-    /// replica.
+    /// replica. That of a former incarnation counts, because the member has its data.
     fn apply_role(
         &mut self,
         table: &mut Table,
@@ -328,11 +347,11 @@ impl OwnershipTracker {
         me: MemberIndex,
     ) -> bool {
         let mut replicas = record.assignment.replicas.iter();
-        let Some(own) = replicas.find(|it| (it.member, it.incarnation) == (me, self.incarnation))
-        else {
+        let Some(own) = replicas.find(|it| it.member == me) else {
             return false;
         };
-        let role = match (table.held.contains_key(&partition), own.ready) {
+        let is_ready = own.is_ready() && own.incarnation == self.incarnation;
+        let role = match (table.held.contains_key(&partition), is_ready) {
             (true, _) => Role::Owner,
             (false, true) => Role::Follower,
             (false, false) => Role::Preparing,
@@ -375,23 +394,16 @@ impl OwnershipTracker {
         table: &mut Table,
         partition: PartitionId,
         record: Option<&PartitionRecord>,
+        map: &FullMap,
         me: Option<MemberIndex>,
     ) {
-        let wanted = record.and_then(|record| {
-            let mut replicas = record.assignment.replicas.iter();
-            let unready = replicas.any(|replica| {
-                Some(replica.member) == me
-                    && replica.incarnation == self.incarnation
-                    && !replica.ready
-            });
-            let movement = record.assignment.movement.as_ref();
-            Some((movement.filter(|_| unready)?.id, &record.key))
+        let preparing = record.zip(me).and_then(|(record, me)| {
+            Preparing::find(map, &record.assignment, (me, self.incarnation))
         });
+        let wanted = preparing.as_ref().map(|it| it.movement);
         let due = table.due.get(&partition).map(|due| due.report);
         let is_due = match due {
-            Some(PartitionReport::Ready { movement, .. }) => {
-                wanted.is_some_and(|(id, _)| id == movement)
-            }
+            Some(PartitionReport::Ready { movement, .. }) => wanted == Some(movement),
             Some(PartitionReport::Released {
                 movement, token, ..
             }) => {
@@ -404,16 +416,18 @@ impl OwnershipTracker {
         if !is_due {
             table.due.remove(&partition);
         }
-        let current = self.preparing.get(&partition).copied();
-        if current == wanted.map(|(movement, _)| movement) {
+        let former = match preparing {
+            Some(preparing) => table.preparing.insert(partition, preparing),
+            None => table.preparing.remove(&partition),
+        };
+        if former.as_ref().map(|it| it.movement) == wanted {
             return;
         }
-        if self.preparing.remove(&partition).is_some() {
+        if former.is_some() {
             self.events.push(OwnerEvent::CancelPrepare { partition });
         }
-        if let Some((movement, key)) = wanted {
-            self.preparing.insert(partition, movement);
-            let key = key.clone();
+        if let Some((movement, record)) = wanted.zip(record) {
+            let key = record.key.clone();
             self.events.push(OwnerEvent::Prepare {
                 partition,
                 key,
@@ -423,7 +437,11 @@ impl OwnershipTracker {
     }
 
     /// Records the acknowledgement of the heartbeat that was sent at `sent`, and its position.
-    pub(super) fn handle_acknowledgement(&mut self, sent: Tick, position: Zxid) {
+    pub(super) fn handle_acknowledgement(&mut self, now: Tick, sent: Tick, position: Option<Zxid>) {
+        let Some(position) = position else {
+            self.wants_heartbeat = true;
+            return self.pause.grow(now);
+        };
         if self.acknowledged.len() >= ACKNOWLEDGEMENTS_MAX {
             self.acknowledged.pop_front();
         }
@@ -488,14 +506,23 @@ impl OwnershipTracker {
         );
     }
 
-    /// Returns the time at which the next lease expires, when [`OwnershipTracker::settle`] must be
-    /// called.
+    /// Returns whether to send an extra heartbeat now. Without a lease, a new owner would otherwise wait
+    /// for up to a fifth of the session timeout.
+    pub(super) fn take_heartbeat(&mut self, now: Tick) -> bool {
+        if self.lease.is_some_and(|lease| now < lease.expires_at()) {
+            (self.wants_heartbeat, self.pause) = (false, Backoff::default());
+        }
+        !self.pause.is_active(now) && std::mem::take(&mut self.wants_heartbeat)
+    }
+
+    /// Returns the time at which the next lease expires or an extra heartbeat is due.
     pub(super) fn timeout(&self) -> Option<Tick> {
-        self.table
-            .read()
-            .is_changed
-            .then_some(Tick::ZERO)
-            .or(self.next)
+        let heartbeat = self.pause.ends(Tick::ZERO).filter(|_| self.wants_heartbeat);
+        self.table.read().is_changed.then_some(Tick::ZERO).or(self
+            .next
+            .into_iter()
+            .chain(heartbeat)
+            .min())
     }
 
     /// Returns the loads for the next frame.
@@ -547,7 +574,7 @@ impl OwnershipTracker {
             token: held.grant.token,
             gains: held.gains,
         }));
-        let preparing = std::mem::take(&mut self.preparing).into_keys();
+        let preparing = std::mem::take(&mut table.preparing).into_keys();
         let cancelled = preparing.map(|partition| OwnerEvent::CancelPrepare { partition });
         self.events.extend(cancelled);
         self.events.push(OwnerEvent::Ended(why));

@@ -45,7 +45,10 @@ pub use copies::{FullMap, MapCopy, MapHistory, Routed, RoutingMap, SharedCopy};
 pub use grants::{GrantEvent, GrantKey, Grants, grant_lease};
 pub use guards::Guards;
 pub use heartbeats::{Heartbeat, Heartbeats};
-pub use holder::{Grant, HolderEnd, OwnerEvent, OwnershipTracker, SharedTable, Table};
+pub use holder::{
+    DataState, Grant, HolderEnd, OwnerEvent, OwnershipTracker, Preparing, SharedTable, Source,
+    Table,
+};
 use invariants::Checked;
 use lease::Lease;
 pub use lease::{CLOCK_DRIFT_PERMILLE, LeaseView, SessionState};
@@ -299,10 +302,8 @@ impl SessionCore {
             lease.renew(sent);
         }
         self.publish_lease(now);
-        if let Some(position) = position {
-            self.maps.handle_acknowledgement(sent, position);
-            self.settle_maps(now);
-        }
+        self.maps.handle_acknowledgement(now, sent, position);
+        self.settle_maps(now);
     }
 
     /// Handles a frame that arrived from `server` on the current stream.
@@ -514,6 +515,10 @@ impl SessionCore {
     fn settle_maps(&mut self, now: Tick) {
         let events = self.maps.settle(now, self.timeout_ms);
         self.notify_owners(events);
+        if self.maps.take_heartbeat(now) {
+            let timeout_ms = self.timeout_ms;
+            self.outputs.push_back(Output::Heartbeat { timeout_ms });
+        }
     }
 
     fn notify_owners(&mut self, events: Vec<(HolderKey, OwnerEvent)>) {

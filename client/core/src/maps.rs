@@ -249,7 +249,7 @@ impl Maps {
 
     /// Handles the acknowledgement of the heartbeat that was sent at `sent`. It extends the leases
     /// of partitions once their map has been applied up to `position` (rule R35).
-    pub(crate) fn handle_acknowledgement(&mut self, sent: Tick, position: Zxid) {
+    pub(crate) fn handle_acknowledgement(&mut self, now: Tick, sent: Tick, position: Option<Zxid>) {
         for tracker in self.trackers.values_mut() {
             let map = MapKey {
                 group: tracker.group.to_string(),
@@ -258,7 +258,7 @@ impl Maps {
             // Until the first update of this map has arrived, the position refers to other maps.
             let of = self.subscriptions.get(&map);
             if of.is_some_and(|of| of.through.is_some()) {
-                tracker.handle_acknowledgement(sent, position);
+                tracker.handle_acknowledgement(now, sent, position);
             }
         }
     }
@@ -292,6 +292,14 @@ impl Maps {
             events.extend(tracker.take_events().into_iter().map(|event| (*key, event)));
         }
         events
+    }
+
+    /// Returns whether any tracker needs an extra heartbeat now. One serves all of them.
+    pub(crate) fn take_heartbeat(&mut self, now: Tick) -> bool {
+        let trackers = self.trackers.values_mut();
+        trackers.fold(false, |is_due, tracker| {
+            is_due | tracker.take_heartbeat(now)
+        })
     }
 
     /// Returns the next frame with loads or samples.

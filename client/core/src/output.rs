@@ -71,6 +71,9 @@ pub enum Output {
         epoch: ConnEpoch,
         timeout_ms: u32,
     },
+    /// An owner of partitions needs a heartbeat now. If the session is attached, call
+    /// [`Heartbeats::attach`](crate::Heartbeats::attach) again.
+    Heartbeat { timeout_ms: u32 },
     /// The lease changed.
     Lease(LeaseView),
     /// The server does not serve the session: connect to another one. See

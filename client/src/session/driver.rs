@@ -364,6 +364,7 @@ impl Driver {
                 } => {
                     self.handle_attached(session, epoch, timeout_ms);
                 }
+                Output::Heartbeat { timeout_ms } => self.register(timeout_ms),
                 Output::Lease(view) => {
                     self.lease.send_replace(view);
                 }
@@ -409,13 +410,22 @@ impl Driver {
         }
     }
 
-    fn handle_attached(&mut self, session: SessionId, epoch: ConnEpoch, timeout_ms: u32) {
-        if let Some(attachment) = &mut self.attachment {
-            attachment.registered = Some((session, epoch));
+    /// Includes the session in the heartbeats of its connection, which sends one immediately.
+    fn register(&self, timeout_ms: u32) {
+        if let Some(attachment) = &self.attachment
+            && let Some((session, epoch)) = attachment.registered
+        {
             attachment
                 .link
                 .register(session, epoch, timeout_ms, self.notices.0.clone());
         }
+    }
+
+    fn handle_attached(&mut self, session: SessionId, epoch: ConnEpoch, timeout_ms: u32) {
+        if let Some(attachment) = &mut self.attachment {
+            attachment.registered = Some((session, epoch));
+        }
+        self.register(timeout_ms);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         self.denials.clear();
         self.denials.is_attached = true;

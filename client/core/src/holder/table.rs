@@ -17,6 +17,7 @@ use folkmoot_proto::{Tick, Zxid};
 
 use super::Grant;
 use super::meter::Meter;
+use super::preparing::Preparing;
 use super::succession::Succession;
 use crate::copies::Keys;
 use crate::replicas::{Replicas, Role, Subject};
@@ -85,11 +86,13 @@ pub struct Table {
     /// Exists from the first recorded key on. It has its own lock, so that it delays no check of ownership.
     pub(super) meter: OnceLock<Mutex<Meter>>,
     pub(super) replicas: Replicas,
+    pub(super) preparing: BTreeMap<PartitionId, Preparing>,
     pub(super) succession: Succession,
     /// Whether the map promotes only replicas that have reported ready.
     pub(super) readiness: bool,
     /// Whether the owner has changed what it may serve, since the leases were last checked.
     pub(super) is_changed: bool,
+    is_starting: bool,
     /// The time beyond which no lease is extended, once the owner stops.
     stops_by: Option<Tick>,
     /// The partitions on which a stopping owner still works. It owns no others.
@@ -154,6 +157,21 @@ impl Table {
             movement: revoke.movement,
             token,
         });
+    }
+
+    /// Withholds all grants until [`Self::end_start`], so that the owner can first delete obsolete data.
+    pub fn begin_start(&mut self) {
+        self.is_starting = true;
+    }
+
+    pub fn end_start(&mut self) {
+        self.is_starting = false;
+        self.is_changed |= !self.held.is_empty();
+    }
+
+    /// Returns the facts of a replica, between its events `Prepare` and `CancelPrepare`.
+    pub fn preparing(&self, partition: PartitionId) -> Option<&Preparing> {
+        self.preparing.get(&partition)
     }
 
     /// Ends all leases at `deadline` at the latest. Returns the deadline of the first call, which holds.
@@ -285,7 +303,10 @@ impl Table {
             due.at(&self.replicas, &self.succession)
                 .is_some_and(|at| at <= now)
         };
-        let due = self.due.values_mut().filter(is_due).take(count);
+        let mut due = Vec::from_iter(self.due.values_mut().filter(is_due));
+        // Reports that the cluster ignores for now must not keep the others from being sent.
+        due.sort_by_key(|due| due.sent);
+        let due = due.into_iter().take(count);
         due.map(|due| {
             due.sent = Some(now);
             due.report
@@ -403,6 +424,7 @@ impl Table {
     pub(super) fn is_live(&self, held: &Held, now: Tick) -> bool {
         let (partition, unfinished) = (held.grant.partition, self.unfinished.as_ref());
         self.lease_of(held).is_some_and(|over| now < over)
+            && !self.is_starting
             && !self.replicas.has_failed(partition)
             && !self.succession.is_being_freed(partition)
             && unfinished.is_none_or(|it| it.contains(&partition))

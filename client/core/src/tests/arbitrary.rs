@@ -7,7 +7,7 @@ use folkmoot_proto::LogTime;
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::partition::{
     Assignment, FullBody, MapDetail, MapUpdate, MemberIndex, Move, MovePhase, MoveReason, Owner,
-    PartitionId, PartitionKey, PartitionRecord, PartitionSpec, Replica, RoutedMember,
+    PartitionId, PartitionKey, PartitionRecord, PartitionSpec, Replica, ReplicaState, RoutedMember,
     RoutedPartition, RoutingBody,
 };
 use rand_core::{Rng as _, SeedableRng as _};
@@ -85,7 +85,11 @@ impl World {
                 replicas: vec![Replica {
                     member,
                     incarnation,
-                    ready,
+                    state: if ready {
+                        ReplicaState::Ready
+                    } else {
+                        ReplicaState::Behind
+                    },
                 }],
                 movement: self.flip().then_some(movement),
                 ..Assignment::default()

@@ -2,6 +2,7 @@
 
 mod leases;
 mod loads;
+mod starts;
 mod updates;
 
 use folkmoot_proto::LogTime;
@@ -11,7 +12,7 @@ use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{
     Assignment, FullBody, MapDetail, MapUpdate, MemberIndex, Move, MovePhase, MoveReason, Owner,
     PartitionId, PartitionKey, PartitionLoad, PartitionRecord, PartitionReport, PartitionSpec,
-    Replica, RoutedMember, RoutedPartition, RoutingBody,
+    Replica, ReplicaState, RoutedMember, RoutedPartition, RoutingBody,
 };
 
 use super::super::copies::MapCopy;
@@ -22,6 +23,7 @@ const MY_NUMBER: MemberIndex = MemberIndex(1);
 const OTHER: MemberIndex = MemberIndex(2);
 const P: PartitionId = PartitionId(4);
 const HOLDER: HolderKey = 77;
+const NO_REPLICAS: OwnerEvent = OwnerEvent::Started(Vec::new());
 
 /// A session with a member that owns partitions of group `g`.
 struct Owning {
@@ -41,7 +43,7 @@ fn members() -> Vec<RoutedMember> {
         member: number,
         id: id.to_owned(),
         incarnation: Some(incarnation),
-        address: String::new(),
+        address: format!("{id}:1"),
         zone: String::new(),
     };
     vec![
@@ -69,6 +71,7 @@ fn record(owner: Option<Owner>, replicas: Vec<Replica>, movement: Option<Move>) 
             movement,
             since: LogTime(0),
             why: MoveReason::Balance,
+            vacancy: None,
         },
         created: Zxid(1),
         changed: Zxid(1),
@@ -99,7 +102,11 @@ fn caught_up(ready: bool) -> PartitionRecord {
     let replica = Replica {
         member: MY_NUMBER,
         incarnation: ME,
-        ready,
+        state: if ready {
+            ReplicaState::Ready
+        } else {
+            ReplicaState::Empty
+        },
     };
     let movement = movement(30, MovePhase::Preparing);
     record(None, vec![replica], Some(movement))
@@ -154,7 +161,7 @@ impl Owning {
     fn begin() -> Self {
         let mut owning = Self::unknown();
         owning.everything(20, &[]);
-        assert_eq!(owning.events(), [OwnerEvent::Began]);
+        assert_eq!(owning.events(), [OwnerEvent::Began, NO_REPLICAS]);
         owning
     }
 

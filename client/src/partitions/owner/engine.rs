@@ -13,7 +13,7 @@ use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
-use super::{PartitionHandler, PrepareError, State};
+use super::{PartitionHandler, Preparation, PrepareError, State};
 use crate::error::{MapError, WriteError};
 use crate::groups::group::Member;
 use crate::session::Session;
@@ -111,6 +111,8 @@ pub(super) struct Engine<H> {
     stoppers: HashSet<tokio::task::Id>,
     calls: JoinSet<Result<(), PrepareError>>,
     called: HashMap<tokio::task::Id, PartitionId>,
+    /// The task of `started`, while it runs. All other callbacks wait for it.
+    starting: Option<tokio::task::Id>,
     state: watch::Sender<State>,
     /// Whether the cluster may have executed a decline.
     has_declined: bool,
@@ -138,6 +140,7 @@ impl<H: PartitionHandler> Engine<H> {
             stoppers: HashSet::new(),
             calls: JoinSet::new(),
             called: HashMap::new(),
+            starting: None,
             state,
             has_declined: false,
             reports_first: false,
@@ -172,7 +175,11 @@ impl<H: PartitionHandler> Engine<H> {
                 () = clock::sleep_until(wake.flatten()) => {}
             }
             if let Some(stops) = &mut self.stops
-                && self.called.keys().all(|id| self.stoppers.contains(id))
+                && self
+                    .called
+                    .keys()
+                    .chain(&self.starting)
+                    .all(|id| self.stoppers.contains(id))
             {
                 stops.clear();
             }
@@ -204,6 +211,18 @@ impl<H: PartitionHandler> Engine<H> {
                     self.stop();
                 }
             }
+        }
+    }
+
+    fn start(&mut self, replicas: Vec<(PartitionId, PartitionKey)>) {
+        // After a stop, the data can belong to the member's next incarnation.
+        if self.stops.is_none() {
+            let handler = Arc::clone(&self.handler);
+            let task = self.calls.spawn(async move {
+                handler.started(&replicas).await;
+                Ok(())
+            });
+            self.starting = Some(task.id());
         }
     }
 
@@ -244,6 +263,7 @@ impl<H: PartitionHandler> Engine<H> {
                 self.state.send_modify(|state| state.began = true);
                 return;
             }
+            OwnerEvent::Started(replicas) => return self.start(replicas),
             OwnerEvent::Ended(_) => return,
             OwnerEvent::Prepare {
                 partition,
@@ -329,6 +349,7 @@ impl<H: PartitionHandler> Engine<H> {
                 }
                 (Call::Stop, false) => continue,
                 _ if self.stops.is_some() && call.begins_work() => continue,
+                _ if self.starting.is_some() => return queue.waiting.push_front(call),
                 _ if call.is_about_replica() && self.table.read().has_predecessor(partition) => {
                     return queue.waiting.push_front(call);
                 }
@@ -337,8 +358,10 @@ impl<H: PartitionHandler> Engine<H> {
                 }
                 _ => {}
             }
-            let handler = Arc::clone(&self.handler);
-            let task = self.calls.spawn(run(handler, partition, call.clone()));
+            let (handler, table) = (Arc::clone(&self.handler), self.table.clone());
+            let task = self
+                .calls
+                .spawn(run(handler, table, partition, call.clone()));
             self.called.insert(task.id(), partition);
             queue.running = Some(Running {
                 call,
@@ -354,6 +377,13 @@ impl<H: PartitionHandler> Engine<H> {
             Ok((id, result)) => (id, result),
             Err(error) => (error.id(), Err(error.into())),
         };
+        if self.starting.take_if(|it| *it == id).is_some() {
+            if let Err(error) = result {
+                tracing::warn!(call = "started", %error, "a callback failed");
+            }
+            self.table.write().end_start();
+            return self.resume(self.queues.keys().copied().collect());
+        }
         let Some(partition) = self.called.remove(&id) else {
             return;
         };
@@ -414,12 +444,17 @@ impl<H: PartitionHandler> Engine<H> {
             if !self.working.contains_key(&partition) {
                 self.table.write().end_work(partition);
             }
-            if self.table.read().is_changed() {
-                // This fails only if the session has ended.
-                let _ = self.session.command(Command::Wake);
-            }
         }
-        for partition in next {
+        self.resume(next);
+    }
+
+    /// Continues with the grants and the callbacks that have waited for a callback.
+    fn resume(&mut self, partitions: Vec<PartitionId>) {
+        if self.table.read().is_changed() {
+            // This fails only if the session has ended.
+            let _ = self.session.command(Command::Wake);
+        }
+        for partition in partitions {
             self.advance(partition);
         }
     }
@@ -507,13 +542,16 @@ async fn answered(reporting: &mut Option<Reporting>) -> Reported {
 
 async fn run<H: PartitionHandler>(
     handler: Arc<H>,
+    table: SharedTable,
     partition: PartitionId,
     call: Call,
 ) -> Result<(), PrepareError> {
     match call {
         Call::Prepare { key, pause, .. } => {
             tokio::time::sleep(pause).await;
-            handler.prepare(partition, &key).await?;
+            // A handler can read the preparation before it returns its future.
+            let attempt = async { handler.prepare(partition, &key).await };
+            Preparation::scope(&table, partition, attempt).await?;
         }
         Call::Assign(grant, _) => handler.try_assigned(&grant).await?,
         Call::Fail(..) => return Err("the partition is reported as unserved".into()),

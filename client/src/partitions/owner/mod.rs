@@ -2,6 +2,7 @@
 
 mod engine;
 mod owners;
+mod preparation;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use tokio::task::AbortHandle;
 use self::engine::{Engine, Order};
 use self::owners::Stop;
 pub(crate) use self::owners::{Handover, Owners};
+pub use self::preparation::Preparation;
 use crate::error::MapError;
 use crate::groups::group::Member;
 use crate::session::Session;
@@ -41,9 +43,23 @@ pub type PrepareError = Box<dyn std::error::Error + Send + Sync>;
 /// one. A new range is neither prepared, followed, dropped nor released before the callbacks of the former
 /// ones have returned.
 pub trait PartitionHandler: Send + Sync + 'static {
+    /// Lists the replicas that the map records under this member's id, including those from before a
+    /// restart. You can delete the data of all other keys. **Compare keys, not ids**: a range can have been
+    /// split or merged since you stored it.
+    ///
+    /// This is called once, as soon as the group has a map. No other callback runs, and the member owns
+    /// nothing, until it has returned. That time counts towards the map's prepare timeout. Each listed
+    /// replica that ends later gets `replica_dropped`, `replica_split` or `replica_merged`.
+    fn started(&self, replicas: &[(PartitionId, PartitionKey)]) -> impl Future<Output = ()> + Send {
+        let _ = replicas;
+        async {}
+    }
+
     /// Brings a replica up to date. After `Ok`, the member can be promoted to owner. After an
     /// error, this is called again, with pauses from 100 ms to 10 s. If the replica is no longer
     /// needed, the future is dropped.
+    ///
+    /// [`Preparation::current`] returns the state of your data, and the owner to copy from.
     fn prepare(
         &self,
         partition: PartitionId,
@@ -224,6 +240,7 @@ impl Member {
     ) -> Result<PartitionOwner, MapError> {
         let session = self.group().session().clone();
         let (table, key) = (SharedTable::default(), session.key());
+        table.write().begin_start();
         let (orders, ordered) = mpsc::unbounded_channel();
         session.owners().add(self, &table, &orders)?;
         let (sender, events) = mpsc::unbounded_channel();
@@ -315,6 +332,13 @@ impl PartitionOwner {
             return Vec::new();
         };
         self.inner.table.read().grants(now).cloned().collect()
+    }
+
+    /// Returns the state and the source of a replica by the latest map, or `None` if this member does not
+    /// have to prepare it. Inside `prepare`, [`Preparation::current`] needs no handle.
+    #[must_use]
+    pub fn preparation(&self, partition: PartitionId) -> Option<Preparation> {
+        Preparation::read(&self.inner.table, partition)
     }
 
     /// Returns the time for which all these grants last if no further heartbeat is acknowledged, or

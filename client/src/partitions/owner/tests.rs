@@ -2,6 +2,7 @@
 
 mod ends;
 mod ranges;
+mod starts;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,7 +14,7 @@ use folkmoot_proto::group_call::{Decline, DeclinePartitions};
 use folkmoot_proto::partition::{
     Assignment, FullBody, MapDetail, MapOperation, MapUpdate, MemberIndex, Move, MovePhase,
     MoveReason, Owner, PartitionLoad, PartitionRecord, PartitionReport, PartitionSpec, Replica,
-    RoutedMember,
+    ReplicaState, RoutedMember,
 };
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ConnEpoch, LogTime, RequestId, ServerId, SessionId, SessionSecret};
@@ -31,6 +32,7 @@ struct Handler {
     calls: mpsc::UnboundedSender<String>,
     gates: BTreeMap<String, Semaphore>,
     panics: Mutex<Vec<String>>,
+    preparations: Mutex<Vec<Option<Preparation>>>,
 }
 
 impl Handler {
@@ -66,7 +68,15 @@ impl Drop for OnDrop {
 }
 
 impl PartitionHandler for Arc<Handler> {
+    async fn started(&self, _: &[(PartitionId, PartitionKey)]) {
+        self.step("started", PartitionId(0)).await;
+    }
+
     async fn prepare(&self, partition: PartitionId, _: &PartitionKey) -> Result<(), PrepareError> {
+        self.preparations
+            .lock()
+            .unwrap()
+            .push(Preparation::current());
         self.step("prepare", partition).await;
         Ok(())
     }
@@ -117,6 +127,7 @@ impl World {
         let gate = |name: &&str| ((*name).to_owned(), Semaphore::new(0));
         let handler = Arc::new(Handler {
             calls: sender,
+            preparations: Mutex::default(),
             gates: gates.iter().map(gate).collect(),
             panics: Mutex::new(panics.iter().map(|name| (*name).to_owned()).collect()),
         });
@@ -155,6 +166,9 @@ impl World {
         let now = clock::now();
         world.core.handle_heartbeat_ack(now, now, Some(Zxid(1)));
         world.pass_on();
+        assert_eq!(world.call().await, "started 0");
+        // The engine is runnable if the callback has returned, and runs before this task continues.
+        tokio::task::yield_now().await;
         world
     }
 
@@ -282,7 +296,7 @@ fn record(token: Option<u64>, movement: Option<(u64, MovePhase)>) -> PartitionRe
     let replica = Replica {
         member,
         incarnation,
-        ready: token.is_some(),
+        state: token.map_or(ReplicaState::Empty, |_| ReplicaState::Ready),
     };
     PartitionRecord {
         key: PartitionKey::Name("p".to_owned()),
@@ -297,6 +311,7 @@ fn record(token: Option<u64>, movement: Option<(u64, MovePhase)>) -> PartitionRe
             movement,
             since: LogTime(0),
             why: MoveReason::Balance,
+            vacancy: None,
         },
         created: Zxid(1),
         changed: Zxid(1),

@@ -163,6 +163,14 @@ impl Client {
                         }
                     }
                 }
+                Output::Heartbeat { timeout_ms } => {
+                    if let Some(attachment) = &session.attachment
+                        && let Some((id, epoch)) = session.id.zip(attachment.epoch)
+                        && let Some(heartbeats) = self.links.heartbeats(attachment.connection)
+                    {
+                        heartbeats.attach(tick, id, epoch, timeout_ms);
+                    }
+                }
                 Output::Lease(view) => session.lease_changed(ctx, view),
                 Output::Move { .. } => self.leave(ctx, place),
                 Output::OpenRefused(_) | Output::Ended { .. } => ctx.claims_changed = true,

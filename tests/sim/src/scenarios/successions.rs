@@ -11,7 +11,7 @@ use folkmoot_proto::group_call::DeclineKind;
 use folkmoot_proto::partition::{
     Assignment, FullBody, MapConfig, MapDetail, MapRecord, MapUpdate, MemberIndex, Move, MovePhase,
     MoveReason, Owner, PartitionId, PartitionKey, PartitionRecord, PartitionSpec, Replica,
-    RoutedMember,
+    ReplicaState, RoutedMember,
 };
 use folkmoot_proto::{LogTime, ServerId, Tick, Zxid};
 
@@ -141,7 +141,7 @@ fn record(duty: Duty, (id, first, last): Range) -> (PartitionId, PartitionRecord
         replicas: vec![Replica {
             member,
             incarnation,
-            ready: true,
+            state: ReplicaState::Ready,
         }],
         movement: (duty == Duty::Release).then(|| Move {
             id: token,

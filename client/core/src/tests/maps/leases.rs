@@ -365,6 +365,6 @@ fn after_a_refused_leave_the_member_can_own_partitions_again() {
     owning.script.receive(reply(id.0, Err(refused)));
     owning.hold(ME);
     owning.acknowledge(0, 25);
-    assert_eq!(owning.events(), [OwnerEvent::Began, gain(25)]);
+    assert_eq!(owning.events(), [OwnerEvent::Began, NO_REPLICAS, gain(25)]);
     assert!(owning.owns());
 }
