@@ -16,10 +16,16 @@ mod stream;
 
 use pyo3::prelude::*;
 
+#[pyfunction]
+fn key_hash(key: &[u8]) -> u64 {
+    folkmoot_client::key_hash(key)
+}
+
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
     module.add_function(wrap_pyfunction!(session::connect, module)?)?;
+    module.add_function(wrap_pyfunction!(key_hash, module)?)?;
     module.add_class::<operation::Completions>()?;
     module.add_class::<operation::Operation>()?;
     module.add_class::<stream::Stream>()?;

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use folkmoot_client::{
-    Grant, Member, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, PrepareError,
+    Grant, Member, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, Preparation,
+    PrepareError,
 };
 use pyo3::prelude::*;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
@@ -18,6 +19,8 @@ use crate::stream::{Sink, Stream};
 type Partition = (u32, Option<String>, Option<(u64, u64)>);
 /// A partition, and the path and the token of its guard.
 type Owned = (Partition, (String, u64));
+/// The state of a replica's data, and the id, the address and the token of its source.
+type Facts = (&'static str, Option<(String, String, u64)>);
 /// The name of a callback, or `abort` for the running one, and its arguments.
 type Event = (
     &'static str,
@@ -36,6 +39,13 @@ fn partition(id: PartitionId, key: &PartitionKey) -> Partition {
 
 fn owned(grant: &Grant) -> Owned {
     (partition(grant.partition, &grant.key), pair(grant.guard()))
+}
+
+fn facts(preparation: Preparation) -> Facts {
+    let source = preparation
+        .source
+        .map(|it| (it.member, it.address, it.token.0));
+    (preparation.data.as_str(), source)
 }
 
 pub(crate) async fn begin(member: &Member) -> Result<(Owner, Stream)> {
@@ -71,8 +81,8 @@ impl Handler {
         self.call_with(name, of, guard, Vec::new()).await
     }
 
-    /// Runs the last callback of a replica, which is never aborted.
-    async fn retire(
+    /// Runs a callback that is never aborted, and frees its turn.
+    async fn call_once(
         &self,
         name: &'static str,
         of: Partition,
@@ -97,6 +107,7 @@ impl Handler {
         let (sender, result) = oneshot::channel();
         let callback = Callback(Local::new(Running {
             result: Mutex::new(Some(sender)),
+            preparation: Preparation::current(),
             _turn,
         }));
         let event: Event = (name, of, guard, parts, Some(callback));
@@ -121,6 +132,12 @@ impl Drop for Abort<'_> {
 }
 
 impl PartitionHandler for Handler {
+    async fn started(&self, replicas: &[(PartitionId, PartitionKey)]) {
+        // No other callback runs meanwhile, so any partition can lend its turn.
+        self.call_once("replicas_at_start", (0, None, None), replicas)
+            .await;
+    }
+
     async fn prepare(
         &self,
         id: PartitionId,
@@ -145,7 +162,7 @@ impl PartitionHandler for Handler {
     }
 
     async fn replica_dropped(&self, id: PartitionId, key: &PartitionKey) {
-        self.retire("replica_dropped", partition(id, key), &[])
+        self.call_once("replica_dropped", partition(id, key), &[])
             .await;
     }
 
@@ -155,7 +172,7 @@ impl PartitionHandler for Handler {
         key: &PartitionKey,
         parts: &[(PartitionId, PartitionKey)],
     ) {
-        self.retire("replica_split", partition(id, key), parts)
+        self.call_once("replica_split", partition(id, key), parts)
             .await;
     }
 
@@ -165,7 +182,7 @@ impl PartitionHandler for Handler {
         key: &PartitionKey,
         whole: &(PartitionId, PartitionKey),
     ) {
-        self.retire(
+        self.call_once(
             "replica_merged",
             partition(id, key),
             std::slice::from_ref(whole),
@@ -188,11 +205,17 @@ pub(crate) struct Callback(Local<Running>);
 
 struct Running {
     result: Mutex<Option<oneshot::Sender<bool>>>,
+    preparation: Option<Preparation>,
     _turn: OwnedMutexGuard<()>,
 }
 
 #[pymethods]
 impl Callback {
+    fn preparation(&self) -> Result<Option<Facts>> {
+        let preparation = self.0.read(|running| running.preparation.clone())?;
+        Ok(preparation.flatten().map(facts))
+    }
+
     fn is_aborted(&self) -> Result<bool> {
         let is_closed = |running: &Running| {
             let result = lock(&running.result);
@@ -232,6 +255,11 @@ impl Owner {
     fn owned(&self) -> Result<Vec<Owned>> {
         let grants = self.0.read(PartitionOwner::owned)?;
         Ok(grants.iter().flatten().map(owned).collect())
+    }
+
+    fn preparation(&self, id: u32) -> Result<Option<Facts>> {
+        let preparation = self.0.read(|owner| owner.preparation(PartitionId(id)))?;
+        Ok(preparation.flatten().map(facts))
     }
 
     fn layout(&self) -> Result<u64> {

@@ -35,11 +35,14 @@ from folkmoot._values import (
     Node,
     OwnedPartition,
     Partition,
+    Preparation,
     Route,
     RouteMember,
     SessionState,
+    Source,
     Stat,
     Written,
+    key_hash,
 )
 from folkmoot.errors import (
     AccessDenied,
@@ -111,6 +114,7 @@ __all__ = [
     "Partition",
     "PartitionHandler",
     "PartitionOwner",
+    "Preparation",
     "Queue",
     "RateLimit",
     "Refused",
@@ -122,6 +126,7 @@ __all__ = [
     "Session",
     "SessionEnded",
     "SessionState",
+    "Source",
     "Stat",
     "Stop",
     "Stream",
@@ -134,6 +139,7 @@ __all__ = [
     "Written",
     "cache",
     "connect",
+    "key_hash",
     "run",
 ]
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 import enum
 import json
 import math
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
+
+from folkmoot import _native
 
 
 class SessionState(str, enum.Enum):
@@ -137,7 +140,7 @@ class Partition:
     id: int
     name: str | None
     hashes: tuple[int, int] | None
-    """The first and the last hash of its keys."""
+    """The first and the last `key_hash` of its keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +154,33 @@ class OwnedPartition(Partition):
     def token(self) -> int:
         """The fencing token, which is higher than those of all earlier owners."""
         return self.guard.token
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The owner from which a replica copies its data."""
+
+    member: str
+    address: str
+    token: int
+    """The fencing token of its ownership."""
+
+
+@dataclass(frozen=True, slots=True)
+class Preparation:
+    """A replica that must be prepared. Copy from `source`, or without one open your own data."""
+
+    data: Literal["empty", "behind", "current"]
+    """Whether the replica was never ready, can have missed writes, or has the newest data."""
+    source: Source | None
+
+    @staticmethod
+    def current() -> Preparation | None:
+        """Returns the preparation as of this attempt of `prepare`, or `None` in other callbacks."""
+        return current_preparation.get()
+
+
+current_preparation: ContextVar[Preparation | None] = ContextVar("preparation", default=None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +221,11 @@ def route_of(route: dict[str, Any]) -> Route:
     partition = Partition(route["partition"], key.get("name"), hashes)
     followers = [member(follower) for follower in route["followers"]]
     return Route(partition, owner and member(owner), followers, route["layout"])
+
+
+def key_hash(key: bytes | str) -> int:
+    """Returns the hash that places a key in a range: XXH3 with 64 bits. A `str` counts as UTF-8."""
+    return _native.key_hash(to_bytes(key))
 
 
 def to_bytes(data: bytes | str) -> bytes:

@@ -116,7 +116,13 @@ def runs_beside(other: object) -> bool:
 
 
 def check_handler(handler: object) -> None:
-    optional = ("keep_following", "replica_dropped", "replica_split", "replica_merged")
+    optional = (
+        "replicas_at_start",
+        "keep_following",
+        "replica_dropped",
+        "replica_split",
+        "replica_merged",
+    )
     present = (name for name in optional if callable(getattr(handler, name, None)))
     for name in ("prepare", "assigned", "revoked", "lost", *present):
         if inspect.iscoroutinefunction(getattr(handler, name)):

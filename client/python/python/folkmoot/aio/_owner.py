@@ -8,7 +8,15 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from folkmoot import _connections, _native
-from folkmoot._values import Guard, OwnedPartition, Partition, to_bytes
+from folkmoot._values import (
+    Guard,
+    OwnedPartition,
+    Partition,
+    Preparation,
+    Source,
+    current_preparation,
+    to_bytes,
+)
 from folkmoot.errors import FolkmootError, MemberLeft
 
 from ._base import Scoped, Stream
@@ -33,8 +41,19 @@ class PartitionHandler:
     so a long callback must check `PartitionOwner.owns`, which is always up to date.
     """
 
+    async def replicas_at_start(self, replicas: list[Partition]) -> None:
+        """Lists the replicas under this member's id. You can delete the data of all other keys.
+
+        Compare `name` or `hashes`, not `id`: a range can have been split or merged meanwhile. This
+        is called once, as soon as the group has a map. No other callback runs, and the member owns
+        nothing, until it has returned.
+        """
+
     async def prepare(self, partition: Partition) -> None:
-        """Brings a replica up to date, if the map requires that. An exception causes a retry."""
+        """Brings a replica up to date, if the map requires that. An exception causes a retry.
+
+        `Preparation.current()` returns the state of your data, and the owner to copy from.
+        """
 
     async def assigned(self, partition: OwnedPartition) -> None:
         """Begins to serve a partition, and returns. Use `partition.guard` for its writes.
@@ -77,7 +96,9 @@ class PartitionHandler:
         """
 
 
-_OPTIONAL = ("keep_following", "replica_dropped", "replica_split", "replica_merged")
+# Existing handlers often have an attribute `started`, which is the name in Rust.
+_START = "replicas_at_start"
+_OPTIONAL = (_START, "keep_following", "replica_dropped", "replica_split", "replica_merged")
 
 
 def _overrides(handler: PartitionHandler, name: str) -> bool:
@@ -89,6 +110,13 @@ def _overrides(handler: PartitionHandler, name: str) -> bool:
 def _owned(owned: _native._Owned) -> OwnedPartition:
     partition, guard = owned
     return OwnedPartition(*partition, Guard(*guard))
+
+
+def _preparation(facts: _native._Facts | None) -> Preparation | None:
+    if facts is None:
+        return None
+    data, source = facts
+    return Preparation(data, Source(*source) if source else None)
 
 
 class PartitionOwner(Scoped):
@@ -145,6 +173,10 @@ class PartitionOwner(Scoped):
         if owned is None or (self._deadline is not None and owned[0][0] in self._assigning):
             return None
         return _owned(owned)
+
+    def preparation(self, partition: int) -> Preparation | None:
+        """Returns the latest facts of a replica, or `None` if it does not have to be prepared."""
+        return _preparation(self._native.preparation(partition))
 
     def layout(self) -> int:
         """Returns the zxid of the map's layout. Reject requests that were routed with another."""
@@ -261,6 +293,10 @@ class PartitionOwner(Scoped):
         # The callback can have waited for a thread, or for a paused interpreter.
         if callback.is_aborted() or (name == "assigned" and self._deadline is not None):
             return False
+        # Every callback sets this, because threads are reused.
+        current_preparation.set(_preparation(callback.preparation()))
+        if name == _START:
+            return await self._run(name, [Partition(*it) for it in parts])
         if name == "replica_split":
             return await self._run(name, Partition(*partition), [Partition(*it) for it in parts])
         if name == "replica_merged":
@@ -284,12 +320,15 @@ class PartitionOwner(Scoped):
                 del self._serving[id]
         return True
 
-    async def _run(self, name: str, partition: Partition, *more: object) -> bool:
+    async def _run(self, name: str, subject: Partition | list[Partition], *more: object) -> bool:
         self._callers.add(running := caller())
         try:
-            await getattr(self._handler, name)(partition, *more)
+            await getattr(self._handler, name)(subject, *more)
         except Exception:
-            _log.exception("the callback `%s` of partition %d has failed", name, partition.id)
+            if isinstance(subject, Partition):
+                _log.exception("the callback `%s` of partition %d has failed", name, subject.id)
+            else:
+                _log.exception("the callback `%s` has failed", name)
             return False
         finally:
             self._callers.discard(running)
