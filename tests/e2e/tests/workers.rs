@@ -3,6 +3,8 @@
 //! A worker locks a file for each partition that it works on. The kernel frees the lock when the
 //! last process of that work has ended, so a worker that cannot take it has seen two owners.
 
+use std::time::{Duration, Instant};
+
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use folkmoot_test_needs::{Need, available};
 use serde_json::Value;
@@ -186,6 +188,67 @@ fn a_command_follows_the_life_of_its_replica() {
     // This line has crossed both changes.
     b.enter("unready 0");
     hears(&b, "prepare 3", 1);
+}
+
+#[test]
+fn a_new_member_serves_before_its_first_regular_heartbeat() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    run(&cli, "partition create g --name p --readiness false");
+    let regular = Instant::now() + Duration::from_secs(300) / 5;
+    let join = "member join g --id a --partitions --session-timeout 300";
+    let worker = start_script(&cli, join, "cat <&3");
+    worker.line("the partition", |line| line.starts_with("assigned"));
+    assert!(Instant::now() < regular);
+}
+
+/// Prints its events, and replies to `prepare` only if there is no owner to copy from.
+const STORE: &str = r#"
+echo joined
+while read -r event partition token key last <&3; do
+    case $event in
+    assigned) echo "$event $key" ;;
+    *) echo "$event $key $last" ;;
+    esac
+    case $event in
+    source) source=$token ;;
+    prepare) [ $source != 0 ] || echo "ready $partition $token" >&4 ;;
+    esac
+done"#;
+
+#[test]
+fn a_command_learns_which_data_it_has_and_where_to_copy_from() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let store = |id: &str| {
+        let options = "--partitions --data-events --restart-delay 3600";
+        start_script(
+            &cli,
+            &format!("member join g --id {id} --address {id}:1 {options}"),
+            STORE,
+        )
+    };
+    let prints = |worker: &Process, lines: &str| {
+        let has_printed = || worker.stdout().contains(lines).then_some(());
+        wait_until(lines, has_printed, || worker.stdout());
+    };
+    let mut a = store("a");
+    prints(&a, "joined");
+    run(&cli, "partition create g --name p --replicas 2");
+    prints(&a, "started - -\ndata p empty\nsource - -\nprepare p -\n");
+    prints(&a, "assigned p");
+    let b = store("b");
+    prints(&b, "started - -\ndata p empty\nsource a a:1\nprepare p -\n");
+
+    a.signal(Signal::TERM);
+    assert_eq!(a.end().code, Some(143));
+    prints(&b, "cancelled p -\n");
+    let a = store("a");
+    prints(
+        &a,
+        "held p -\nstarted - -\ndata p current\nsource - -\nprepare p -\n",
+    );
+    prints(&a, "assigned p");
 }
 
 #[test]

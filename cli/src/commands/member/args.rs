@@ -21,7 +21,13 @@ With --partitions:
   At any time, COMMAND can write `failed PARTITION`, `give-back PARTITION`, `unready PARTITION`,
   `key COST KEY`, `load PARTITION LOAD` or `member-load LOAD`.
   A release can take about half of --session-timeout. If it takes longer, or the lease is not
-  renewed, the job ends before another member owns the partition.";
+  renewed, the job ends before another member owns the partition.
+
+With --data-events, these events come too, and need no reply:
+    held            At the start: keep the data of KEY.
+    started         After the last `held`: delete all other data before you read on.
+    data            Before `prepare`: the last word is `empty`, `behind` or `current`.
+    source          Before `prepare`: the owner's token, id and address, or `0 - -`.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Member {
@@ -123,6 +129,10 @@ pub(crate) struct Join {
     /// descriptor 4.
     #[arg(long)]
     pub(crate) partitions: bool,
+    /// With --partitions: also send the events `held`, `started`, `data` and `source`, for a COMMAND
+    /// that stores data.
+    #[arg(long, requires = "partitions")]
+    pub(crate) data_events: bool,
     /// With --partitions: seconds for which COMMAND can leave events unread before it is stopped.
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = duration, requires = "partitions")]
     pub(crate) read_timeout: Duration,

@@ -44,7 +44,7 @@ pub(super) async fn run(supervisor: &mut Supervisor, arguments: Join) -> Result<
         grace: arguments.grace,
     };
     let ended = if arguments.partitions {
-        own(supervisor, &member, job, arguments.read_timeout).await
+        own(supervisor, &member, job, &arguments).await
     } else {
         let advice = advise_on_readiness(session.clone(), arguments.group.clone());
         let advice = tokio::spawn(advice);
@@ -78,7 +78,7 @@ async fn own(
     supervisor: &mut Supervisor,
     member: &Member,
     job: Job<'_>,
-    read_timeout: Duration,
+    arguments: &Join,
 ) -> Result<u8, Failure> {
     let (pipes, ends) = Pipes::open().map_err(cannot_supervise)?;
     let (sender, calls) = mpsc::unbounded_channel();
@@ -90,7 +90,7 @@ async fn own(
     })?;
     let session = supervisor.session();
     let limit = Limit::new(session.timeout());
-    let mut worker = Worker::new(session, (owner, calls), pipes, &limit, read_timeout);
+    let mut worker = Worker::new(session, (owner, calls), pipes, &limit, arguments);
     supervisor.pass_descriptors(ends);
     let mut failure = None;
     let exchange = async {

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use folkmoot_client::{Grant, PartitionId, PartitionKey};
+use folkmoot_client::{DataState, Grant, PartitionId, PartitionKey, Source};
 
 /// The length of a reply, in bytes, without its line break. Apart from `key`, the longest valid one has 40.
 pub(super) const REPLY_BYTES_MAX: usize = 256;
@@ -18,6 +18,11 @@ pub(super) enum Event<'a> {
     Revoked(&'a Grant),
     Lost(&'a Grant),
     Replica(PartitionId, &'a PartitionKey, &'a Fate),
+    /// This and the next events need `--data-events`, because released commands can exit at an unknown one.
+    Held(PartitionId, &'a PartitionKey),
+    Started,
+    Data(&'a Preparation, DataState),
+    Source(&'a Preparation),
 }
 
 /// What has become of a replica. These events need no reply.
@@ -34,6 +39,8 @@ pub(super) struct Preparation {
     pub(super) key: PartitionKey,
     /// Distinguishes the reply from a late one to an earlier request.
     pub(super) number: u64,
+    /// Always `None` without `--data-events`.
+    pub(super) source: Option<Source>,
 }
 
 impl Display for Event<'_> {
@@ -48,8 +55,26 @@ impl Display for Event<'_> {
             Self::Replica(_, _, Fate::Dropped) => "dropped",
             Self::Replica(_, _, Fate::Split(_)) => "split",
             Self::Replica(_, _, Fate::Merged(_)) => "merged",
+            Self::Held(..) => "held",
+            Self::Started => "started",
+            Self::Data(..) => "data",
+            Self::Source(_) => "source",
         };
         let (partition, token, key, guard) = match *self {
+            Self::Started => return write!(f, "{name} 0 0 - -"),
+            Self::Source(it) => {
+                let Some(source) = &it.source else {
+                    return write!(f, "{name} {} 0 - -", it.partition);
+                };
+                // An address has no control characters, so it cannot end the line.
+                let address = match source.address.trim() {
+                    "" => "-",
+                    address => address,
+                };
+                let (partition, token, member) = (it.partition, source.token, &source.member);
+                return write!(f, "{name} {partition} {token} {member} {address}");
+            }
+            Self::Data(it, data) => (it.partition, it.number, &it.key, data.as_str().to_owned()),
             Self::Prepare(it) | Self::Cancelled(it) => {
                 (it.partition, it.number, &it.key, "-".to_owned())
             }
@@ -60,7 +85,9 @@ impl Display for Event<'_> {
             Self::Replica(partition, key, Fate::Merged(whole)) => {
                 (partition, 0, key, whole.to_string())
             }
-            Self::Replica(partition, key, _) => (partition, 0, key, "-".to_owned()),
+            Self::Replica(partition, key, _) | Self::Held(partition, key) => {
+                (partition, 0, key, "-".to_owned())
+            }
             Self::Assigned(it) | Self::Revoked(it) | Self::Lost(it) => {
                 let guard = format!("{}={}", it.guard().path, it.token);
                 (it.partition, it.token.0, &it.key, guard)
@@ -183,6 +210,7 @@ mod tests {
             partition: PartitionId(0),
             key: PartitionKey::Range { first, last },
             number: 2,
+            source: None,
         };
         let line = Event::Prepare(&preparation).to_string();
         assert_eq!(line, "prepare 0 2 0000000000000000-7fffffffffffffff -");

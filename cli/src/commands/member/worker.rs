@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{
-    Grant, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, PrepareError, Session,
-    SessionState,
+    Grant, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, Preparation as Facts,
+    PrepareError, Session, SessionState,
 };
 use tokio::sync::{mpsc, oneshot};
 
+use super::args::Join;
 use super::lease_ends::LeaseEnds;
 use super::lines::{Event, Fate, KEY_LINE_BYTES_MAX, Preparation, REPLY_BYTES_MAX, Reply};
 use super::pipes::Pipes;
@@ -34,7 +35,8 @@ type Done = oneshot::Sender<()>;
 
 /// A callback of the [`Handler`].
 pub(super) enum Call {
-    Prepare(PartitionId, PartitionKey, Done),
+    Start(Vec<(PartitionId, PartitionKey)>),
+    Prepare(PartitionId, PartitionKey, Option<Facts>, Done),
     /// The callback `prepare` has returned, or was dropped.
     EndPrepare(PartitionId),
     Assign(Grant),
@@ -73,6 +75,10 @@ impl Handler {
 }
 
 impl PartitionHandler for Handler {
+    async fn started(&self, replicas: &[(PartitionId, PartitionKey)]) {
+        let _ = self.0.send(Call::Start(replicas.to_vec()));
+    }
+
     async fn prepare(
         &self,
         partition: PartitionId,
@@ -85,7 +91,7 @@ impl PartitionHandler for Handler {
             }
         }
         let _running = Running(self, partition);
-        let call = |done| Call::Prepare(partition, key.clone(), done);
+        let call = |done| Call::Prepare(partition, key.clone(), Facts::current(), done);
         self.ask(call).await;
         Ok(())
     }
@@ -163,6 +169,7 @@ pub(super) struct Worker<'a> {
     pipes: Pipes,
     limit: &'a Limit,
     read_timeout: Duration,
+    data_events: bool,
     preparing: BTreeMap<PartitionId, (Preparation, Done)>,
     preparations: u64,
     cancelled: Cancelled,
@@ -184,7 +191,7 @@ impl<'a> Worker<'a> {
         (owner, calls): (PartitionOwner, mpsc::UnboundedReceiver<Call>),
         pipes: Pipes,
         limit: &'a Limit,
-        read_timeout: Duration,
+        arguments: &Join,
     ) -> Self {
         Self {
             session: session.clone(),
@@ -192,7 +199,8 @@ impl<'a> Worker<'a> {
             calls,
             pipes,
             limit,
-            read_timeout,
+            read_timeout: arguments.read_timeout,
+            data_events: arguments.data_events,
             preparing: BTreeMap::new(),
             preparations: 0,
             cancelled: Cancelled::default(),
@@ -249,31 +257,22 @@ impl<'a> Worker<'a> {
         for line in lines.iter().filter(|line| !line.trim().is_empty()) {
             self.receive(line).map_err(|why| bad_line(line, &why))?;
         }
+        self.follow_sources();
         self.follow_leases().await;
         self.check_progress()
     }
 
     fn handle(&mut self, call: Call) {
         match call {
-            Call::Prepare(partition, key, done) => {
-                self.preparations += 1;
-                if self.preparations == 1 {
-                    self.note_at = Some(Instant::now() + self.session.timeout() / 2);
+            Call::Start(replicas) if self.data_events => {
+                for (partition, key) in &replicas {
+                    self.pipes.push(Event::Held(*partition, key));
                 }
-                let preparation = Preparation {
-                    partition,
-                    key,
-                    number: self.preparations,
-                };
-                self.pipes.push(Event::Prepare(&preparation));
-                self.preparing.insert(partition, (preparation, done));
+                self.pipes.push(Event::Started);
             }
-            Call::EndPrepare(partition) => {
-                if let Some((preparation, _)) = self.preparing.remove(&partition) {
-                    self.pipes.push(Event::Cancelled(&preparation));
-                    self.cancelled.insert(partition, preparation.number);
-                }
-            }
+            Call::Start(_) => {}
+            Call::Prepare(partition, key, facts, done) => self.prepare(partition, key, facts, done),
+            Call::EndPrepare(partition) => _ = self.cancel(partition),
             Call::Replica(partition, key, fate, _done) => {
                 self.pipes.push(Event::Replica(partition, &key, &fate));
                 match fate {
@@ -301,6 +300,55 @@ impl<'a> Worker<'a> {
                         Release::Lost => Event::Lost(grant),
                     });
                 }
+            }
+        }
+    }
+
+    fn prepare(
+        &mut self,
+        partition: PartitionId,
+        key: PartitionKey,
+        facts: Option<Facts>,
+        done: Done,
+    ) {
+        self.preparations += 1;
+        if self.preparations == 1 {
+            self.note_at = Some(Instant::now() + self.session.timeout() / 2);
+        }
+        let mut preparation = Preparation {
+            partition,
+            key,
+            number: self.preparations,
+            source: None,
+        };
+        if let Some(facts) = facts.filter(|_| self.data_events) {
+            preparation.source = facts.source;
+            self.pipes.push(Event::Data(&preparation, facts.data));
+            self.pipes.push(Event::Source(&preparation));
+        }
+        self.pipes.push(Event::Prepare(&preparation));
+        self.preparing.insert(partition, (preparation, done));
+    }
+
+    /// Cancels a preparation that has no reply yet, and returns it.
+    fn cancel(&mut self, partition: PartitionId) -> Option<(Preparation, Done)> {
+        let (preparation, done) = self.preparing.remove(&partition)?;
+        self.pipes.push(Event::Cancelled(&preparation));
+        self.cancelled.insert(partition, preparation.number);
+        Some((preparation, done))
+    }
+
+    /// Repeats the preparations whose source has ended. Unlike a callback, a command cannot fail an attempt
+    /// to get the new facts.
+    fn follow_sources(&mut self) {
+        let orphans = self.preparing.iter().filter_map(|(partition, (sent, _))| {
+            sent.source.as_ref()?;
+            let facts = self.owner.preparation(*partition)?;
+            facts.source.is_none().then_some((*partition, facts))
+        });
+        for (partition, facts) in Vec::from_iter(orphans) {
+            if let Some((sent, done)) = self.cancel(partition) {
+                self.prepare(partition, sent.key, Some(facts), done);
             }
         }
     }
