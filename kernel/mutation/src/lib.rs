@@ -272,16 +272,26 @@ mutations! {
     FailWithoutToken = "R35",
     /// A follower stays ready although it has withdrawn that.
     StayReady = "R40",
-    /// A follower that lags during a move is dropped with the move, like an empty replica.
-    LagAsNewcomer = "R40",
-    /// The end of a move drops the replica of a member that has returned during it.
-    DropReturned = "R38",
-    /// A member that is slow with the last copy loses it, although no other one gets the partition.
-    DropSlowCopy = "R38",
-    /// A cancelled move drops the last ready replica, to keep the place of a lost owner.
-    CancelDropsLastReady = "R38",
-    /// A failure of a member's new process ends the lease of its former one.
-    FailWhileFenced = "R34",
+    /// A report counts although the replica has not copied from the present owner.
+    PreparationOutlivesOwner = "R40",
+    /// An outdated replica gets ready while the partition waits for its newest data.
+    PromoteOutdated = "R38",
+    /// A map that is to wait for an operator continues without its newest data.
+    LoseWithoutOperator = "R38",
+    /// Copies are removed while the partition has no owner.
+    TrimWithoutOwner = "R38",
+    /// A late or absent copy is removed before another one is ready.
+    DropBeforeReplacement = "R38",
+    /// The end of a move removes the last ready replica outside the permits to stop.
+    TrimIgnoresPermits = "R42",
+    /// A planned move begins although all its members have permits to stop.
+    MoveIgnoresPermits = "R42",
+    /// A planned move begins although its new member has no room yet.
+    MoveIgnoresRoom = "R37",
+    /// Copies that have timed out together begin together again.
+    RetryAllCopies = "R41",
+    /// A partition gets an owner although the former owner's process may still hold its lease.
+    PromoteWhileFenced = "R34",
     /// A suspect's replica is promoted although a healthy one is ready.
     PromoteSuspect = "R41",
     /// A plan waits only for the former owner, and not for the other replicas.

@@ -34,9 +34,10 @@ mod sick_members;
 mod successions;
 mod team_policies;
 mod team_sessions;
+mod transitions;
 mod watches;
 
-use self::sick_members::{copies, ranges, replicas};
+use self::sick_members::{copies, ranges, replicas, waits};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
@@ -181,8 +182,6 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R41" => replicas::a_replica_that_nobody_can_take_is_not_given_back,
     "R38" => replicas::an_owner_that_crashes_during_a_revoke_keeps_its_replica,
     "R38" => replicas::a_cancelled_move_keeps_the_last_ready_replica,
-    "R38" => replicas::a_follower_that_lags_does_not_displace_the_last_ready_replica,
-    "R38" => replicas::a_target_that_lags_keeps_the_last_live_copy,
     "R38" => replicas::a_follower_that_restarts_during_a_move_keeps_the_last_copy,
     "R40" => replicas::a_follower_that_lags_during_a_revoke_catches_up,
     "R41" => replicas::a_member_that_gave_a_partition_back_rescues_it,
@@ -192,7 +191,16 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R40" => replicas::a_follower_that_keeps_lagging_hides_no_sick_member,
     "R37" => replicas::a_policy_sees_names_and_the_follower_of_a_failed_repair,
     "R38" => copies::members_that_restart_together_keep_their_replicas,
-    "R38" => copies::no_restart_or_lag_costs_the_last_copy,
+    "R38" => transitions::a_lagging_target_keeps_its_copy_during_an_upgrade,
+    "R38" => transitions::no_sequence_loses_the_only_replica,
+    "R38" => transitions::no_sequence_loses_data_of_two_replicas,
+    "R38" => transitions::no_sequence_loses_data_of_three_replicas,
+    "R38" => waits::only_an_operator_gives_up_the_data_of_a_store,
+    "R38" => waits::a_late_follower_keeps_its_copy_until_another_is_ready,
+    "R41" => waits::a_flapping_member_hands_its_data_over,
+    "R42" => waits::a_drain_waits_for_permits_and_a_failover_does_not,
+    "R37" => waits::a_move_waits_for_room_and_a_cycle_is_reported,
+    "R41" => waits::copies_that_time_out_together_are_tried_fewer_at_a_time,
     "R41" => copies::owners_that_cannot_serve_lose_no_copy,
     "R38" => copies::a_slow_member_loses_only_the_copies_that_another_one_takes,
     "R38" => copies::slow_members_keep_their_copies_until_a_healthy_one_joins,

@@ -21,11 +21,19 @@ pub(super) fn for_plan(
 ) -> BTreeMap<PartitionId, Vec<MemberIndex>> {
     let mut decliners = BTreeMap::new();
     let note: Vec<Declined> = read_note(view, &declined_path(&record.group));
-    if note.is_empty() || mutation::is_on(Mutation::ForgetDeclines) {
+    let flapping = || facts.iter().filter(|(_, it)| it.flaps && it.lives());
+    if (note.is_empty() && flapping().next().is_none()) || mutation::is_on(Mutation::ForgetDeclines)
+    {
         return decliners;
     }
     let numbers = BTreeMap::from_iter(facts.iter().map(|(at, it)| (&it.name, *at)));
     let mut entries = BTreeMap::<PartitionId, BTreeMap<MemberIndex, bool>>::new();
+    // A member that flaps gives back all its replicas, so that they are copied while it runs.
+    for (member, _) in flapping() {
+        for partition in view.held_by(map, *member) {
+            entries.entry(partition).or_default().insert(*member, false);
+        }
+    }
     for entry in &note {
         let member = numbers.get(&entry.member).map(|it| (*it, entry.failed));
         entries.entry(entry.partition).or_default().extend(member);
@@ -57,8 +65,8 @@ pub(super) fn for_plan(
         if let Some(other) = other {
             counts.carry(*other, spec);
         }
-        let lives = |it: &&Replica| facts.get(&it.member).is_some_and(MemberView::lives);
-        let is_complete = replicas.iter().filter(lives).any(|it| it.ready)
+        let lives = |it: &&Replica| facts.get(&it.member).is_some_and(|it| it.lives());
+        let is_complete = replicas.iter().filter(lives).any(|it| it.is_ready())
             && replicas.iter().filter(lives).count() >= record.config.replicas as usize;
         members.retain(|member, failed| {
             let is_spare = if has(member) {

@@ -12,9 +12,10 @@ use folkmoot_proto::{MapId, SessionId, Zxid};
 use super::assignment::replica_on;
 use super::operations::{known_map, reporter, run};
 use super::run::Run;
-use crate::mutation::{self, Mutation};
+use super::transition::Event;
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
+use crate::transaction::failures::Failure;
 use crate::transaction::maps::{put_note, read_note};
 use crate::transaction::tree::check_count;
 
@@ -93,41 +94,38 @@ fn take(
     let Some(before) = run.assignment(draft, partition).filter(is_own) else {
         return Ok(Taken::No);
     };
-    let owner = before.owner;
-    let owner = owner.filter(|it| (it.member, it.incarnation) == (member, incarnation));
-    // Without its token, the member may not have known of its promotion, and may serve by now.
-    let has_stopped = owner.is_none_or(|owner| decline.token == Some(owner.token))
-        || mutation::is_on(Mutation::FailWithoutToken);
-    // The member's former process may still serve, and only its record as the owner says so (rule R34).
-    let former = before.owner.filter(|it| it.member == member);
-    let is_fenced = run.steps(draft, partition).fenced_until(former).is_some()
-        && !mutation::is_on(Mutation::FailWhileFenced);
-    let stored = draft.view().partition(map, partition);
-    let is_pinned = stored.is_some_and(|it| it.spec.pin == Some(member));
-    let after = match decline.kind {
+    let (event, taken, refused) = match decline.kind {
         DeclineKind::GiveBack => return Ok(Taken::ForPlans),
-        DeclineKind::Failed if !has_stopped || is_fenced => return Ok(Taken::No),
-        DeclineKind::Failed if before.is_dropping() => {
-            run.remove(partition);
-            return Ok(Taken::Done);
+        DeclineKind::Failed => {
+            let taken = if before.is_dropping() {
+                Taken::Done
+            } else {
+                Taken::ForPlans
+            };
+            (
+                Event::Failed {
+                    member,
+                    token: decline.token,
+                },
+                taken,
+                Taken::No,
+            )
         }
-        DeclineKind::Failed => run.steps(draft, partition).failed_at(&before, member),
-        DeclineKind::Unready if owner.is_some() => return Ok(Taken::No),
-        DeclineKind::Unready => run.steps(draft, partition).withdrawn(&before, member),
-        DeclineKind::Unserved if owner.is_none() => return Ok(Taken::No),
-        DeclineKind::Unserved => match run.steps(draft, partition).unserved(&before, member) {
-            _ if is_pinned => return Ok(Taken::No),
-            Some(after) => after,
-            None => return Ok(Taken::ForPlans),
-        },
+        DeclineKind::Unready => (Event::Unready { member }, Taken::Done, Taken::No),
+        DeclineKind::Unserved => {
+            if run.members(draft.view()).owner(&before) != Some(member) {
+                return Ok(Taken::No);
+            }
+            run.blame(member, Failure::Failed);
+            let stored = draft.view().partition(map, partition);
+            if stored.is_some_and(|it| it.spec.pin == Some(member)) {
+                return Ok(Taken::No);
+            }
+            (Event::Unserved { member }, Taken::Done, Taken::ForPlans)
+        }
     };
-    let taken = match decline.kind {
-        _ if after == before => Taken::No,
-        DeclineKind::Failed => Taken::ForPlans,
-        _ => Taken::Done,
-    };
-    run.assign(draft, partition, &before, after)?;
-    Ok(taken)
+    let step = run.change(draft, partition, &event)?;
+    Ok(if step.is_taken { taken } else { refused })
 }
 
 /// Returns the partitions that members have given back, and no longer have.

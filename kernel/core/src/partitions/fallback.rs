@@ -84,10 +84,9 @@ impl OwnPlan {
                 self.counts.add(member);
                 self.counts.carry(member, &stored.spec);
             }
-            self.left_out |= assignment.movement.is_some();
-            if assignment.movement.is_none()
-                || members.roster.stalled(assignment, self.now).is_some()
-            {
+            let is_moving = members.is_moving(assignment);
+            self.left_out |= is_moving;
+            if !is_moving || members.roster.stalled(assignment, self.now).is_some() {
                 match members.owner(assignment) {
                     None => self.unowned.push_back(partition),
                     Some(_) if self.unowned_only => {}
@@ -162,7 +161,7 @@ fn target(
         };
         members.push(member);
     }
-    let (class, members) = all.admit(standing, &members)?;
+    let (class, members) = all.admit(standing, (&members, &spec.allowed))?;
     for member in members.iter().filter(|member| is_new(member)) {
         counts.add(*member);
         counts.carry(*member, spec);
@@ -217,11 +216,6 @@ impl Counts {
             }
         }
         counts
-    }
-
-    /// Returns the capacity that is left in each dimension that has a limit.
-    pub(super) fn room(&self, member: MemberIndex) -> Vec<u64> {
-        self.room.get(&member).cloned().unwrap_or_default()
     }
 
     pub(super) fn has_room(&self, member: MemberIndex, spec: &PartitionSpec) -> bool {

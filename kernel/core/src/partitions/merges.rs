@@ -20,6 +20,7 @@ use super::range_notes::{self, RangeNotes, is_merging};
 use super::ranges::{merged_weight, succeed};
 use super::run::Run;
 use super::standing::Members;
+use super::transition::Event;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
@@ -131,7 +132,7 @@ impl<'a> Pair<'a> {
                 let facts = members.facts(replica.member);
                 let lives = facts.incarnation == Some(replica.incarnation);
                 require(
-                    lives && (replica.ready || may_move),
+                    lives && (replica.is_ready() || may_move),
                     id,
                     "one of its replicas is not ready",
                 )?;
@@ -163,16 +164,14 @@ impl<'a> Pair<'a> {
         merging.push(self.merge.clone());
         check_count("waiting merges of a map", merging.len(), MERGING_MAX)?;
         put_note(draft, &merging_path(group), &merging)?;
-        let (partition, before) = (self.merge.partition, &self.moved.assignment);
+        let (partition, reason) = (self.merge.partition, move_reason(self.merge));
         let target = owner_first(&self.kept.assignment);
-        let after = run
-            .steps(draft, partition)
-            .begin(before, target, move_reason(self.merge));
         run.explain(
             partition,
             format!("to merge with partition {}", self.merge.into),
         );
-        run.assign(draft, partition, before, after)
+        run.change(draft, partition, &Event::Begin { target, reason })
+            .map(drop)
     }
 
     /// Replaces both ranges by one with a new token.
@@ -305,7 +304,6 @@ pub(super) fn advance(
                     .check(&mut run.members(view), &notes.declined, movement.is_some())
                     .is_ok()
         });
-        let recovers = run.members(view).recovers(&before);
         match (pair, movement) {
             (Some(pair), None) if pair.is_aligned() => {
                 // A map that has no id left keeps both ranges.
@@ -316,9 +314,8 @@ pub(super) fn advance(
             {
                 waiting.push(merge)
             }
-            (_, Some(it)) if it.phase == MovePhase::Preparing && !recovers => {
-                let after = run.steps(draft, partition).cancelled(&before);
-                run.assign(draft, partition, &before, after)?;
+            (_, Some(it)) if it.phase == MovePhase::Preparing => {
+                run.change(draft, partition, &Event::Cancel)?;
             }
             _ => {}
         }

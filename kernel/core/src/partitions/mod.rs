@@ -1,11 +1,11 @@
 //! The controller of partition maps: the kernel carries out assignments and moves, and a policy
 //! only plans where partitions should be (rules R33–R42).
 //!
-//! - `steps`: the next step of one partition.
+//! - [`transition`]: the states of replicas, and the next step of one partition. `loss`: the operator's part in that.
 //! - `run`: a transaction of steps, within the budget. `targets`: the planned moves that wait for it.
 //!   `outcomes`: the moves that have failed. `stalls`: those that a partition cannot wait for.
 //! - `walks`: visits of many partitions, over several turns.
-//! - `places`: the limit of moves that all maps share.
+//! - `places`: the limit of moves that all maps share. `room`: the weights on members.
 //! - `plan`: the questions to a policy, and what happens to its answers.
 //! - `preview`: a plan that an operator asks for, and that is not carried out. `comparison`: two plans
 //!   for the same question.
@@ -34,6 +34,7 @@ pub(crate) mod declines;
 mod fallback;
 pub mod invariants;
 mod loads;
+pub(crate) mod loss;
 pub(crate) mod merges;
 pub(crate) mod names;
 mod operations;
@@ -49,20 +50,21 @@ mod range_loads;
 mod range_notes;
 pub(crate) mod ranges;
 mod retention;
+mod room;
 mod roster;
 mod run;
 mod settings;
 mod stalls;
 mod standing;
-mod steps;
 mod targets;
+pub mod transition;
 mod walks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::{GROUPS, member_of_live_path, member_of_record_path};
 use folkmoot_proto::partition::{
-    Assignment, Declined, MapRecord, MemberIndex, PartitionId, declined_path,
+    Assignment, Declined, MapRecord, MemberIndex, OnLoss, PartitionId, declined_path,
 };
 use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 
@@ -75,6 +77,7 @@ use self::plan::{Planner, Target};
 pub(crate) use self::preview::Preview;
 pub use self::ranges::{merged_weight, weight_of_part};
 pub(crate) use self::retention::Retention;
+use self::room::Room;
 use self::roster::avoided_until;
 use self::targets::Targets;
 use self::walks::Unlisted;
@@ -104,6 +107,7 @@ pub(crate) struct Maps {
 struct Controller {
     /// The map's record when all its partitions were last examined.
     record: MapRecord,
+    on_loss: OnLoss,
     /// Whether the record has changed since.
     changed: bool,
     /// Partitions that may need a step now.
@@ -117,10 +121,13 @@ struct Controller {
     /// revoke, on its active clock (rule R35).
     revoked: BTreeMap<PartitionId, (Zxid, Tick)>,
     targets: Targets,
+    room: Room,
     /// When to note what the targets wait for.
     note_at: Option<Tick>,
     /// The moves in progress, until their ends have been examined.
     under_way: BTreeMap<PartitionId, UnderWay>,
+    /// The partitions in which only late replicas catch up.
+    lagging: BTreeSet<PartitionId>,
     failed_moves: FailedMoves,
     /// A copy of the group's note.
     declined: Vec<Declined>,
@@ -148,7 +155,10 @@ impl Controller {
         Self {
             pauses: names.filter_map(pause).collect(),
             declined: read_note(view, &declined_path(&record.group)),
+            on_loss: loss::setting(view, &record.group),
+            room: Room::default(),
             note_at: None,
+            lagging: BTreeSet::new(),
             under_way: BTreeMap::new(),
             failed_moves: FailedMoves::new(),
             record,
@@ -178,7 +188,11 @@ impl Controller {
         let before = core::mem::replace(&mut self.record, record.clone());
         let new = before.next_partition.0..record.next_partition.0;
         self.examine.extend(new.map(PartitionId));
-        if before.config == record.config && before.members == record.members {
+        let on_loss = core::mem::replace(&mut self.on_loss, loss::setting(view, &record.group));
+        if on_loss == self.on_loss
+            && before.config == record.config
+            && before.members == record.members
+        {
             return;
         }
         // The number of a removed member is used again.
@@ -192,6 +206,8 @@ impl Controller {
 
     fn forget_partition(&mut self, partition: PartitionId) {
         self.loads.forget(partition);
+        self.room.forget(partition);
+        self.lagging.remove(&partition);
         self.short.remove(&partition);
         self.under_way.remove(&partition);
         self.failed_moves.remove(&partition);
@@ -401,6 +417,8 @@ impl Maps {
         if let Some(number) = number {
             controller.unlisted.add_held_by(MemberIndex(number));
         }
+        // A member is avoided only while another one is healthy.
+        controller.examine.extend(&controller.lagging);
         controller
             .loads
             .member_changed(member, view.incarnation(group, member));

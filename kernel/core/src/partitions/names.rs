@@ -14,6 +14,7 @@ use folkmoot_proto::partition::{MapRecord, PartitionId, PartitionKey};
 use folkmoot_proto::reply::Refusal;
 
 use super::operations::{bad, busy, check_partitions, known_map, known_partition, run};
+use super::transition::Event;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
@@ -71,11 +72,7 @@ pub(crate) fn drop(
             let (group, name) = (group.clone(), (*name).to_owned());
             return Err(KernelRefusal::UnknownPartition { group, name }.into());
         };
-        let before = known_partition(draft, (map, &record), partition)?.assignment;
-        match run.steps(draft, partition).dropped(&before) {
-            Some(after) => run.assign(draft, partition, &before, after)?,
-            None => run.remove(partition),
-        }
+        run.change(draft, partition, &Event::Drop)?;
         partitions.push(partition);
     }
     // Policies no longer see the partitions, which is a reason to move others.

@@ -5,22 +5,21 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{check_name, live_path};
 use folkmoot_proto::limits::{MAP_NAMED_MAX, MAP_REPLICAS_MAX, PARTITIONS_MAX};
 use folkmoot_proto::partition::{
-    Assignment, Breaker, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason,
-    Owner, PartitionId, PartitionRecord, PartitionReport, PolicyConfig, declined_path,
-    waiting_path,
+    Breaker, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason, PartitionId,
+    PartitionRecord, PartitionReport, PolicyConfig, declined_path, on_loss_path, waiting_path,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 
-use super::assignment::{revoking, timeout_ms};
+use super::assignment::timeout_ms;
 use super::creation;
 use super::permits;
 use super::places::Places;
 use super::preview;
 use super::roster::{MemberCache, MemberView};
 use super::run::Run;
-use super::{merges, range_notes, ranges, settings};
-use crate::mutation::{self, Mutation};
+use super::transition::Event;
+use super::{loss, merges, range_notes, ranges, settings};
 use crate::policy::PolicyWorld;
 use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::TransactionBuilder;
@@ -153,6 +152,7 @@ fn configure(
     config: MapConfig,
 ) -> Result<(), Refusal> {
     check_config(draft, &config)?;
+    loss::check(loss::setting(draft.view(), &record.group), &config)?;
     let swapped = config.policy != record.config.policy;
     if swapped {
         range_notes::forget_hot_keys(draft, &record.group)?;
@@ -244,8 +244,8 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
         )));
     }
     range_notes::remove(draft, &record.group)?;
-    for path in [declined_path(&record.group), waiting_path(&record.group)] {
-        put_note::<()>(draft, &path, &[])?;
+    for path in [declined_path, waiting_path, on_loss_path] {
+        put_note::<()>(draft, &path(&record.group), &[])?;
     }
     match creation::takes_steps(draft.view(), record.partitions as usize) {
         true => draft.effect(Effect::HideMap { map }),
@@ -294,7 +294,8 @@ fn move_partition(
     if before.assignment.is_dropping() {
         return Err(busy(record, partition, "it is being dropped"));
     }
-    if before.assignment.movement.is_some() {
+    let mut run = run(draft, map);
+    if run.members(draft.view()).is_moving(&before.assignment) {
         return Err(busy(record, partition, "it is already moving"));
     }
     check_limit("replicas", members.len() as u64, MAP_REPLICAS_MAX as u64)?;
@@ -304,7 +305,6 @@ fn move_partition(
             "a partition of this map has 1 to {wanted} replicas"
         )));
     }
-    let mut run = run(draft, map);
     let mut target = Vec::with_capacity(members.len());
     for name in members {
         let member = number(record, name)?;
@@ -341,10 +341,21 @@ fn move_partition(
     }
     Places::check_request(draft.view(), map)?;
     merges::forget(draft, &record.group, partition)?;
-    let after = run
-        .steps(draft, partition)
-        .begin(&before.assignment, target, MoveReason::Request);
-    run.assign(draft, partition, &before.assignment, after)?;
+    let reason = MoveReason::Request;
+    if !run
+        .change(draft, partition, &Event::Begin { target, reason })?
+        .is_taken
+    {
+        let holder = before
+            .assignment
+            .owner
+            .and_then(|it| record.members.get(it.member.0 as usize));
+        let holder = holder.map_or(String::new(), |name| format!(", which {name} has"));
+        let reason = format!(
+            "it has no owner to copy from, and waits for its data{holder}: wait too, or run `folkmoot partition accept-loss`"
+        );
+        return Err(busy(record, partition, reason));
+    }
     run.finish(draft)
 }
 
@@ -354,25 +365,18 @@ fn cancel(
     partition: PartitionId,
 ) -> Result<(), Refusal> {
     let before = known_partition(draft, (map, record), partition)?.assignment;
-    let Some(movement) = &before.movement else {
+    if before.movement.is_none() {
         return Err(busy(record, partition, "it is not moving"));
-    };
+    }
     if before.is_dropping() {
         let reason = "it is being dropped, which cannot be cancelled: add it again when it is gone";
         return Err(busy(record, partition, reason));
     }
-    if movement.phase == MovePhase::Revoking && !mutation::is_on(Mutation::CancelRevoking) {
+    let mut run = run(draft, map);
+    if !run.change(draft, partition, &Event::Cancel)?.is_taken {
         let reason = "its owner is already releasing it, so the move can no longer be cancelled";
         return Err(busy(record, partition, reason));
     }
-    let mut run = run(draft, map);
-    if run.members(draft.view()).recovers(&before) {
-        let reason =
-            "its owner is lost, and a member of the target is ready: wait for its next owner";
-        return Err(busy(record, partition, reason));
-    }
-    let after = run.steps(draft, partition).cancelled(&before);
-    run.assign(draft, partition, &before, after)?;
     run.finish(draft)
 }
 
@@ -409,29 +413,29 @@ fn report(
     reports: &[PartitionReport],
 ) -> Result<Outcome, Refusal> {
     check_count("partitions of a report", reports.len(), MAP_NAMED_MAX)?;
-    let (number, incarnation) = reporter(draft, session, record, member)?;
+    let (member, _) = reporter(draft, session, record, member)?;
     let mut run = run(draft, map);
     let mut current = 0;
     for report in reports {
-        let taken = match *report {
+        let (partition, event) = match *report {
             PartitionReport::Ready {
                 partition,
                 movement,
-            } => ready(draft, &mut run, (number, incarnation), partition, movement)?,
+            } => (partition, Event::Ready { member, movement }),
             PartitionReport::Released {
                 partition,
                 movement,
                 token,
-            } => {
-                let owner = Owner {
-                    member: number,
-                    incarnation,
+            } => (
+                partition,
+                Event::Released {
+                    member,
+                    movement,
                     token,
-                };
-                released(draft, &mut run, owner, partition, movement)?
-            }
+                },
+            ),
         };
-        current += u32::from(taken);
+        current += u32::from(run.change(draft, partition, &event)?.is_taken);
     }
     run.finish(draft)?;
     Ok(Outcome::Reported { current })
@@ -453,60 +457,6 @@ pub(super) fn reporter(
         member: member.to_owned(),
     })?;
     Ok((number, own.czxid))
-}
-
-fn ready(
-    draft: &mut TransactionBuilder,
-    run: &mut Run,
-    (member, incarnation): (MemberIndex, Zxid),
-    partition: PartitionId,
-    movement: Zxid,
-) -> Result<bool, Refusal> {
-    let Some(before) = run.assignment(draft, partition) else {
-        return Ok(false);
-    };
-    if !is_current_move(&before, movement) {
-        return Ok(false);
-    }
-    let mut changed = before.clone();
-    let mut replicas = changed.replicas.iter_mut();
-    let replica = replicas.find(|it| it.member == member && it.incarnation == incarnation);
-    let Some(replica) = replica.filter(|replica| !replica.ready) else {
-        return Ok(false);
-    };
-    replica.ready = true;
-    let after = run.steps(draft, partition).stepped(changed);
-    run.assign(draft, partition, &before, after)?;
-    Ok(true)
-}
-
-fn released(
-    draft: &mut TransactionBuilder,
-    run: &mut Run,
-    owner: Owner,
-    partition: PartitionId,
-    movement: Zxid,
-) -> Result<bool, Refusal> {
-    let Some(before) = run.assignment(draft, partition) else {
-        return Ok(false);
-    };
-    let is_revoked = revoking(&before).is_some() && before.owner == Some(owner);
-    if !is_revoked || !is_current_move(&before, movement) {
-        return Ok(false);
-    }
-    if before.is_dropping() {
-        run.remove(partition);
-        return Ok(true);
-    }
-    let after = run.steps(draft, partition).released(&before);
-    run.assign(draft, partition, &before, after)?;
-    Ok(true)
-}
-
-/// Returns whether a report refers to the current move.
-fn is_current_move(assignment: &Assignment, movement: Zxid) -> bool {
-    let id = assignment.movement.as_ref().map(|movement| movement.id);
-    id == Some(movement) || (id.is_some() && mutation::is_on(Mutation::LateReportTaken))
 }
 
 pub(super) fn bad(reason: impl ToString) -> Refusal {

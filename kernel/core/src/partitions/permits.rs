@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use folkmoot_proto::MapId;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::{MAP_PERMITS_MAX, PERMIT_MEMBERS_MAX, PERMIT_MS_MAX};
 use folkmoot_proto::partition::{MapRecord, MemberIndex, Permit};
 use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::{LogTime, MapId};
 
 use super::assignment::replica_on;
 use super::roster::MemberCache;
@@ -63,6 +63,14 @@ pub(super) fn permit(
     Ok(Outcome::Permitted { permit, until })
 }
 
+/// Returns the end of a member's last valid permit.
+pub(super) fn until(permits: &[Permit], member: MemberIndex, now: LogTime) -> Option<LogTime> {
+    let valid = permits
+        .iter()
+        .filter(|it| it.until > now && it.members.contains(&member));
+    valid.map(|it| it.until).max()
+}
+
 /// Returns the reasons why `asked` cannot stop while all of `stopping` do; the first ones if there
 /// are many.
 fn reasons(
@@ -87,7 +95,7 @@ fn reasons(
                 let replica = replica_on(&held.assignment, member);
                 let incarnation = roster.member(view, record, member).incarnation;
                 let ready =
-                    replica.is_some_and(|it| it.ready && Some(it.incarnation) == incarnation);
+                    replica.is_some_and(|it| it.is_ready() && Some(it.incarnation) == incarnation);
                 ready && !stopping.contains(&member)
             };
             let survives = held.assignment.replicas.iter().any(|it| stays(it.member));

@@ -313,7 +313,7 @@ impl Controller {
         if asks && is_due && !self.planner.gathers() {
             self.planner.wanted.get_or_insert("load");
         }
-        let final_replan = self.final_replan(turn.view(), map);
+        let final_replan = self.final_replan(turn.view());
         if self.planner.wanted.is_none() && final_replan.is_none() && !self.planner.gathers() {
             return;
         }
@@ -340,12 +340,15 @@ impl Controller {
 
     /// Returns the final question if it is due: all planned moves of the current generation are
     /// completed.
-    fn final_replan(&self, view: &Speculative, map: MapId) -> Option<FinalReplan> {
+    fn final_replan(&self, view: &Speculative) -> Option<FinalReplan> {
         let final_replan = self.planner.final_replan;
         final_replan.filter(|replan| {
+            // The part that was left out can be the one that makes room.
+            let needs_rest =
+                !replan.is_whole && self.targets.has_progressed && self.targets.is_stuck();
             replan.generation == self.planner.generation
-                && self.targets.is_empty()
-                && view.moving(map).is_empty()
+                && (self.targets.is_empty() || needs_rest)
+                && self.under_way.is_empty()
                 && view.overlay_txns() == 0
         })
     }
@@ -508,7 +511,7 @@ impl Controller {
             true => plan,
             false => approve_first(turn, (map, record), plan, &mut proposals),
         };
-        proposals.carry_out(turn, (map, &record.group), &mut self.planner.unmeasured);
+        let dropped = proposals.carry_out(turn, (map, &record.group), &mut self.planner.unmeasured);
         let plan = held_back(record, plan);
         // While moves are held back, the target is not reached, however often it is planned. New
         // loads are a reason for further moves.
@@ -525,6 +528,7 @@ impl Controller {
             });
         }
         self.adopt(plan);
+        self.targets.dropped = dropped;
         self.targets.unplaced = plan_check::unplaced(&tables);
         self.waits_changed(turn);
     }

@@ -373,7 +373,7 @@ impl PlanCheck {
         if let Some(movement) = assignment
             .movement
             .as_ref()
-            .filter(|_| standing.stalled.is_none())
+            .filter(|_| standing.stalled.is_none() && all.is_moving(assignment))
         {
             self.checked.left_out |= !same_members(&movement.target, &lives);
             return Ok(None);
@@ -381,13 +381,17 @@ impl PlanCheck {
         let mut now = kept.clone();
         now.sort_by_key(|member| Some(*member) != owner);
         let is_same = owns && same_members(&now, &members);
-        let admitted = all.admit(&standing, &lives).filter(|_| !is_same);
+        let admitted = all
+            .admit(&standing, (&lives, &record.spec.allowed))
+            .filter(|_| !is_same);
         let is_held = is_thawed && matches!(admitted, Some((Class::Balance, _)));
         let next = lives.first().filter(|it| Some(**it) != owner);
         self.checked.is_overruled |= is_held || next.is_some_and(|it| all.facts(*it).cordoned);
+        self.checked.is_overruled |= standing.waits || !standing.lagging.is_empty();
         let Some((class, admitted)) = admitted.filter(|_| !is_held) else {
             return Ok(None);
         };
+        self.checked.is_overruled |= admitted.len() > lives.len();
         self.checked.is_partial |= class != Class::Balance && !same_members(&admitted, &lives);
         for member in members.iter().filter(|member| !kept.contains(member)) {
             self.invariants.gets_partitions(*member);

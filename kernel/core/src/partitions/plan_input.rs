@@ -200,8 +200,10 @@ impl PlanInput {
         // A stalled partition is planned like one that nobody has.
         if self.roster.stalled(&record.assignment, self.now).is_none() {
             self.replicas
-                .add(row, record, (self.roster.known(), &self.row_of));
-            if let Some(moving) = UnderWay::new(&record.assignment) {
+                .add(row, record, (&self.roster, &self.row_of), self.now);
+            if let Some(moving) = UnderWay::new(&record.assignment)
+                && self.roster.is_moving(&record.assignment)
+            {
                 self.moves.add(row, &moving, false, &self.row_of);
             }
         }
@@ -317,31 +319,38 @@ impl Replicas {
         &mut self,
         row: u32,
         record: &PartitionRecord,
-        (members, row_of): (
-            &BTreeMap<MemberIndex, MemberView>,
-            &BTreeMap<MemberIndex, u32>,
-        ),
+        (roster, row_of): (&MemberCache, &BTreeMap<MemberIndex, u32>),
+        now: LogTime,
     ) {
-        let assignment = &record.assignment;
+        let (assignment, members) = (&record.assignment, roster.known());
         let mut add = |member: MemberIndex, leads: bool| {
             let Some(member_row) = row_of.get(&member) else {
                 return;
             };
             let lives = members.get(&member).and_then(|facts| facts.incarnation);
-            let is_ready = |it: &Replica| it.ready && lives == Some(it.incarnation);
+            let is_ready = |it: &Replica| it.is_ready() && lives == Some(it.incarnation);
             let replica = replica_on(assignment, member);
             self.partition.push(row);
             self.member.push(*member_row);
             self.role.push(u32::from(!leads));
             self.ready.push(u32::from(replica.is_some_and(is_ready)));
         };
-        if let Some(movement) = &assignment.movement {
+        if let Some(movement) = &assignment.movement
+            && !movement.is_catch_up()
+        {
             for (place, member) in movement.target.iter().enumerate() {
                 add(*member, place == 0);
             }
         } else {
             let owner = assignment.owner.map(|owner| owner.member);
-            for replica in &assignment.replicas {
+            // A policy would keep a replica that is to be replaced, unless its member is gone.
+            let is_hidden = |replica: &Replica| {
+                members.get(&replica.member).is_some_and(|it| {
+                    (it.lives() || it.is_within_offline_delay(now))
+                        && !it.has_place(assignment, replica, now)
+                })
+            };
+            for replica in assignment.replicas.iter().filter(|it| !is_hidden(it)) {
                 add(replica.member, Some(replica.member) == owner);
             }
         }

@@ -173,7 +173,7 @@ fn describe(
     // A policy need not report these, and one that is wrong does not.
     let lacks_replicas = |partition: &PartitionId| {
         let stored = view.partition(map, *partition).map(|it| &it.assignment);
-        let stored = stored.filter(|it| it.movement.is_none());
+        let stored = stored.filter(|it| !members.is_moving(it));
         let mut present = |it| members.standing((*partition, it), now).places();
         let has = planned
             .get(partition)

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::{live_path, members_path};
 use folkmoot_proto::partition::{
-    Assignment, MapRecord, MemberIndex, Move, MoveReason, PartitionId, PartitionRecord, Replica,
+    Assignment, MapRecord, MemberIndex, OnLoss, PartitionId, PartitionRecord, Replica,
 };
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
-use super::assignment::replica_on;
-use super::fallback::Counts;
+use super::assignment::holders;
 use super::invariants::MemberFacts;
-use super::{decliners, stalls};
+use super::transition::{Presence, Situation};
+use super::{decliners, loss, stalls};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::failures::Conduct;
@@ -21,21 +21,8 @@ use crate::transaction::groups::StoredMember;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MemberView {
     pub(super) name: String,
-    /// Its incarnation, if it is alive (rule R34).
-    pub(super) incarnation: Option<Zxid>,
-    /// Whether it must give up its partitions. This is an operator's decision, and does not depend
-    /// on whether it is alive (rule R38).
-    pub(super) draining: bool,
-    /// Whether it gets no new partitions, because it is suspect, reports itself unhealthy, is avoided
-    /// after a failure, or an operator has cordoned it (rule R41).
-    pub(super) cordoned: bool,
-    /// Whether it restarts so often that nothing waits for it.
-    pub(super) flaps: bool,
+    presence: Presence,
     pub(super) conduct: Conduct,
-    /// If it is offline, the time until which its partitions wait for it (rule R38).
-    pub(super) offline_until: Option<LogTime>,
-    /// The time until which a former incarnation may still rely on its lease (rule R34).
-    pub(super) fenced_until: Option<LogTime>,
     /// Its zone, outermost part first.
     pub(super) zone: String,
     /// Its capacities; empty if it has no limit.
@@ -44,24 +31,18 @@ pub(super) struct MemberView {
     pub(super) timeout_ms: u32,
 }
 
+impl core::ops::Deref for MemberView {
+    type Target = Presence;
+
+    fn deref(&self) -> &Presence {
+        &self.presence
+    }
+}
+
 impl MemberView {
-    pub(super) fn lives(&self) -> bool {
-        self.incarnation.is_some()
-    }
-
-    /// Returns whether its partitions wait for it at `now`.
+    /// Returns whether it is absent, and keeps its places at `now`.
     pub(super) fn is_within_offline_delay(&self, now: LogTime) -> bool {
-        let awaited = self.offline_until.is_some_and(|until| until > now);
-        awaited && !self.lives() && !self.flaps && !mutation::is_on(Mutation::NoOfflineDelay)
-    }
-
-    /// Returns whether its replica has data from before this move, even if it is not ready: the member has
-    /// returned meanwhile, or lags beside the move. Beside a recovery, late members prepare empty ones.
-    pub(super) fn catches_up(&self, movement: &Move, replica: &Replica) -> bool {
-        let is_beside = !movement.target.contains(&replica.member);
-        let has_data = movement.id < replica.incarnation
-            || (is_beside && movement.reason != MoveReason::Recovery);
-        has_data && self.lives() && !self.flaps && !mutation::is_on(Mutation::DropReturned)
+        self.awaited_until(now).is_some()
     }
 
     pub(super) fn accepts_partitions(&self) -> bool {
@@ -96,8 +77,7 @@ pub(super) struct MemberCache {
     facts: BTreeMap<MemberIndex, MemberView>,
     /// Whether a member without recent failures accepts partitions.
     has_healthy: Option<bool>,
-    /// The members that could take the place of one that does not catch up, and the room of each.
-    spare: Option<Vec<(MemberIndex, Vec<u64>)>>,
+    on_loss: Option<OnLoss>,
     /// Only plans know these two: the members that must not have a partition, and those that are late.
     decliners: BTreeMap<PartitionId, Vec<MemberIndex>>,
     late: BTreeSet<MemberIndex>,
@@ -113,7 +93,7 @@ impl MemberCache {
         let mut roster = Self::default();
         roster.late = stalls::late_members(view, (map, record), roster.all(view, record), now);
         for (member, facts) in &mut roster.facts {
-            facts.cordoned |= roster.late.contains(member);
+            facts.presence.cordoned |= roster.late.contains(member);
         }
         roster.decliners = decliners::for_plan(view, (map, record), &roster.facts);
         roster
@@ -141,89 +121,46 @@ impl MemberCache {
     ) -> bool {
         let stays = |replica: &Replica| {
             let facts = self.facts.get(&replica.member).filter(|it| !it.draining);
-            facts.is_some_and(|it| it.lives() || it.is_within_offline_delay(now))
+            facts.is_some_and(|it| it.has_place(&record.assignment, replica, now))
                 && !self.decliners(partition).contains(&replica.member)
         };
         let present = &record.assignment.replicas;
         record.spec.frozen && present.len() >= replicas as usize && present.iter().all(stays)
     }
 
-    /// Reserves room for a partition on a healthy member, and returns false if there is none.
-    /// One that has returned and has
-    /// nothing ready yet does not count: after a restart of all members, each would replace the others.
-    pub(super) fn reserve_spare(
-        &mut self,
-        view: &impl View,
-        record: &MapRecord,
-        (map, partition): (MapId, PartitionId),
-    ) -> bool {
-        if self.spare.is_none() {
-            let is_spare = |(member, facts): &(&MemberIndex, &MemberView)| {
-                let held = view.held_by(map, **member);
-                let held = || {
-                    held.iter()
-                        .filter_map(|it| Some(&view.partition(map, *it)?.assignment))
-                };
-                let is_ready = |it: &Replica| it.ready && facts.incarnation == Some(it.incarnation);
-                let mut moves = held().filter_map(|it| it.movement.as_ref());
-                facts.accepts_partitions()
-                    && facts.conduct.avoided_until().is_none()
-                    && (held()
-                        .filter_map(|it| replica_on(it, **member))
-                        .any(is_ready)
-                        || moves.all(|it| it.reason != MoveReason::Rejoin))
-            };
-            let all = self.all(view, record);
-            let counts = Counts::room_only(view, map, all);
-            let spare = all.iter().filter(is_spare);
-            let spare = spare
-                .map(|(member, _)| (*member, counts.room(*member)))
-                .collect();
-            self.spare = Some(spare);
-            if self
-                .spare
-                .iter()
-                .flatten()
-                .any(|(_, room)| !room.is_empty())
-            {
-                // Earlier transactions have reserved room for those that wait for a plan.
-                for (_, waiting) in view.partition_records(map) {
-                    if waiting.assignment.replicas.is_empty() {
-                        self.reserve(waiting);
-                    }
-                }
-            }
-        }
-        view.partition(map, partition)
-            .is_some_and(|it| self.reserve(it))
+    /// Returns whether a move or a catch-up keeps plans away from a partition. Late replicas do not. The
+    /// members must have been looked up.
+    pub(super) fn is_moving(&self, assignment: &Assignment) -> bool {
+        let is_awaited = |replica: &Replica| {
+            let facts = self.facts.get(&replica.member);
+            !replica.is_ready() && facts.is_some_and(|it| it.lives() && !it.is_avoided)
+        };
+        let movement = assignment.movement.as_ref();
+        movement.is_some_and(|it| !it.is_catch_up() || assignment.replicas.iter().any(is_awaited))
     }
 
-    fn reserve(
+    /// Looks up the facts about a partition's members, and about `others`.
+    pub(super) fn situation<'a>(
         &mut self,
-        PartitionRecord {
-            spec, assignment, ..
-        }: &PartitionRecord,
-    ) -> bool {
-        let pin = spec
-            .pin
-            .filter(|pin| self.facts.get(pin).is_some_and(MemberView::lives));
-        let found = self.spare.iter_mut().flatten().find(|(member, room)| {
-            replica_on(assignment, *member).is_none()
-                && pin.is_none_or(|pin| pin == *member)
-                && (spec.allowed.is_empty() || spec.allowed.contains(member))
-                && spec
-                    .weights
-                    .iter()
-                    .zip(room)
-                    .all(|(weight, room)| weight <= room)
-        });
-        let Some((_, room)) = found else {
-            return false;
-        };
-        for (room, weight) in room.iter_mut().zip(&spec.weights) {
-            *room -= weight;
+        (view, map): (&impl View, &'a MapRecord),
+        (assignment, others): (&Assignment, &[MemberIndex]),
+        (zxid, now): (Zxid, LogTime),
+    ) -> Situation<'a> {
+        let members = holders(assignment)
+            .into_iter()
+            .chain(others.iter().copied());
+        Situation {
+            members: members
+                .map(|it| (it, self.member(view, map, it).presence))
+                .collect(),
+            on_loss: *self
+                .on_loss
+                .get_or_insert_with(|| loss::setting(view, &map.group)),
+            config: &map.config,
+            feature_level: view.feature_level(),
+            zxid,
+            now,
         }
-        true
     }
 
     /// Returns the members that were looked up.
@@ -253,11 +190,10 @@ impl MemberCache {
                     .any(is_healthy)
             };
             // A member that may fail again is better than none.
-            if facts.conduct.avoided_until().is_some()
-                && *self.has_healthy.get_or_insert_with(has_healthy)
-            {
-                facts.cordoned = true;
-                facts.flaps = facts.conduct.flaps() && !mutation::is_on(Mutation::AwaitFlapping);
+            if facts.has_failed && *self.has_healthy.get_or_insert_with(has_healthy) {
+                (facts.presence.cordoned, facts.presence.is_avoided) = (true, true);
+                facts.presence.flaps =
+                    facts.conduct.flaps() && !mutation::is_on(Mutation::AwaitFlapping);
             }
             facts
         })
@@ -284,7 +220,11 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
     let timeout_ms = session.and_then(|session| view.session(session));
     let mut facts = MemberView {
         name: name.to_owned(),
-        incarnation: live.map(|node| node.stat.czxid),
+        presence: Presence {
+            incarnation: live.map(|node| node.stat.czxid),
+            has_left: live.is_none(),
+            ..Presence::default()
+        },
         timeout_ms: timeout_ms.map_or(0, |session| session.timeout_ms),
         ..MemberView::default()
     };
@@ -299,10 +239,17 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
         return facts;
     };
     facts.conduct = conduct;
-    facts.draining = record.draining;
-    facts.cordoned = cordoned || record.suspect || !record.healthy;
-    facts.offline_until = record.offline_until;
-    facts.fenced_until = record.fenced_until;
+    facts.presence = Presence {
+        changed: conduct.changed.unwrap_or_default(),
+        draining: record.draining,
+        has_left: record.why == "left",
+        cordoned: cordoned || record.suspect || !record.healthy,
+        has_failed: conduct.avoided_until().is_some(),
+        restart_delay_ms: record.restart_delay_ms,
+        offline_until: record.offline_until,
+        fenced_until: record.fenced_until,
+        ..facts.presence
+    };
     facts.zone = record.zone;
     facts.capacity = record.capacity;
     facts

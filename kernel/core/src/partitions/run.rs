@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::partition::{
-    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, merging_path,
-    waiting_path,
+    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, Replica, ReplicaState,
+    merging_path, waiting_path,
 };
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, Tick};
@@ -15,11 +15,14 @@ use folkmoot_proto::{MapId, Tick};
 use super::assignment::{replica_on, revoking};
 use super::outcomes::UnderWay;
 use super::places::Places;
+use super::room::{self, Room};
 use super::roster::MemberCache;
 use super::standing::{Class, InFlight, Members};
-use super::steps::{Next, Steps};
-use super::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN, declines, merges};
-use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_MOVE_REASONS, View};
+use super::transition::{Event, Loss, Need, Step, transition};
+use super::{
+    Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN, declines, merges, permits,
+};
+use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_MOVE_REASONS, LEVEL_OF_REPLICA_STATES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::failures::Failure;
 use crate::transaction::groups::{end_pause, record_failure};
@@ -127,7 +130,8 @@ impl Controller {
         {
             let (path, waiting) = (
                 waiting_path(&self.record.group),
-                self.targets.waiting(&self.record),
+                self.targets
+                    .waiting(&self.record, (&self.room, &self.under_way)),
             );
             turn.transact(|draft| put_note(draft, &path, &waiting));
         }
@@ -135,7 +139,9 @@ impl Controller {
 
     /// Schedules the note of waits, if it may differ from them.
     pub(super) fn waits_changed(&mut self, turn: &impl Turn) {
-        let has_waits = !self.targets.is_empty() || !self.targets.unplaced.is_empty();
+        let has_waits = !self.targets.is_empty()
+            || !self.targets.unplaced.is_empty()
+            || !self.targets.dropped.is_empty();
         if has_waits
             || turn
                 .view()
@@ -189,7 +195,9 @@ pub(super) struct Run {
     in_flight: InFlight,
     elsewhere: Places,
     by_member: BTreeMap<MemberIndex, InFlight>,
-    failed: BTreeMap<MemberIndex, Failure>,
+    /// The members that have failed, each with the number of its moves in progress.
+    failed: BTreeMap<MemberIndex, (Failure, usize)>,
+    losses: BTreeMap<Loss, Vec<PartitionId>>,
     /// Dropped partitions. They are removed together, because each removal changes the layout.
     removed: BTreeSet<PartitionId>,
     /// The moves that have begun, by the policy's explanation.
@@ -212,6 +220,7 @@ impl Run {
             elsewhere,
             by_member: BTreeMap::new(),
             failed: BTreeMap::new(),
+            losses: BTreeMap::new(),
             removed: BTreeSet::new(),
             reasons: BTreeMap::new(),
         };
@@ -250,35 +259,33 @@ impl Run {
             };
             self.check_outcome(draft, controller, (partition, &before));
             let lease_over = self.lease_over(draft, controller, (partition, &before), active);
-            match self.steps(draft, partition).next(&before, lease_over) {
-                Next::Nothing => {}
-                Next::Wait(until) if until <= draft.stamp().log_time => pending = Pending::Yes,
-                Next::Wait(until) => {
-                    controller.later.insert((until, partition));
+            let step = self.change(draft, partition, &Event::Examine { lease_over })?;
+            self.weigh(draft, partition, &mut controller.room);
+            if step.after.as_ref() != Some(&before) {
+                // It is examined again once the change is applied.
+                if step.after.is_some_and(|after| self.has_surplus(&after)) {
+                    controller.planner.target_outdated();
                 }
-                Next::UnderReplicated(until) => {
-                    controller
-                        .later
-                        .extend(until.map(|until| (until, partition)));
-                    if !self.is_as_planned(draft, controller, (partition, &before)) {
-                        controller.planner.under_replicated();
-                    }
-                }
-                Next::Stalled(until) => {
-                    controller.later.insert((until, partition));
+                continue;
+            }
+            match step.due {
+                Some(due) if due <= draft.stamp().log_time => pending = Pending::Yes,
+                due => controller.later.extend(due.map(|due| (due, partition))),
+            }
+            match step.need {
+                Some(Need::Owner) => controller.planner.unowned(),
+                Some(Need::FasterOwner) => {
                     let moving = controller.under_way.get_mut(&partition);
                     if moving.is_some_and(|it| !core::mem::replace(&mut it.has_stalled, true)) {
                         controller.planner.unowned();
                     }
                 }
-                Next::Unowned => controller.planner.unowned(),
-                Next::Assign(after) => {
-                    if self.has_surplus(&after) {
-                        controller.planner.target_outdated();
-                    }
-                    self.assign(draft, partition, &before, after)?;
+                Some(Need::Replicas)
+                    if !self.is_as_planned(draft, controller, (partition, &before)) =>
+                {
+                    controller.planner.under_replicated();
                 }
-                Next::Remove => self.remove(partition),
+                _ => {}
             }
         }
         // An owner is late, but may still hold its lease.
@@ -287,6 +294,26 @@ impl Run {
             pending = Pending::Yes;
         }
         Ok(pending)
+    }
+
+    /// Counts the weights of a partition on those of its members that have a capacity.
+    fn weigh(&mut self, draft: &TransactionBuilder, partition: PartitionId, room: &mut Room) {
+        let view = draft.view();
+        if let Some(stored) = view.partition(self.map, partition) {
+            let members = stored.assignment.replicas.iter().map(|it| it.member);
+            let limited = members.filter(|it| {
+                !self
+                    .roster
+                    .member(view, &self.record, *it)
+                    .capacity
+                    .is_empty()
+            });
+            room.count(
+                partition,
+                limited.collect(),
+                room::weights(&stored.spec.weights),
+            );
+        }
     }
 
     /// Returns whether a partition at rest has too many replicas. Only a plan removes them, and earlier plans
@@ -304,17 +331,27 @@ impl Run {
         controller: &mut Controller,
         (partition, assignment): (PartitionId, &Assignment),
     ) {
-        if let Some(moving) = UnderWay::new(assignment) {
+        if let Some(moving) = UnderWay::new(assignment)
+            && self.members(draft.view()).is_moving(assignment)
+        {
             // Operators, returning members and former leaders begin moves too.
             controller.under_way.entry(partition).or_insert(moving);
             return;
         }
+        if assignment.movement.is_some() {
+            controller.lagging.insert(partition);
+        } else if controller.lagging.remove(&partition) {
+            // Plans have not counted on the late replicas.
+            controller.planner.target_outdated();
+        }
         let Some(mut ended) = controller.under_way.remove(&partition) else {
             return;
         };
+        controller.targets.has_progressed = true;
         let target = &ended.target;
         let owner = assignment.owner.map(|owner| owner.member);
-        let has = |member: &MemberIndex| replica_on(assignment, *member).is_some();
+        let has =
+            |member: &MemberIndex| replica_on(assignment, *member).is_some_and(Replica::is_ready);
         let is_reached = owner == target.first().copied() && target.iter().all(has);
         let (roster, record) = (&mut self.roster, &self.record);
         let drains = assignment.replicas.iter().any(|replica| {
@@ -354,11 +391,12 @@ impl Run {
         if *generation != controller.planner.generation() {
             return false;
         }
-        let (roster, record) = (&mut self.roster, &self.record);
-        let mut lives = |member| roster.member(draft.view(), record, member).lives();
-        let mut replicas = assignment.replicas.iter().map(|replica| replica.member);
-        assignment.replicas.len() == planned.len()
-            && replicas.all(|member| planned.contains(&member) && lives(member))
+        let standing = self
+            .members(draft.view())
+            .standing((partition, assignment), draft.stamp().log_time);
+        standing.awaited == 0
+            && standing.places() == planned.len()
+            && planned.iter().all(|it| standing.has(*it))
     }
 
     fn is_late(&self, draft: &TransactionBuilder, partition: PartitionId) -> bool {
@@ -388,17 +426,58 @@ impl Run {
         active.millis_since(*since) >= u64::from(facts.timeout_ms)
     }
 
+    /// Applies an event to a partition, if that exists, and writes the result. This ignores the budget.
+    pub(super) fn change(
+        &mut self,
+        draft: &mut TransactionBuilder,
+        partition: PartitionId,
+        event: &Event,
+    ) -> Result<Step, Refusal> {
+        let Some(before) = self.assignment(draft, partition) else {
+            return Ok(Step::default());
+        };
+        let others = match event {
+            Event::Begin { target, .. } => target.as_slice(),
+            _ => &[],
+        };
+        let (zxid, now) = (draft.stamp().zxid, draft.stamp().log_time);
+        let mut situation =
+            self.roster
+                .situation((draft.view(), &self.record), (&before, others), (zxid, now));
+        for (member, presence) in &mut situation.members {
+            presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
+        }
+        let step = transition(&before, event, &situation);
+        for &(member, failure) in &step.failures {
+            self.blame(member, failure);
+        }
+        if let Some(loss) = step.loss {
+            self.losses.entry(loss).or_default().push(partition);
+        }
+        match &step.after {
+            Some(after) if *after == before => {}
+            Some(after) => self.assign(draft, partition, &before, after.clone())?,
+            None => _ = self.removed.insert(partition),
+        }
+        Ok(step)
+    }
+
+    pub(super) fn blame(&mut self, member: MemberIndex, failure: Failure) {
+        let moves = self
+            .by_member
+            .get(&member)
+            .map_or(0, |it| it.before(Class::Balance));
+        self.failed.entry(member).or_insert((failure, moves));
+    }
+
     /// Writes a new assignment, and updates the number of moves.
-    pub(super) fn assign(
+    fn assign(
         &mut self,
         draft: &mut TransactionBuilder,
         partition: PartitionId,
         before: &Assignment,
         after: Assignment,
     ) -> Result<(), Refusal> {
-        if after == *before {
-            return Ok(());
-        }
         self.count(before, -1);
         self.count(&after, 1);
         let revokes = |assignment| revoking(assignment).map(|movement| movement.id);
@@ -412,13 +491,8 @@ impl Run {
         })
     }
 
-    /// Removes a dropped partition at the end of the transaction.
-    pub(super) fn remove(&mut self, partition: PartitionId) {
-        self.removed.insert(partition);
-    }
-
-    /// Writes the removals, the budget and the last revoke if they have changed, the failures of members, and
-    /// the policy's reasons.
+    /// Writes the removals, the budget and the last revoke if they have changed, the losses, the failures of
+    /// members, and the policy's reasons.
     pub(super) fn finish(self, draft: &mut TransactionBuilder) -> Result<(), Refusal> {
         if !self.removed.is_empty() {
             draft.effect(Effect::RemovePartitions {
@@ -431,6 +505,18 @@ impl Run {
                 map: self.map,
                 ledger: Box::new(self.ledger),
             })?;
+        }
+        if draft.view().feature_level() >= LEVEL_OF_REPLICA_STATES {
+            for (Loss { holder, accepted }, partitions) in self.losses {
+                let holder = holder.and_then(|it| self.record.members.get(it.0 as usize));
+                let holder = holder.cloned().unwrap_or_default();
+                draft.annotate(Effect::LoseData {
+                    map: self.map,
+                    partitions,
+                    holder,
+                    accepted,
+                });
+            }
         }
         // A failure that does not fit counts the next time.
         let _ = draft.as_far_as_fits(self.failed, |draft, (member, failure)| {
@@ -476,22 +562,6 @@ impl Run {
     pub(super) fn roster(&mut self) -> &mut MemberCache {
         &mut self.roster
     }
-
-    /// Returns the steps that are possible in this transaction. They ignore the budget.
-    pub(super) fn steps<'a>(
-        &'a mut self,
-        draft: &'a TransactionBuilder,
-        partition: PartitionId,
-    ) -> Steps<'a, impl View> {
-        Steps {
-            partition: (self.map, partition),
-            view: draft.view(),
-            map: &self.record,
-            roster: &mut self.roster,
-            stamp: draft.stamp(),
-            failed: &mut self.failed,
-        }
-    }
 }
 
 /// Returns the members that a move counts for: the owner, and all that are to get the partition.
@@ -499,7 +569,9 @@ fn concerned(assignment: &Assignment) -> BTreeSet<MemberIndex> {
     let Some(movement) = &assignment.movement else {
         return BTreeSet::new();
     };
-    let catches_up = assignment.replicas.iter().filter(|replica| !replica.ready);
+    let catches_up = assignment.replicas.iter().filter(|it| {
+        !it.is_ready() && (it.state == ReplicaState::Empty || movement.target.contains(&it.member))
+    });
     let catches_up = catches_up.map(|replica| replica.member);
     let owner = assignment.owner.map(|owner| owner.member);
     let leads = movement.target.first().copied();

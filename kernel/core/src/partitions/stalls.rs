@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::partition::{
-    Assignment, MapConfig, MapRecord, MemberIndex, Move, MovePhase, MoveReason, Replica,
+    Assignment, MapConfig, MapRecord, MemberIndex, Move, MovePhase, Replica, ReplicaState,
 };
 use folkmoot_proto::{LogTime, MapId};
 
@@ -22,7 +22,7 @@ const LATE_MAX: usize = 3;
 /// Returns whether other members can join a move. A member that returns has the data, so none joins it.
 pub(super) fn may_stall(movement: &Move) -> bool {
     movement.phase == MovePhase::Preparing
-        && movement.reason != MoveReason::Rejoin
+        && !movement.is_catch_up()
         && !mutation::is_on(Mutation::AwaitLateMember)
 }
 
@@ -43,23 +43,17 @@ pub(super) fn waits_only_for(
     now: LogTime,
     is_late: impl Fn(MemberIndex) -> bool,
 ) -> bool {
-    let is_gone = |member: MemberIndex| {
-        members.get(&member).is_none_or(|it| {
-            !it.lives() && !it.is_within_offline_delay(now) && it.fenced_until <= Some(now)
-        })
-    };
-    let live = || assignment.replicas.iter().filter(|it| !is_gone(it.member));
-    let is_preparing =
-        |member| members.get(&member).is_some_and(MemberView::lives) && is_late(member);
-    let is_empty = |replica: &Replica| {
-        let both = members
+    let counts = |replica: &&Replica| {
+        members
             .get(&replica.member)
-            .zip(assignment.movement.as_ref());
-        !both.is_some_and(|(facts, movement)| facts.catches_up(movement, replica))
+            .is_some_and(|it| match replica.state {
+                ReplicaState::Empty => it.lives(),
+                _ => it.has_place(assignment, replica, now),
+            })
     };
-    assignment.owner.is_none_or(|owner| is_gone(owner.member))
-        && live().all(|it| !it.ready && is_empty(it) && is_preparing(it.member))
-        && (1..=LATE_MAX).contains(&live().count())
+    let counted = || assignment.replicas.iter().filter(counts);
+    counted().all(|it| it.state == ReplicaState::Empty && is_late(it.member))
+        && (1..=LATE_MAX).contains(&counted().count())
 }
 
 /// Returns the members without a ready replica for which a partition is overdue. It returns none of them
@@ -85,7 +79,8 @@ pub(super) fn late_members(
             .into_iter()
             .filter_map(assignment);
         let mut replicas = held.filter_map(|it| replica_on(it, *member));
-        incarnation.is_some() && !replicas.any(|it| it.ready && Some(it.incarnation) == incarnation)
+        incarnation.is_some()
+            && !replicas.any(|it| it.is_ready() && Some(it.incarnation) == incarnation)
     });
     let is_spare = |(member, facts): (&MemberIndex, &MemberView)| {
         facts.accepts_partitions() && !late.contains(member)

@@ -1,7 +1,9 @@
 //! Decides whether a planned move may begin, and how urgent it is. The same rule applies to the plans of
 //! policies and to the kernel's own (rules R37, R38, R41).
 
-use folkmoot_proto::partition::{Assignment, MapRecord, MemberIndex, MoveReason, PartitionId};
+use folkmoot_proto::partition::{
+    Assignment, MapRecord, MemberIndex, MoveReason, PartitionId, ReplicaState,
+};
 use folkmoot_proto::{LogTime, Zxid};
 
 use super::assignment::{owner_first, replica_on};
@@ -47,7 +49,7 @@ impl Class {
         let movement = movement.filter(|_| !assignment.is_dropping())?;
         // Once a recovery has found an owner, only followers are missing.
         let has_owner = assignment.owner.is_some_and(|owner| {
-            owner.token > movement.id || movement.target.first() == Some(&owner.member)
+            owner.token >= movement.id || movement.target.first() == Some(&owner.member)
         });
         match movement.reason {
             MoveReason::Rejoin => None,
@@ -95,10 +97,10 @@ pub(super) struct Standing {
     draining: Vec<MemberIndex>,
     /// The number of absent members that keep their places.
     pub(super) awaited: usize,
-    /// Whether it has no owner, and a member that has its data is there or may return. No plan moves it.
+    /// Whether it has no owner, and waits for a member that has its data. No plan moves it.
     pub(super) waits: bool,
-    /// Whether a replica is on a member that is gone for good.
-    has_lost: bool,
+    /// The live members whose outdated replicas are to be replaced. They catch up without a plan.
+    pub(super) lagging: Vec<MemberIndex>,
     /// The members that have declined it. Those with a replica count as draining.
     pub(super) decliners: Vec<MemberIndex>,
     /// The id of its move, if that has stalled. A plan can then give the move other members.
@@ -108,6 +110,11 @@ pub(super) struct Standing {
 }
 
 impl Standing {
+    /// Returns whether a live member has one of the places.
+    pub(super) fn has(&self, member: MemberIndex) -> bool {
+        self.staying.contains(&member) || self.draining.contains(&member)
+    }
+
     /// Returns the number of replicas that exist, or may return.
     pub(super) fn places(&self) -> usize {
         self.staying.len() + self.draining.len() + self.awaited
@@ -132,13 +139,11 @@ impl<V: View> Members<'_, V> {
         (self.facts(owner.member).incarnation == Some(owner.incarnation)).then_some(owner.member)
     }
 
-    /// Returns whether the owner is lost, and a member of the move's target is ready. Cancelling that move
-    /// cannot leave the partition with its owner, so the move continues (rule R38).
-    pub(super) fn recovers(&mut self, assignment: &Assignment) -> bool {
-        let is_ready = |member| replica_on(assignment, member).is_some_and(|it| it.ready);
-        let movement = assignment.movement.as_ref();
-        self.owner(assignment).is_none()
-            && movement.is_some_and(|it| it.target.iter().copied().any(is_ready))
+    pub(super) fn is_moving(&mut self, assignment: &Assignment) -> bool {
+        for replica in assignment.replicas.iter().filter(|it| !it.is_ready()) {
+            self.facts(replica.member);
+        }
+        self.roster.is_moving(assignment)
     }
 
     pub(super) fn standing(
@@ -146,29 +151,33 @@ impl<V: View> Members<'_, V> {
         (partition, assignment): (PartitionId, &Assignment),
         now: LogTime,
     ) -> Standing {
-        let (former, valid) = (assignment.owner, self.owner(assignment));
+        let valid = self.owner(assignment);
         let mut standing = Standing {
             owner: valid,
             decliners: self.roster.decliners(partition).to_vec(),
             stalled: self.roster.stalled(assignment, now),
             ..Standing::default()
         };
+        if valid.is_none() {
+            let (map, time) = ((self.view, self.record), (self.view.zxid(), now));
+            let situation = self.roster.situation(map, (assignment, &[]), time);
+            standing.waits = situation.wait(assignment).0 > ReplicaState::Empty;
+        }
         if standing.stalled.is_some() {
             standing.late = owner_first(assignment);
             return standing;
         }
         for member in owner_first(assignment) {
-            let has_declined = standing.decliners.contains(&member);
             let facts = self.facts(member);
-            let is_awaited = facts.is_within_offline_delay(now);
-            let counts = former.is_some_and(|it| it.member == member)
-                || !mutation::is_on(Mutation::AwaitOnlyOwner);
-            standing.waits |= valid.is_none() && (facts.lives() || is_awaited) && counts;
-            match (facts.lives(), facts.draining || has_declined) {
-                (true, false) => standing.staying.push(member),
-                (true, true) => standing.draining.push(member),
-                (false, false) if is_awaited => standing.awaited += 1,
-                (false, _) => standing.has_lost |= !is_awaited,
+            let leaves = facts.draining || standing.decliners.contains(&member);
+            let has_place = replica_on(assignment, member)
+                .is_some_and(|it| facts.has_place(assignment, it, now));
+            match (facts.lives(), has_place, leaves) {
+                (true, true, false) => standing.staying.push(member),
+                (true, true, true) => standing.draining.push(member),
+                (true, false, _) => standing.lagging.push(member),
+                (false, true, false) => standing.awaited += 1,
+                (false, ..) => {}
             }
         }
         standing
@@ -179,12 +188,13 @@ impl<V: View> Members<'_, V> {
     pub(super) fn admit(
         &mut self,
         standing: &Standing,
-        planned: &[MemberIndex],
+        (planned, allowed): (&[MemberIndex], &[MemberIndex]),
     ) -> Option<(Class, Vec<MemberIndex>)> {
         let is_declined =
             |it: &MemberIndex| standing.decliners.contains(it) && !standing.draining.contains(it);
         // The same late members would only get a later deadline, again and again.
-        let is_futile = planned.iter().all(|it| standing.late.contains(it));
+        let is_futile = planned.iter().all(|it| standing.late.contains(it))
+            || planned.iter().any(|it| standing.lagging.contains(it));
         if standing.waits || is_futile || planned.iter().any(is_declined) {
             return None;
         }
@@ -194,11 +204,15 @@ impl<V: View> Members<'_, V> {
         let Standing {
             staying, draining, ..
         } = standing;
-        let had = |member: &MemberIndex| staying.contains(member) || draining.contains(member);
+        let had = |member: &MemberIndex| standing.has(*member);
         let new = Vec::from_iter(planned.iter().copied().filter(|member| !had(member)));
         let places = (self.record.config.replicas as usize).saturating_sub(standing.awaited);
-        // A replica that is given back stays until another one takes its place.
-        let kept = draining.iter().filter(|it| !planned.contains(it));
+        // A replica stays until another one takes its place, unless an operator has excluded its member.
+        let kept = staying
+            .iter()
+            .chain(draining)
+            .filter(|it| !planned.contains(it));
+        let kept = kept.filter(|it| allowed.is_empty() || allowed.contains(it));
         let kept = kept.filter(|it| !self.facts(**it).draining);
         let missing = places.min(staying.len() + draining.len());
         let kept = kept.take(missing.saturating_sub(planned.len()));
@@ -226,7 +240,7 @@ impl<V: View> Members<'_, V> {
         let is_same = members.first() == Some(&owner)
             && members.len() == staying.len() + draining.len()
             && members.iter().all(had);
-        (!is_same || standing.has_lost).then_some((class, members))
+        (!is_same).then_some((class, members))
     }
 
     /// Returns the members that stay, and as many new ones as there are places. Returns none if the zones

@@ -1,20 +1,27 @@
 //! The planned moves that have not begun, in the order of their urgency, and what each waits for (rule R37).
 //!
-//! Moves that wait for a member or for their residence are set aside, so that any number of them delays no
+//! Moves that wait for a member, for room or for a time are set aside, so that any number of them delays no
 //! other move.
 
 use core::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, Waiting};
 
 use super::VISITS_PER_TURN;
+use super::outcomes::UnderWay;
 use super::plan::{Plan, Planned};
+use super::room::{self, Room, Weights};
 use super::standing::Class;
+
+/// The most members of a cycle that the note names.
+const CYCLE_NAMES_MAX: usize = 16;
 
 type Place = (Reverse<u32>, PartitionId);
 type Queue = BTreeMap<Place, Planned>;
+/// The most urgent class comes first, and in it the lightest partition.
+type RoomQueue = BTreeMap<(Class, Weights, Place), Planned>;
 
 /// The reason why a move cannot begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +29,11 @@ pub(super) enum Blocker {
     /// These two hold back all moves of the class.
     Places,
     Budget,
-    /// This member has its maximum of moves in progress.
-    Member(MemberIndex),
+    /// This member has its maximum of moves in progress. The flag means that timeouts have lowered it.
+    Member(MemberIndex, bool),
+    /// This member has no room for these weights yet.
+    Room(MemberIndex, Weights),
+    Permit(LogTime),
     Residence(LogTime),
 }
 
@@ -35,7 +45,14 @@ pub(super) struct Targets {
     /// What has last held back each class.
     blocked: BTreeMap<Class, Blocker>,
     for_member: BTreeMap<(Class, MemberIndex), Queue>,
+    /// Whether a move has ended since the plan.
+    pub(super) has_progressed: bool,
+    slowed: BTreeSet<MemberIndex>,
+    for_room: BTreeMap<MemberIndex, RoomQueue>,
     resting: BTreeMap<(LogTime, PartitionId), Planned>,
+    for_permit: BTreeMap<(LogTime, PartitionId), Planned>,
+    /// The number of the policy's splits and merges that were dropped, by the reason.
+    pub(super) dropped: Vec<(String, u64)>,
     /// The number of partitions that the policy has not placed, by its reason.
     pub(super) unplaced: Vec<(String, u64)>,
 }
@@ -46,6 +63,11 @@ fn place(planned: &Planned) -> Place {
 
 impl Targets {
     pub(super) fn is_empty(&self) -> bool {
+        self.is_stuck() && self.for_room.is_empty() && self.for_permit.is_empty()
+    }
+
+    /// Returns whether no move is left but those that wait for room or permits.
+    pub(super) fn is_stuck(&self) -> bool {
         self.is_sorted()
             && self.next.is_empty()
             && self.for_member.is_empty()
@@ -114,7 +136,13 @@ impl Targets {
                 self.push(planned);
                 return false;
             }
-            Blocker::Member(member) => {
+            Blocker::Room(member, weights) => {
+                let queue = self.for_room.entry(member).or_default();
+                queue.insert((class, weights, place(&planned)), planned)
+            }
+            Blocker::Permit(until) => self.for_permit.insert((until, planned.partition), planned),
+            Blocker::Member(member, is_slowed) => {
+                self.slowed.extend(is_slowed.then_some(member));
                 let queue = self.for_member.entry((class, member)).or_default();
                 queue.insert(place(&planned), planned)
             }
@@ -123,28 +151,74 @@ impl Targets {
         true
     }
 
-    /// Brings back the moves whose residence is over, and as many for each member as it has `room` for.
-    /// Returns whether there are any.
+    /// Brings back the moves whose time has come, and as many for each member as it has `places` for.
     pub(super) fn wake(
         &mut self,
         now: LogTime,
-        room: impl Fn(Class, MemberIndex) -> usize,
-    ) -> bool {
-        let rested = ..=(now, PartitionId(u32::MAX));
-        let mut woken = Vec::from_iter(
-            self.resting
-                .extract_if(rested, |_, _| true)
-                .take(VISITS_PER_TURN)
-                .map(|it| it.1),
-        );
+        mut places: impl FnMut(Class, MemberIndex) -> usize,
+    ) {
+        let mut woken = Vec::new();
+        for timed in [&mut self.resting, &mut self.for_permit] {
+            let due = timed.extract_if(..=(now, PartitionId(u32::MAX)), |_, _| true);
+            woken.extend(due.take(VISITS_PER_TURN).map(|(_, planned)| planned));
+        }
         self.for_member.retain(|(class, member), queue| {
-            let first = core::iter::from_fn(|| queue.pop_first()).take(room(*class, *member));
+            let first = core::iter::from_fn(|| queue.pop_first()).take(places(*class, *member));
             woken.extend(first.map(|(_, planned)| planned));
             !queue.is_empty()
         });
-        let has_any = !woken.is_empty();
         woken.into_iter().for_each(|planned| self.push(planned));
-        has_any
+    }
+
+    /// Brings back the moves that fit into the room that each member has `left`.
+    pub(super) fn wake_for_room(&mut self, mut left: impl FnMut(MemberIndex) -> Weights) {
+        let (mut woken, visits) = (
+            Vec::new(),
+            VISITS_PER_TURN.div_ceil(self.for_room.len().max(1)),
+        );
+        self.for_room.retain(|member, queue| {
+            let mut left = left(*member);
+            let first = queue.keys().take(visits).copied();
+            let fitting =
+                Vec::from_iter(first.filter(|(_, weights, _)| room::take(&mut left, weights)));
+            woken.extend(fitting.iter().filter_map(|key| queue.remove(key)));
+            !queue.is_empty()
+        });
+        woken.into_iter().for_each(|planned| self.push(planned));
+    }
+
+    /// Returns the members that wait for room at each other, while no other move can make any.
+    fn cycles(
+        &self,
+        room: &Room,
+        under_way: &BTreeMap<PartitionId, UnderWay>,
+    ) -> BTreeSet<MemberIndex> {
+        let givers = |partition, target: &[MemberIndex]| {
+            Vec::from_iter(
+                room.members(partition)
+                    .iter()
+                    .copied()
+                    .filter(|it| !target.contains(it)),
+            )
+        };
+        if !self.is_stuck() {
+            return BTreeSet::new();
+        }
+        let mut waits = BTreeSet::new();
+        for (taker, queue) in &self.for_room {
+            let planned = queue.values().take(VISITS_PER_TURN);
+            let all = planned.flat_map(|it| givers(it.partition, &it.target.members));
+            waits.extend(all.map(|giver| (giver, *taker)));
+        }
+        if !waits.is_empty() {
+            let freed = BTreeSet::from_iter(
+                under_way
+                    .iter()
+                    .flat_map(|(id, it)| givers(*id, &it.target)),
+            );
+            waits.retain(|(_, taker)| !freed.contains(taker));
+        }
+        room::cycles(waits)
     }
 
     /// Returns whether a class has moves that nothing is known to hold back.
@@ -155,7 +229,13 @@ impl Targets {
     }
 
     /// Describes all waits, for operators.
-    pub(super) fn waiting(&self, record: &MapRecord) -> Vec<Waiting> {
+    pub(super) fn waiting(
+        &self,
+        record: &MapRecord,
+        (room, under_way): (&Room, &BTreeMap<PartitionId, UnderWay>),
+    ) -> Vec<Waiting> {
+        let name = |member: &MemberIndex| record.members.get(member.0 as usize).map_or("", |it| it);
+        let cycles = self.cycles(room, under_way);
         let mut all = Vec::new();
         let mut add = |class: &str, reason: &str, detail: &str, partitions: u64| {
             all.extend((partitions > 0).then(|| Waiting {
@@ -172,16 +252,46 @@ impl Targets {
                 Some(Blocker::Budget) => add(class.name(), "budget", "", next),
                 _ => {}
             }
-            let queues = || self.for_member.iter().filter(|((it, _), _)| *it == class);
-            let longest = queues().max_by_key(|(_, queue)| queue.len());
-            let name = longest.and_then(|((_, member), _)| record.members.get(member.0 as usize));
-            let count = queues().map(|(_, queue)| queue.len() as u64).sum();
-            add(
-                class.name(),
-                "max-moves-per-member",
-                name.map_or("", |it| it),
-                count,
-            );
+            let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+            for ((_, member), queue) in self.for_member.iter().filter(|((it, _), _)| *it == class) {
+                let is_slowed = self.slowed.contains(member) && class != Class::Recovery;
+                let reason = if is_slowed {
+                    "slow-copies"
+                } else {
+                    "max-moves-per-member"
+                };
+                by_reason
+                    .entry(reason)
+                    .or_default()
+                    .push((queue.len(), member));
+            }
+            for (member, queue) in &self.for_room {
+                let reason = if cycles.contains(member) {
+                    "room-cycle"
+                } else {
+                    "room"
+                };
+                let count = queue.keys().filter(|(it, ..)| *it == class).count();
+                by_reason.entry(reason).or_default().push((count, member));
+            }
+            for (reason, queues) in by_reason {
+                let named: Vec<&str> = match reason {
+                    "room-cycle" => cycles.iter().take(CYCLE_NAMES_MAX).map(name).collect(),
+                    _ => queues
+                        .iter()
+                        .max()
+                        .map(|(_, member)| name(member))
+                        .into_iter()
+                        .collect(),
+                };
+                let count = queues.iter().map(|(count, _)| *count as u64).sum();
+                add(class.name(), reason, &named.join(","), count);
+            }
+            let permitted = self
+                .for_permit
+                .values()
+                .filter(|it| it.target.class == class);
+            add(class.name(), "permit", "", permitted.count() as u64);
         }
         add(
             Class::Balance.name(),
@@ -191,6 +301,14 @@ impl Targets {
         );
         for (words, partitions) in &self.unplaced {
             add("", "unplaced", words, *partitions);
+        }
+        for (reason, proposals) in &self.dropped {
+            add(
+                Class::Balance.name(),
+                "dropped-proposal",
+                reason,
+                *proposals,
+            );
         }
         all
     }

@@ -16,6 +16,8 @@ const FORGOTTEN_MS: u64 = 2 * PAUSE_MS_MAX;
 const SHORT_LIFE_MS: u64 = 60_000;
 /// The number of short incarnations in a row that make a member flap.
 const SHORT_LIVES_MAX: u8 = 3;
+/// Copies share a member's bandwidth, so their number is divided by this after a timeout.
+const FEWER_MOVES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -34,6 +36,9 @@ pub(crate) struct Failed {
     pub(crate) at: LogTime,
     /// The end of its pause. A transaction removes this, so that all who read the record agree.
     pub(crate) until: Option<LogTime>,
+    /// The most moves at a time, because more have timed out together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    moves_max: Option<usize>,
 }
 
 /// What a map remembers of a member, across its incarnations.
@@ -53,7 +58,7 @@ impl Conduct {
         self.failed?.until
     }
 
-    /// Returns whether it is avoided, and so often restarts that nothing should wait for it.
+    /// Returns whether it is avoided, because it keeps restarting.
     pub(crate) fn flaps(&self) -> bool {
         self.avoided_until().is_some() && self.short_lives >= Some(SHORT_LIVES_MAX)
     }
@@ -92,7 +97,26 @@ impl Conduct {
             count: before.saturating_add(1),
             at: now,
             until: Some(now.plus_millis(pause.min(PAUSE_MS_MAX))),
+            moves_max: self.moves_max(now),
         });
+    }
+
+    /// Records that the failure of this moment was a timeout with so many moves in progress. Later timeouts
+    /// of the same moves do not count.
+    pub(crate) fn slow_down(&mut self, moves: usize, now: LogTime) {
+        if let Some(failed) = &mut self.failed
+            && (failed.kind, failed.at) == (Failure::NotReady, now)
+            && moves > 1
+            && !mutation::is_on(Mutation::RetryAllCopies)
+        {
+            failed.moves_max = Some(moves.div_ceil(FEWER_MOVES));
+        }
+    }
+
+    pub(crate) fn moves_max(&self, now: LogTime) -> Option<usize> {
+        self.failed
+            .filter(|_| self.recent_failures(now) > 0)?
+            .moves_max
     }
 
     pub(crate) fn recent_failures(&self, now: LogTime) -> u32 {
@@ -111,6 +135,9 @@ impl Conduct {
     /// A restart is the usual repair, so it ends the pause, unless restarts are the fault.
     pub(crate) fn joined(&mut self, now: LogTime) {
         self.changed = Some(now);
+        if let Some(failed) = &mut self.failed {
+            failed.moves_max = None;
+        }
         if !self.flaps() {
             self.end_pause();
         }

@@ -184,11 +184,12 @@ pub(crate) fn live_node_removed(
 pub(crate) fn record_failure(
     draft: &mut TransactionBuilder,
     (group, member): (&str, &str),
-    failure: Failure,
+    (failure, moves): (Failure, usize),
 ) -> Result<(), Refusal> {
     let now = draft.stamp().log_time;
     Member::new(group, member).change_conduct(draft, |conduct, config| {
         conduct.fail(failure, config, now);
+        conduct.slow_down(moves, now);
     })
 }
 

@@ -4,6 +4,7 @@
 pub(super) mod copies;
 pub(super) mod ranges;
 pub(super) mod replicas;
+pub(super) mod waits;
 
 use std::collections::BTreeMap;
 
@@ -289,7 +290,7 @@ impl Shards {
                 continue;
             };
             let movement = moving.id;
-            let unready = assignment.replicas.iter().filter(|it| !it.ready);
+            let unready = assignment.replicas.iter().filter(|it| !it.is_ready());
             let ready = unready.map(|it| {
                 (
                     it.member,

@@ -1,18 +1,23 @@
 //! The beginning of planned moves, within the limits and the budget (rule R37).
 
 use folkmoot_proto::LogTime;
-use folkmoot_proto::partition::{Assignment, Bucket, MemberIndex, MovePhase, PartitionId};
+use folkmoot_proto::partition::{
+    Assignment, Bucket, MemberIndex, MovePhase, PartitionId, Replica, ReplicaState,
+};
 use folkmoot_proto::reply::Refusal;
 
 use super::super::assignment::{owner_first, replica_on};
 use super::super::merges::Pair;
 use super::super::plan::Target;
 use super::super::range_notes::{self, is_merging};
+use super::super::room::{self, Room, Weights};
 use super::super::standing::Class;
 use super::super::targets::Blocker;
-use super::super::{Controller, STEPS_PER_TXN};
+use super::super::transition::Event;
+use super::super::{Controller, STEPS_PER_TXN, permits};
 use super::{Pending, Run};
 use crate::mutation::{self, Mutation};
+use crate::state::View;
 use crate::transaction::TransactionBuilder;
 
 /// One move: budgets are counted in thousandths.
@@ -39,10 +44,7 @@ impl Run {
             // Further moves would take room that the coming plan has counted as free.
             return Ok(Pending::Yes);
         }
-        let now = draft.stamp().log_time;
-        controller
-            .targets
-            .wake(now, |class, member| self.room_at(member, class));
+        self.wake(draft, controller);
         let merging = range_notes::merging(draft.view(), &self.record.group);
         let mut steps = 0..STEPS_PER_TXN;
         for class in Class::ALL {
@@ -58,8 +60,13 @@ impl Run {
                     // Its followers would add to those repairs, so a later plan brings them.
                     planned.target.members.truncate(1);
                 }
-                match self.begin_target(draft, partition, &planned.target)? {
+                match self.begin_target(
+                    draft,
+                    (partition, &mut planned.target),
+                    &controller.room,
+                )? {
                     Begun::Yes => {
+                        self.weigh(draft, partition, &mut controller.room);
                         self.explain(partition, planned.explanation);
                         let after = self.assignment(draft, partition).unwrap_or_default();
                         controller.began((partition, &after), planned.target);
@@ -74,9 +81,7 @@ impl Run {
             }
         }
         // Moves that were set aside for one member can have waited for another one by now.
-        controller
-            .targets
-            .wake(now, |class, member| self.room_at(member, class));
+        self.wake(draft, controller);
         controller.planned = controller.targets.has_unblocked();
         Ok(match controller.targets.is_empty() {
             true => Pending::No,
@@ -84,11 +89,29 @@ impl Run {
         })
     }
 
+    /// Brings back the moves that were set aside, as far as they can begin now.
+    fn wake(&mut self, draft: &TransactionBuilder, controller: &mut Controller) {
+        let (view, now) = (draft.view(), draft.stamp().log_time);
+        controller.targets.wake(now, |class, member| {
+            self.roster.member(view, &self.record, member);
+            self.places_at(member, class, now)
+        });
+        let left = |member| self.room_at(view, member, &controller.room);
+        controller.targets.wake_for_room(left);
+    }
+
+    fn room_at(&mut self, view: &impl View, member: MemberIndex, room: &Room) -> Weights {
+        room.left(
+            member,
+            &self.roster.member(view, &self.record, member).capacity,
+        )
+    }
+
     fn begin_target(
         &mut self,
         draft: &mut TransactionBuilder,
-        partition: PartitionId,
-        target: &Target,
+        (partition, target): (PartitionId, &mut Target),
+        room: &Room,
     ) -> Result<Begun, Refusal> {
         let Some(before) = self.assignment(draft, partition) else {
             return Ok(Begun::Stale);
@@ -102,18 +125,31 @@ impl Run {
         if waits || (class == Class::Balance && self.record.frozen) {
             return Ok(Begun::Stale);
         }
+        let stored = draft.view().partition(self.map, partition);
+        let weights = room::weights(stored.map_or(&[], |it| &it.spec.weights));
+        let is_full = |member: &MemberIndex| {
+            replica_on(&before, *member).is_none()
+                && !room::take(&mut self.room_at(draft.view(), *member, room), &weights)
+                && !mutation::is_on(Mutation::MoveIgnoresRoom)
+        };
+        match target.members.iter().copied().find(is_full) {
+            // An owner never waits for room. A later plan brings the followers.
+            Some(_) if class == Class::Recovery => target.members.truncate(1),
+            Some(member) => return Ok(Begun::Later(Blocker::Room(member, weights))),
+            None => {}
+        }
         // A stalled move has its place already.
         let is_new = target.stalled.is_none();
         if let Some(blocker) = self.blocker(&before, (class, &target.members), is_new, now) {
             return Ok(Begun::Later(blocker));
         }
-        let (members, mut steps) = (target.members.clone(), self.steps(draft, partition));
-        let after = match target.stalled {
-            Some(_) => steps.redirected(&before, members),
-            None => steps.begin(&before, members, class.reason()),
-        };
-        self.assign(draft, partition, &before, after)?;
-        Ok(Begun::Yes)
+        let (target, reason) = (target.members.clone(), class.reason());
+        let step = self.change(draft, partition, &Event::Begin { target, reason })?;
+        Ok(if step.is_taken {
+            Begun::Yes
+        } else {
+            Begun::Stale
+        })
     }
 
     /// Takes a split or a merge from the budget. Returns false if that is used up.
@@ -150,6 +186,9 @@ impl Run {
         if class == Class::Balance && now < settled {
             return Some(Blocker::Residence(settled));
         }
+        if let Some(until) = self.permits_in_the_way(before, members, now) {
+            return Some(Blocker::Permit(until));
+        }
         if mutation::is_on(Mutation::NoBudget) {
             return None;
         }
@@ -159,10 +198,34 @@ impl Run {
         let owner = before.owner.map(|owner| owner.member).filter(|_| is_new);
         let gains = |member: &MemberIndex| replica_on(before, *member).is_none();
         let mut concerned = members.iter().copied().filter(gains).chain(owner);
-        if let Some(member) = concerned.find(|member| self.room_at(*member, class) == 0) {
-            return Some(Blocker::Member(member));
+        if let Some(member) = concerned.find(|member| self.places_at(*member, class, now) == 0) {
+            let is_slowed = self.slowed_to(member, class, now).is_some();
+            return Some(Blocker::Member(member, is_slowed));
         }
         (is_new && !self.take(class, now)).then_some(Blocker::Budget)
+    }
+
+    /// Returns until when a move would leave a partition only on members that may stop (rule R42). A partition
+    /// without an owner has no ready replica to lose.
+    fn permits_in_the_way(
+        &self,
+        before: &Assignment,
+        members: &[MemberIndex],
+        now: LogTime,
+    ) -> Option<LogTime> {
+        let until = |member| permits::until(&self.ledger.permits, member, now);
+        let first_end = members.iter().map(|it| until(*it)).min().flatten()?;
+        let stays = |it: &Replica| {
+            let live = self
+                .roster
+                .known()
+                .get(&it.member)
+                .and_then(|it| it.incarnation);
+            before.state(it, live) == ReplicaState::Ready && until(it.member).is_none()
+        };
+        let is_lost =
+            before.replicas.iter().any(stays) && !mutation::is_on(Mutation::MoveIgnoresPermits);
+        is_lost.then_some(first_end)
     }
 
     /// Returns whether the partition and the planned members are as the plan saw them (rule R37),
@@ -174,6 +237,7 @@ impl Run {
         target: &Target,
     ) -> bool {
         let moving = before.movement.as_ref().map(|it| (it.id, it.phase));
+        let moving = moving.filter(|_| self.members(draft.view()).is_moving(before));
         let expected = target.stalled.map(|id| (id, MovePhase::Preparing));
         if moving != expected || before.owner != target.owner {
             return false;
@@ -202,10 +266,20 @@ impl Run {
     }
 
     /// Returns the number of moves of a class that can still begin at a member.
-    fn room_at(&self, member: MemberIndex, class: Class) -> usize {
+    fn places_at(&self, member: MemberIndex, class: Class, now: LogTime) -> usize {
         let in_progress = self.by_member.get(&member).copied().unwrap_or_default();
         let most = self.record.config.member_moves_in_flight_max as usize;
+        let most = self.slowed_to(member, class, now).unwrap_or(most);
         most.saturating_sub(in_progress.before(class))
+    }
+
+    /// Returns the lower limit of a member whose copies have timed out together (rule R41). It delays neither
+    /// a new owner nor the moves away from a sick member.
+    fn slowed_to(&self, member: MemberIndex, class: Class, now: LogTime) -> Option<usize> {
+        let facts = self.roster.known().get(&member)?;
+        let most = facts.conduct.moves_max(now)?;
+        let is_lower = most < self.record.config.member_moves_in_flight_max as usize;
+        (is_lower && class != Class::Recovery && facts.accepts_partitions()).then_some(most)
     }
 
     /// Takes one move from its budget. Returns false if the budget is used up.

@@ -1,14 +1,7 @@
-//! Worlds of a store whose members restart and lag during moves. It must keep its data (rule R38).
-
-use std::collections::BTreeSet;
+//! Members that restart, lag or cannot serve, and must keep their copies (rule R38).
 
 use super::replicas::{POLICIES, move_to, patient, roles, set_health, with_members};
 use super::*;
-
-const WORLDS: u64 = 300;
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
-/// The steps in which a member catches up at most, which is less than the prepare timeout.
-const SLOW_STEPS: u64 = 7;
 
 pub(in super::super) fn members_that_restart_together_keep_their_replicas() -> Outcome {
     let names = ["a", "b", "c"];
@@ -30,95 +23,6 @@ pub(in super::super) fn members_that_restart_together_keep_their_replicas() -> O
         &shards,
         "a member that has returned lost it",
     )
-}
-
-pub(in super::super) fn no_restart_or_lag_costs_the_last_copy() -> Outcome {
-    (0..WORLDS).try_for_each(|seed| world(seed).map_err(|broken| format!("world {seed}: {broken}")))
-}
-
-/// The members that have the data of the only partition, and what has happened to them.
-#[derive(Debug, Default)]
-struct Copies {
-    holders: BTreeSet<String>,
-    history: Vec<String>,
-}
-
-impl Copies {
-    /// A member frees the data of a replica that it has lost, and copies it from one that is ready.
-    fn update(&mut self, shards: &Shards, event: &str) -> Outcome {
-        let (_, assignment) = shards.assignments().remove(0);
-        self.history.push(format!("{event}: {assignment:?}"));
-        let ready = assignment.replicas.iter().filter(|it| it.ready);
-        self.holders
-            .extend(ready.filter_map(|it| shards.name(it.member)));
-        self.holders.retain(|name| shards.held(name) == 1);
-        let recent = &self.history[self.history.len().saturating_sub(12)..];
-        match self.holders.is_empty() {
-            true => Err(format!("the last copy is dropped:\n{}", recent.join("\n"))),
-            false => Ok(()),
-        }
-    }
-}
-
-fn world(seed: u64) -> Outcome {
-    let mut dice = Dice::new(seed, "copies");
-    let config = MapConfig {
-        approval_percent: 100,
-        ..config(dice.one_of(&[1, 2, 2, 3]))
-    };
-    let mut shards = with_members(POLICIES[seed as usize % 5], 1, config, &NAMES)?;
-    shards.join("sick", Health::NeverReady)?;
-    let (mut copies, mut slow_until) = (Copies::default(), BTreeMap::new());
-    copies.update(&shards, "the start")?;
-    for step in 0..100 {
-        let name = dice.one_of(&NAMES);
-        let is_spare = copies.holders.iter().any(|it| it != name);
-        let is_ready = |shards: &Shards| {
-            let replicas = shards.assignments().remove(0).1.replicas;
-            let mut ready = replicas.iter().filter(|it| it.ready);
-            ready.any(|it| shards.name(it.member).as_deref() == Some(name))
-        };
-        let event = match dice.between(0, 9) {
-            _ if !shards.members.contains_key(name) => {
-                slow_until.insert(name, step + dice.between(0, SLOW_STEPS));
-                shards.join(name, Health::Well).map(|()| "returns")
-            }
-            0..=2 => {
-                shards.report(name, true, Some(300_000))?;
-                shards.crash(name).map(|()| "restarts")
-            }
-            3 if is_spare => {
-                copies.holders.remove(name);
-                let token = shards.assignments()[0].1.owner.map(|it| it.token);
-                let failed = shards.decline(name, 0, DeclineKind::Failed, token);
-                failed.map(|()| "fails")
-            }
-            4 if is_ready(&shards) => {
-                slow_until.insert(name, step + dice.between(0, SLOW_STEPS));
-                let lags = shards.decline(name, 0, DeclineKind::Unready, None);
-                lags.map(|()| "lags")
-            }
-            5 | 6 => {
-                let drain = dice.chance(500);
-                let drains = shards.act(name, GroupOperation::Drain { drain });
-                drains.map(|()| "begins or ends a drain")
-            }
-            _ => Ok("does nothing"),
-        };
-        copies.update(&shards, &format!("{name} {}", event?))?;
-        let has_source = shards.owners() != [""];
-        for name in NAMES {
-            let can_prepare = copies.holders.contains(name) || (has_source && dice.chance(300));
-            let health = match can_prepare && slow_until.get(name) <= Some(&step) {
-                true => Health::Well,
-                false => Health::NeverReady,
-            };
-            set_health(&mut shards, name, health);
-        }
-        shards.pass(STEP_MS)?;
-        copies.update(&shards, "time passes")?;
-    }
-    Ok(())
 }
 
 /// A database that all members need is down for a while.

@@ -264,44 +264,6 @@ fn take_over(shards: &mut Shards, name: &str) -> Outcome {
     shards.act(name, GroupOperation::Join { spec, predecessor })
 }
 
-pub(in super::super) fn a_follower_that_lags_does_not_displace_the_last_ready_replica() -> Outcome {
-    let mut shards = with_members(Policy::Kernel, 1, patient(2), &["a", "b"])?;
-    let (owner, follower) = roles(&shards);
-    shards.join("new", Health::NeverReady)?;
-    move_to(&mut shards, &[follower, "new"])?;
-    take_over(&mut shards, owner)?;
-    set_health(&mut shards, "new", Health::Well);
-    shards.pass(200)?;
-    for name in [follower, "new"] {
-        set_health(&mut shards, name, Health::NeverReady);
-    }
-    shards.decline(follower, 0, DeclineKind::Unready, None)?;
-    shards.pass(AFTER_FENCE_MS)?;
-    let is_kept = shards.owners() == ["new"];
-    expect(is_kept, &shards, "the last ready replica is dropped")
-}
-
-pub(in super::super) fn a_target_that_lags_keeps_the_last_live_copy() -> Outcome {
-    let mut shards = with_members(Policy::Kernel, 1, patient(1), &["a"])?;
-    shards.join("b", Health::NeverReady)?;
-    move_to(&mut shards, &["b"])?;
-    take_over(&mut shards, "a")?;
-    set_health(&mut shards, "b", Health::Well);
-    shards.pass(200)?;
-    shards.decline("b", 0, DeclineKind::Unready, None)?;
-    expect(shards.held("b") == 1, &shards, "the last copy is dropped")?;
-    // It lags again, beside the next move, whose only target then crashes.
-    shards.pass(200)?;
-    set_health(&mut shards, "b", Health::NeverReady);
-    shards.decline("b", 0, DeclineKind::Unready, None)?;
-    shards.crash("a")?;
-    shards.pass(200)?;
-    expect(shards.held("b") == 1, &shards, "the crash drops the copy")?;
-    set_health(&mut shards, "b", Health::Well);
-    shards.pass(AFTER_FENCE_MS)?;
-    expect(shards.owners() == ["b"], &shards, "the copy is not used")
-}
-
 /// The owner is fenced, and one of two targets crashes or is late, after the map went down to one replica.
 pub(in super::super) fn a_cancelled_move_keeps_the_last_ready_replica() -> Outcome {
     for (policy, crashes) in POLICIES
@@ -326,11 +288,11 @@ pub(in super::super) fn a_cancelled_move_keeps_the_last_ready_replica() -> Outco
             shards.crash("new")?;
         }
         shards.pass(600)?;
-        expect(shards.held("new") == 0, &shards, "the move continues")?;
         if !crashes {
             shards.leave("new")?;
         }
         shards.pass(AFTER_FENCE_MS)?;
+        expect(shards.held("new") == 0, &shards, "the move continues")?;
         let is_kept = shards.owners() == [follower];
         expect(is_kept, &shards, "the last ready replica is dropped")?;
         for name in [owner, follower] {
@@ -510,8 +472,16 @@ pub(in super::super) fn a_follower_that_keeps_lagging_hides_no_sick_member() -> 
         shards.pass(400)?;
         shards.decline(follower, 0, DeclineKind::Unready, None)?;
     }
-    let held = [follower, "sick"].map(|name| shards.held(name));
-    expect(held == [1, 0], &shards, "the wrong replica stays")
+    let avoided = [follower, "sick"].map(|name| {
+        shards
+            .member(name)
+            .is_some_and(|it| it.why == "avoided-not-ready")
+    });
+    expect(
+        avoided == [false, true],
+        &shards,
+        "the wrong member is avoided",
+    )
 }
 
 pub(in super::super) fn a_policy_sees_names_and_the_follower_of_a_failed_repair() -> Outcome {

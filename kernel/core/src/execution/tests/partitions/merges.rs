@@ -149,7 +149,10 @@ fn r66_a_lost_owner_does_not_displace_a_ready_replica() {
     assert_eq!(shards.report("c", shards.due_reports("c")), 1);
     shards.close("a");
     shards.pass(500);
-    assert_eq!(shards.owner_name(0).as_deref(), Some("c"));
+    assert_eq!(shards.owner_name(0).as_deref(), Some("b"));
+    let replicas = shards.assignment(PartitionId(0)).replicas;
+    let kept = Vec::from_iter(replicas.iter().map(|it| (it.member.0, it.is_ready())));
+    assert_eq!(kept, [(1, true), (2, true)]);
     assert!(!shards.is_merging());
 }
 

@@ -5,6 +5,7 @@ mod differences;
 mod golden;
 mod large;
 mod loads;
+mod loss_records;
 pub(super) mod merges;
 pub(super) mod moves;
 pub(super) mod names;
@@ -256,7 +257,7 @@ impl Shards {
             let assignment = self.assignment(partition);
             let movement = assignment.movement.as_ref().expect("it moves");
             let mut replicas = assignment.replicas.iter();
-            if replicas.any(|it| is_me(it.member) && !it.ready) {
+            if replicas.any(|it| is_me(it.member) && !it.is_ready()) {
                 due.push(PartitionReport::Ready {
                     partition,
                     movement: movement.id,

@@ -275,7 +275,7 @@ fn r36_a_cancel_does_not_drop_a_ready_target_for_a_lost_owner() {
 #[test]
 fn r38_a_timeout_does_not_drop_a_ready_target_for_a_lost_owner() {
     a_ready_target_follows_a_fenced_owner(MapConfig {
-        prepare_timeout_ms: 5_000,
+        revoke_timeout_ms: 5_000,
         ..MapConfig::default()
     });
 }
@@ -286,15 +286,15 @@ fn a_ready_target_follows_a_fenced_owner(config: MapConfig) {
     let other = other_than(&name);
     shards.obedient = false;
     assert_eq!(shards.ask(move_to(0, &[other])), Ok(Outcome::MapChanged));
+    assert_eq!(shards.report(other, shards.due_reports(other)), 1);
     // After a takeover, the target waits for the end of the former owner's lease.
     let successor = shards.cluster.open(server(3));
     let paused = shards.workers.insert(name.clone(), successor);
     let join = join_at(&name, paused.map(|it| it.secret));
     assert_eq!(shards.group(&name, join), Ok(Outcome::GroupChanged));
-    assert_eq!(shards.report(other, shards.due_reports(other)), 1);
     let partition = PartitionId(0);
     shards.assert_refused(MapOperation::CancelMove { partition }, "partition-busy");
-    assert_eq!(shards.movement(0).phase, MovePhase::Preparing);
+    assert_eq!(shards.movement(0).phase, MovePhase::Revoking);
     shards.pass(11_000);
     assert_eq!(shards.owner_name(0).as_deref(), Some(other));
 }
@@ -469,6 +469,7 @@ fn a_move_whose_replica_does_not_catch_up_is_cancelled() {
 #[test]
 fn r40_a_returning_member_that_does_not_catch_up_is_replaced() {
     let mut shards = Shards::running(MapConfig::default(), 1, 2);
+    shards.cluster.raise_feature_level();
     let (name, _) = shards.owner(0).expect("an owner");
     shards.close(&name);
     shards.obedient = false;

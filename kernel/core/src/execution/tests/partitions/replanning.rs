@@ -123,7 +123,8 @@ fn the_end_of_an_offline_delay_counts_even_if_replicas_are_missing() {
     shards.answer_all(keeps_two);
     shards.pass(4_000);
     shards.answer_all(keeps_two);
-    assert_eq!(shards.replicas(), [0, 2]);
+    // The outdated copy stays, because the partition has room for a third.
+    assert_eq!(shards.replicas(), [0, 1, 2]);
 }
 
 /// A planned move to a single target is cancelled. An operator's later move to the same target is

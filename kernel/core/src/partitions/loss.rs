@@ -1,0 +1,58 @@
+//! The operator's decisions about partitions whose newest data is missing (rule R38).
+
+use folkmoot_proto::group_call::{AcceptLoss, Partitions, SetOnLoss};
+use folkmoot_proto::limits::MAP_NAMED_MAX;
+use folkmoot_proto::partition::{MapConfig, OnLoss, on_loss_path};
+use folkmoot_proto::reply::Refusal;
+
+use super::operations::{bad, known_map, known_partition, run};
+use super::transition::Event;
+use crate::state::View;
+use crate::transaction::TransactionBuilder;
+use crate::transaction::maps::{put_json, put_map, read_json};
+use crate::transaction::tree::check_count;
+
+pub(super) fn setting(view: &impl View, group: &str) -> OnLoss {
+    read_json(view, &on_loss_path(group)).unwrap_or_default()
+}
+
+/// Checks that a map can do what the setting demands.
+pub(super) fn check(on_loss: OnLoss, config: &MapConfig) -> Result<(), Refusal> {
+    match on_loss == OnLoss::Wait && !config.readiness {
+        true => Err(bad(
+            "a map without readiness cannot wait for its data: use `--readiness true` or `--on-loss continue`",
+        )),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn set(draft: &mut TransactionBuilder, call: &SetOnLoss) -> Result<(), Refusal> {
+    let (map, record) = known_map(draft, &call.group)?;
+    check(call.on_loss, &record.config)?;
+    let stored = Some(&call.on_loss).filter(|it| **it != OnLoss::default());
+    put_json(draft, &on_loss_path(&call.group), stored)?;
+    // The map's controller and its watchers notice only its record.
+    put_map(draft, map, record)
+}
+
+/// Ends the wait of those partitions that have no owner, and returns them.
+pub(crate) fn accept(
+    draft: &mut TransactionBuilder,
+    call: &AcceptLoss,
+) -> Result<Partitions, Refusal> {
+    check_count(
+        "partitions of a request",
+        call.partitions.len(),
+        MAP_NAMED_MAX,
+    )?;
+    let (map, record) = known_map(draft, &call.group)?;
+    let (mut run, mut partitions) = (run(draft, map), Vec::new());
+    for &partition in &call.partitions {
+        known_partition(draft, (map, &record), partition)?;
+        if run.change(draft, partition, &Event::AcceptLoss)?.is_taken {
+            partitions.push(partition);
+        }
+    }
+    run.finish(draft)?;
+    Ok(Partitions { partitions })
+}

@@ -1,0 +1,506 @@
+//! The one function that changes the assignment of a partition (rules R35, R36, R38, R40, R42, R59).
+//!
+//! ```text
+//!  a move adds it              its member stops as the owner
+//!        │                    ┌─────────────────────────────┐
+//!        ▼       report¹      │          report             ▼
+//!      Empty ─────────────► Ready ◄────────────────────── Kept
+//!                            ▲ │                            │
+//!                    report¹ │ │ it stops as a follower,    │ another replica
+//!                            │ ▼ or withdraws               │ is promoted
+//!                           Behind ◄────────────────────────┘
+//!
+//!  ¹ It has copied from the present owner. Without one, this is the loss: see `Situation::wait`.
+//! ```
+//!
+//! An [`Event`] changes only these states and the target of the move. Then the same steps always follow:
+//! promote, move on, trim, and ask outdated replicas to catch up. Only `trim` removes data, and only beside
+//! a valid owner. The exceptions are explicit: a member reports a failure, or the partition is dropped.
+//!
+//! All of it happens in one transaction, so an owner goes and its successor comes at the same time.
+
+mod events;
+mod situation;
+
+use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
+use folkmoot_proto::partition::{
+    Assignment, MemberIndex, Move, MovePhase, MoveReason, Owner, Replica, ReplicaState,
+};
+use folkmoot_proto::{LogTime, Zxid};
+
+pub use self::events::Event;
+pub use self::situation::{Presence, Situation};
+use super::assignment::{owner_first, replica_on, revoking, timeout_ms};
+use super::stalls::overdue_from;
+use crate::mutation::{self, Mutation};
+use crate::state::{LEVEL_OF_GROUP_CHANGES, LEVEL_OF_REPLICA_STATES};
+use crate::transaction::failures::Failure;
+
+/// The result of a [`transition`].
+#[derive(Debug, Default)]
+pub struct Step {
+    /// `None` if the partition was dropped, and its owner has lost it.
+    pub after: Option<Assignment>,
+    /// Whether the event had an effect. Otherwise, it was outdated or came too early.
+    pub is_taken: bool,
+    pub need: Option<Need>,
+    pub loss: Option<Loss>,
+    /// The time at which the partition must be examined again.
+    pub due: Option<LogTime>,
+    pub(super) failures: Vec<(MemberIndex, Failure)>,
+}
+
+/// The reason why a partition needs a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    Owner,
+    /// It has no owner, and its move is overdue.
+    FasterOwner,
+    Replicas,
+}
+
+/// The promotion of a replica that lacks the newest data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Loss {
+    /// The member with that data, unless its replica has failed.
+    pub holder: Option<MemberIndex>,
+    /// Whether an operator has accepted it.
+    pub accepted: bool,
+}
+
+/// Applies an event to a partition, and takes all steps that are then possible.
+#[must_use]
+pub fn transition(before: &Assignment, event: &Event, situation: &Situation<'_>) -> Step {
+    let mut after = before.clone();
+    let mut change = Change {
+        at: situation,
+        round: after.movement.as_ref().map(|it| it.id),
+        catch_up: after.movement.take_if(|it| it.is_catch_up()),
+        after,
+        has_released: false,
+        ended: None,
+        step: Step::default(),
+    };
+    let fence = situation.fence(before);
+    if fence.is_none() {
+        change.refresh();
+    }
+    change.step.is_taken = change.apply(before, event);
+    match fence {
+        Some(until) => {
+            change.step.due = Some(until);
+            let catch_up = change.catch_up.take().filter(|it| !it.target.is_empty());
+            change.after.movement = change.after.movement.or(catch_up);
+        }
+        None if !change.after.is_dropping() => change.advance(),
+        None if change.is_owned() => {
+            change.step.due = revoking(&change.after).map(|it| it.deadline)
+        }
+        None => return change.step,
+    }
+    if situation.feature_level < LEVEL_OF_REPLICA_STATES {
+        change.after.forget_states();
+    }
+    // `Event::Drop` leaves nothing of a partition on which no owner can rely.
+    let is_removed = *event == Event::Drop && !change.after.is_dropping();
+    change.step.after = (!is_removed).then_some(change.after);
+    change.step
+}
+
+/// An assignment during a transition.
+struct Change<'a> {
+    at: &'a Situation<'a>,
+    /// Its movement is a real move until the last step, so that no timeout or cancel can hit a catch-up.
+    after: Assignment,
+    catch_up: Option<Move>,
+    /// The id under which replicas prepare. Members begin again when it changes.
+    round: Option<Zxid>,
+    /// Whether a live owner has just lost the partition.
+    has_released: bool,
+    /// If a move has ended: the target that it has reached, or no members.
+    ended: Option<Vec<MemberIndex>>,
+    step: Step,
+}
+
+impl Change<'_> {
+    fn is_owned(&self) -> bool {
+        self.at.is_owned(&self.after) && !self.has_released
+    }
+
+    fn state(&self, member: MemberIndex) -> Option<ReplicaState> {
+        replica_on(&self.after, member).map(|it| self.at.state(&self.after, it))
+    }
+
+    fn is_ready(&self, member: MemberIndex) -> bool {
+        self.state(member) == Some(Ready)
+    }
+
+    fn target(&self) -> &[MemberIndex] {
+        self.after.movement.as_ref().map_or(&[], |it| &it.target)
+    }
+
+    fn deadline(&self, phase: MovePhase) -> LogTime {
+        self.at.now.plus_millis(timeout_ms(self.at.config, phase))
+    }
+
+    fn examine_at(&mut self, time: Option<LogTime>) {
+        self.step.due = self.step.due.into_iter().chain(time).min();
+    }
+
+    fn clear_target(&mut self) {
+        if self.after.movement.take().is_some() {
+            self.ended = Some(Vec::new());
+        }
+    }
+
+    /// Records a state for the present incarnation of a live member.
+    fn set(&mut self, member: MemberIndex, state: ReplicaState) {
+        let Some(incarnation) = self.at.member(member).incarnation else {
+            panic!("a replica changes on a member that is not alive: {member:?}");
+        };
+        let state = if self.at.config.readiness {
+            state
+        } else {
+            Ready
+        };
+        let replica = Replica {
+            member,
+            incarnation,
+            state,
+        };
+        match self
+            .after
+            .replicas
+            .iter_mut()
+            .find(|it| it.member == member)
+        {
+            Some(former) => *former = replica,
+            None => self.after.replicas.push(replica),
+        }
+        match (&mut self.catch_up, &mut self.after.movement) {
+            // The deadline is that of the others.
+            (Some(catch_up), _) if state != Ready => catch_up.target.retain(|it| *it != member),
+            // The plan has left a place for it.
+            (_, Some(Move { target, .. }))
+                if state == Ready
+                    && target.len() < self.at.config.replicas as usize
+                    && !target.contains(&member)
+                    && !self.at.member(member).draining =>
+            {
+                target.push(member);
+            }
+            _ => {}
+        }
+    }
+
+    /// Gives members that have returned their replicas, and follows changes of the configuration.
+    fn refresh(&mut self) {
+        let follows_config = self.at.feature_level >= LEVEL_OF_GROUP_CHANGES;
+        let movements = self.after.movement.iter_mut().chain(&mut self.catch_up);
+        for movement in movements.filter(|_| follows_config) {
+            let timeout_ms = timeout_ms(self.at.config, movement.phase);
+            movement.deadline = movement.deadline.min(self.at.now.plus_millis(timeout_ms));
+        }
+        if self.after.is_dropping() {
+            return;
+        }
+        for replica in self.after.replicas.clone() {
+            let (member, state) = (
+                self.at.member(replica.member),
+                self.at.state(&self.after, &replica),
+            );
+            let has_returned = member.incarnation != Some(replica.incarnation);
+            let needs_no_report = follows_config && !self.at.config.readiness && state != Ready;
+            if !member.lives() || !(has_returned || needs_no_report) {
+                continue;
+            }
+            self.set(replica.member, state);
+            if let Some(vacancy) = &mut self.after.vacancy
+                && state == Kept
+                && !member.flaps
+            {
+                vacancy.accepted = None;
+            }
+        }
+    }
+
+    fn advance(&mut self) {
+        if !self.is_owned() {
+            self.promote();
+        }
+        let (least, until) = self.at.wait(&self.after);
+        self.examine_at(until);
+        if least > Empty {
+            // A move continues if its owner returns in time. Its members are not at fault otherwise.
+            let can_continue = |it: &Move| {
+                least == Kept && it.reason != MoveReason::Recovery && it.deadline > self.at.now
+            };
+            if !self.after.movement.as_ref().is_some_and(can_continue) {
+                self.clear_target();
+            }
+            if self.at.config.readiness && self.after.owner.is_some() {
+                self.after.vacancy = Some(Box::new(self.at.vacancy(&self.after)));
+            }
+        }
+        if self.at.feature_level < LEVEL_OF_REPLICA_STATES && self.is_owned() {
+            // The former record can make an outdated copy look like a new, empty one while a move lasts.
+            let mut former = self.after.clone();
+            former.forget_states();
+            let mut both = self.after.replicas.iter().zip(&former.replicas);
+            if both.any(|(exact, former)| former.state < exact.state) {
+                self.clear_target();
+            }
+        }
+        self.move_on(least);
+        self.trim();
+        if self.after.movement.is_none() && !self.ask_to_catch_up(least) && least == Empty {
+            self.find_need();
+        }
+    }
+
+    /// Promotes the best ready replica, if there is one. This ends a revoke.
+    fn promote(&mut self) {
+        let (former, movement) = (self.after.owner, self.after.movement.clone());
+        let is_revoked = revoking(&self.after).is_some();
+        let is_former = |member| former.is_some_and(|it| it.member == member);
+        let can_own = |member: &MemberIndex| {
+            self.is_ready(*member)
+                || (mutation::is_on(Mutation::PromoteUnready) && self.at.member(*member).lives())
+        };
+        let members = self.after.replicas.iter().map(|it| it.member);
+        let best = members.filter(can_own).min_by_key(|member| {
+            let place = self.target().iter().position(|it| it == member);
+            (
+                !is_revoked && self.is_cordoned(*member),
+                place.unwrap_or(usize::MAX),
+                !is_former(*member),
+                self.is_cordoned(*member),
+                self.at.member(*member).draining,
+            )
+        });
+        let best = best.and_then(|it| Some((it, self.at.member(it).incarnation?)));
+        let Some((member, incarnation)) = best else {
+            if is_revoked {
+                self.clear_target();
+            }
+            return;
+        };
+        let (is_first, is_planned) = (
+            self.target().first() == Some(&member),
+            self.target().contains(&member),
+        );
+        for replica in &mut self.after.replicas {
+            match replica.state {
+                _ if replica.member == member => replica.state = Ready,
+                Kept => replica.state = Behind,
+                _ => {}
+            }
+        }
+        let token = match former {
+            Some(former) if mutation::is_on(Mutation::KeepToken) => former.token,
+            _ => self.at.zxid,
+        };
+        self.after.owner = Some(Owner {
+            member,
+            incarnation,
+            token,
+        });
+        (self.after.since, self.after.vacancy, self.has_released) = (self.at.now, None, false);
+        self.after.why = match &movement {
+            Some(movement) if is_first || (is_planned && is_revoked) => movement.reason,
+            _ if is_former(member) || is_revoked => MoveReason::Rejoin,
+            _ => MoveReason::Recovery,
+        };
+        let is_reached = is_first && self.target().iter().all(|it| self.is_ready(*it));
+        let is_recovery = movement.is_some_and(|it| it.reason == MoveReason::Recovery);
+        if (is_revoked && !is_reached) || (is_recovery && !is_planned) {
+            self.clear_target();
+        } else if is_recovery {
+            // Members that began before the new owner were too slow.
+            let outrun = self.after.replicas.iter().filter(|it| it.state == Empty);
+            let outrun = outrun
+                .map(|it| it.member)
+                .filter(|it| !self.target().contains(it));
+            self.blame(outrun.collect());
+        }
+        // Replicas that prepare have not copied from this owner, and would miss its writes.
+        if !mutation::is_on(Mutation::PreparationOutlivesOwner) {
+            self.round = None;
+        }
+        self.catch_up = None;
+        if let Some(movement) = self.after.movement.take() {
+            self.after.movement = Some(self.preparation(movement.target, movement.reason));
+        }
+    }
+
+    fn is_cordoned(&self, member: MemberIndex) -> bool {
+        self.at.member(member).cordoned && !mutation::is_on(Mutation::PromoteSuspect)
+    }
+
+    fn preparation(&self, target: Vec<MemberIndex>, reason: MoveReason) -> Move {
+        Move {
+            id: self.round.unwrap_or(self.at.zxid),
+            phase: MovePhase::Preparing,
+            target,
+            reason,
+            deadline: self.deadline(MovePhase::Preparing),
+        }
+    }
+
+    /// Counts a failure for those of these members that are alive and not ready (rule R41).
+    fn blame(&mut self, mut members: Vec<MemberIndex>) {
+        members.retain(|it| self.at.member(*it).lives() && !self.is_ready(*it));
+        let failures = members.into_iter().map(|it| (it, Failure::NotReady));
+        self.step.failures.extend(failures);
+    }
+
+    /// Continues a move: it waits, fails, revokes the partition, or is complete.
+    fn move_on(&mut self, least: ReplicaState) {
+        let Some(movement) = self.after.movement.clone() else {
+            return;
+        };
+        let Some(&first) = movement.target.first() else {
+            panic!("a move has no target: {movement:?}");
+        };
+        let is_lost = |it: &MemberIndex| !self.at.member(*it).lives() || self.state(*it).is_none();
+        if movement.phase == MovePhase::Revoking {
+            self.examine_at(Some(movement.deadline));
+        } else if !movement.target.iter().all(|it| self.is_ready(*it)) {
+            if movement.deadline <= self.at.now {
+                self.blame(movement.target);
+                self.clear_target();
+            } else if movement.target.iter().any(is_lost) {
+                self.clear_target();
+            } else {
+                self.examine_at(Some(movement.deadline));
+                match overdue_from(&self.after, self.at.config)
+                    .filter(|_| least == Empty && !self.is_owned())
+                {
+                    Some(from) if from <= self.at.now => self.step.need = Some(Need::FasterOwner),
+                    later => self.examine_at(later),
+                }
+            }
+        } else if self.after.owner.is_some_and(|it| it.member == first) {
+            (self.after.movement, self.ended) = (None, Some(movement.target));
+        } else if movement.reason != MoveReason::Request && self.is_cordoned(first) {
+            // The owner is better than a member that has fallen ill since the plan.
+            self.clear_target();
+        } else {
+            let (phase, deadline) = (MovePhase::Revoking, self.deadline(MovePhase::Revoking));
+            self.after.movement = Some(Move {
+                phase,
+                deadline,
+                ..movement
+            });
+            self.examine_at(Some(deadline));
+        }
+    }
+
+    /// Removes empty replicas for which no move waits. Beside an owner at rest, it also removes the copies
+    /// that are replaced, or that their members have given up.
+    fn trim(&mut self) {
+        let (at, is_moving) = (self.at, self.after.movement.is_some());
+        if self.ended.is_none()
+            && self
+                .after
+                .replicas
+                .iter()
+                .all(|it| self.is_ready(it.member))
+        {
+            return;
+        }
+        // Without an owner, the first member that is ready wins.
+        let races = |member| is_moving && !self.is_owned() && at.member(member).lives();
+        let mut replicas = self.after.replicas.clone();
+        replicas.retain(|it| {
+            it.state != Empty || self.target().contains(&it.member) || races(it.member)
+        });
+        if is_moving || !(self.is_owned() || mutation::is_on(Mutation::TrimWithoutOwner)) {
+            self.after.replicas = replicas;
+            return;
+        }
+        let reached = self.ended.as_deref().unwrap_or_default();
+        replicas.sort_by_key(|it| {
+            let place = reached.iter().position(|member| *member == it.member);
+            (
+                self.after
+                    .owner
+                    .is_none_or(|owner| owner.member != it.member),
+                place.unwrap_or(usize::MAX),
+                !self.is_ready(it.member),
+                !at.has_place(&self.after, it),
+                !at.member(it.member).lives(),
+            )
+        });
+        let (mut kept, mut spare) = (Vec::new(), None);
+        let outlasts_permits =
+            |it: &Replica| self.is_ready(it.member) && !at.member(it.member).may_stop;
+        for replica in replicas {
+            let (member, has_room) = (
+                at.member(replica.member),
+                kept.len() < at.config.replicas as usize,
+            );
+            let is_given_up = member.has_left
+                || member.draining
+                || !at.config.readiness
+                || mutation::is_on(Mutation::DropBeforeReplacement);
+            let stays = match self.is_ready(replica.member) {
+                true if !reached.is_empty() => reached.contains(&replica.member),
+                // After `replicas` was lowered, a plan chooses among the ready ones.
+                true => has_room || self.ended.is_none(),
+                false => has_room && (at.has_place(&self.after, &replica) || !is_given_up),
+            };
+            if stays {
+                kept.push(replica);
+            } else if outlasts_permits(&replica) && !mutation::is_on(Mutation::TrimIgnoresPermits) {
+                spare.get_or_insert(replica);
+            }
+        }
+        if !kept.iter().any(outlasts_permits) {
+            kept.extend(spare);
+        }
+        match self.ended {
+            Some(_) => self.after.replicas = kept,
+            None => self.after.replicas.retain(|it| kept.contains(it)),
+        }
+    }
+
+    /// Lets the live replicas prepare whose state is at least `least`. Members see this as a move, and late
+    /// ones continue until they are replaced. Returns whether the partition waits for one that is not late.
+    fn ask_to_catch_up(&mut self, least: ReplicaState) -> bool {
+        let mut target = owner_first(&self.after);
+        target.retain(|it| self.at.member(*it).lives() && self.state(*it) >= Some(least));
+        if target.iter().all(|it| self.is_ready(*it)) {
+            return false;
+        }
+        let mut awaited = target.clone();
+        awaited.retain(|it| !self.is_ready(*it) && !self.at.member(*it).is_avoided);
+        let waits = !awaited.is_empty();
+        let mut movement = self.preparation(target, MoveReason::Rejoin);
+        if let Some(mut former) = self.catch_up.take() {
+            former.target.retain(|it| movement.target.contains(it));
+            awaited.retain(|it| former.target.contains(it));
+            if !waits {
+                movement.deadline = former.deadline;
+            } else if former.deadline <= self.at.now {
+                self.blame(awaited);
+            } else if !awaited.is_empty() {
+                movement = former;
+            }
+        }
+        self.examine_at(waits.then_some(movement.deadline));
+        self.after.movement = Some(movement);
+        waits
+    }
+
+    fn find_need(&mut self) {
+        let (at, after) = (self.at, &self.after);
+        let placed = || after.replicas.iter().filter(|it| at.has_place(after, it));
+        self.step.need = match self.is_owned() {
+            true => (placed().count() < at.config.replicas as usize).then_some(Need::Replicas),
+            false => Some(Need::Owner),
+        };
+        let returns = placed().filter_map(|it| at.member(it.member).awaited_until(at.now));
+        self.examine_at(returns.min());
+    }
+}
