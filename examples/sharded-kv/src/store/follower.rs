@@ -8,7 +8,6 @@ use folkmoot_client::{
     DataState, Grant, PartitionHandler, PartitionId, PartitionKey, Preparation, PrepareError,
     Source, Zxid,
 };
-use tokio::sync::mpsc::UnboundedSender;
 
 use super::{AGAIN_AFTER, ANSWER_WITHIN, Store, lock};
 use crate::wire::{Answer, Connections, PageRequest, Request, Update};
@@ -115,8 +114,6 @@ fn hashes(key: &PartitionKey) -> Option<RangeInclusive<u64>> {
 
 pub(super) struct Handler {
     pub(super) store: Arc<Store>,
-    /// The partitions for `PartitionOwner::fail`. A handler that held its owner would keep it alive.
-    pub(super) fail: UnboundedSender<PartitionId>,
 }
 
 impl PartitionHandler for Handler {
@@ -133,7 +130,7 @@ impl PartitionHandler for Handler {
         match (preparation.source, preparation.data) {
             (Some(owner), _) => self.store.copy(partition, key, &owner).await,
             (None, DataState::Current) if self.store.lacks_data(partition)? => {
-                self.fail.send(partition)?;
+                eprintln!("this directory lacks partition {partition}: use the right one");
                 Err("the data directory was replaced".into())
             }
             // The cluster decides whether this data is good enough.

@@ -17,7 +17,6 @@ use folkmoot_client::{
     Zxid,
 };
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 
 pub(crate) use self::disk::Disk;
@@ -28,6 +27,8 @@ use crate::wire::{Lines, Request};
 /// The time limit for another worker's answer, and the pause before the request is repeated.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
+/// The time for which a request waits behind others of its partition.
+const TURN_WITHIN: Duration = Duration::from_millis(500);
 
 /// The state of one incarnation.
 struct Store {
@@ -87,10 +88,8 @@ pub(crate) async fn work(
         applied: Mutex::default(),
     });
     let mut changes = map.watch().await?;
-    let (fail, mut failed) = unbounded_channel();
     let handler = Handler {
         store: Arc::clone(&store),
-        fail,
     };
     let owner = member.partitions(handler).await?;
     owner.record_key("", 0);
@@ -102,7 +101,6 @@ pub(crate) async fn work(
                 connections.spawn(serve(accepted?.0, owner.clone(), Arc::clone(&store)));
             }
             Some(_) = connections.join_next() => {}
-            Some(partition) = failed.recv() => owner.fail(partition),
             changed = changes.changed() => changed?,
             ended = owner.ended() => return Err(ended.into()),
             () = stop.requested() => return Ok(session.close().await?),

@@ -34,7 +34,9 @@ impl Store {
     ) -> Option<OwnedMutexGuard<Shard>> {
         let token = owner.token(partition)?;
         let shard = Arc::clone(lock(&self.shards).entry(partition).or_default());
-        let mut shard = shard.lock_owned().await;
+        // Clients give up and connect again, so waiting requests would use up the file descriptors.
+        let turn = tokio::time::timeout(super::TURN_WITHIN, shard.lock_owned());
+        let mut shard = turn.await.ok()?;
         owner.token(partition).filter(|now| *now == token)?;
         if shard.token != token {
             *shard = Shard {

@@ -329,14 +329,18 @@ fn a_map_that_waits_loses_writes_only_when_an_operator_accepts_it() {
 }
 
 #[test]
-fn a_member_with_a_wiped_directory_does_not_become_the_owner() {
+fn a_start_with_the_wrong_directory_loses_nothing() {
     let cluster = Cluster::start(1);
     let mut store = without_its_newest_data(&cluster);
-    std::fs::remove_dir_all(store.directories.path().join("b")).expect("a directory");
+    let [right, aside] = ["b", "aside"].map(|name| store.directories.path().join(name));
+    std::fs::rename(&right, &aside).expect("a directory");
     store.start("b");
-    store.map_with("the failure", |map| map["partitions"][0]["owner"].is_null());
-    store.operate("accept-loss", "0");
-    assert_eq!(store.run("get k"), "old");
+    store.workers["b"].note("the refusal", |line| line.contains("lacks partition 0"));
+    store.stop("b", Signal::TERM);
+    std::fs::remove_dir_all(&right).expect("a directory");
+    std::fs::rename(&aside, &right).expect("a directory");
+    store.start("b");
+    assert_eq!(store.run("get k"), "new");
 }
 
 #[test]
