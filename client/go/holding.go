@@ -18,7 +18,7 @@ func (h holding) omitsIdle() bool { return h.Idle == nil && h.Layout != 0 }
 
 type listedReplica struct {
 	duty
-	Preparation
+	listedPreparation
 	Partition   PartitionID
 	First, Last hexNumber
 	Name        *string

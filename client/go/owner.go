@@ -244,7 +244,7 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 				o.work(known)
 			})
 		}
-		known.preparation = listed.Preparation
+		known.preparation = listed.preparation()
 		o.index.add(known.keys, known)
 	}
 	o.index.sort()

@@ -31,6 +31,20 @@ type Source struct {
 	_     struct{}
 }
 
+type listedPreparation struct {
+	Data          DataState
+	SourceMember  string `json:"source_member"`
+	SourceAddress string `json:"source_address"`
+	SourceToken   Zxid   `json:"source_token"`
+}
+
+func (l listedPreparation) preparation() Preparation {
+	if l.SourceMember == "" {
+		return Preparation{Data: l.Data}
+	}
+	return Preparation{Data: l.Data, Source: &Source{Member: l.SourceMember, Address: l.SourceAddress, Token: l.SourceToken}}
+}
+
 type preparationKey struct{}
 
 // PreparationFrom returns the preparation in the context of Prepare, as of the beginning of that call. It

@@ -134,7 +134,7 @@ func TestStorePreparesForEachMoveFromThePresentSource(t *testing.T) {
 	prepare := func(rest string) { s.list(span(1, 0, 9, `,"state":"prepare","move":`+rest), "") }
 	prepare(`10`)
 	s.await(t, "unknown")
-	prepare(`11,"data":"empty","source":{"member":"a","address":"a:1","token":7}`)
+	prepare(`11,"data":"empty","source_member":"a","source_address":"a:1","source_token":7`)
 	s.await(t, "empty a a:1 7")
 	prepare(`11,"data":"empty"`)
 	s.results <- errors.New("the source has stopped")
@@ -146,7 +146,7 @@ func TestStorePreparesForEachMoveFromThePresentSource(t *testing.T) {
 	s.await(t, "behind")
 	s.results <- nil
 	report := s.expect(1, `{"ready":[{"move":12,"partition":1}]}`)
-	prepare(`13,"data":"behind","source":{"member":"b","address":"b:1","token":13}`)
+	prepare(`13,"data":"behind","source_member":"b","source_address":"b:1","source_token":13`)
 	report.reply(200, "{}")
 	s.await(t, "behind b b:1 13")
 }

@@ -104,14 +104,18 @@ struct Idle {
 #[derive(Serialize)]
 struct Preparation {
     data: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Released shell scripts find a task only if it contains no other object.
+    #[serde(flatten)]
     source: Option<Source>,
 }
 
 #[derive(Serialize)]
 struct Source {
+    #[serde(rename = "source_member")]
     member: String,
+    #[serde(rename = "source_address")]
     address: String,
+    #[serde(rename = "source_token")]
     token: Zxid,
 }
 
