@@ -264,7 +264,7 @@ fn a_dropped_proposal_shows_its_reason() {
     // The map has too many ranges, and no budget to merge them.
     cli.run_ok(&words(
         "partition create workers --ranges 16 --readiness false --policy auto-shard \
-         --policy-config {\"merge_after_ms\":1} --min-partitions 1 --max-partitions 8 \
+         --policy-config {\"merge_after_ms\":1,\"reports\":1} --min-partitions 1 --max-partitions 8 \
          --balance-per-minute 0",
     ));
     let reports = r#"while read -r event id rest <&3; do

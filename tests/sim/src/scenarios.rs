@@ -63,9 +63,10 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
     SHORT.iter().chain(LONG)
 }
 
-/// The scenarios with many seeds.
+/// The scenarios with many seeds or states.
 pub const LONG: &[Scenario] = scenarios! {
     "R61" => auto::many_recoveries_lose_nothing,
+    "R38" => transitions::no_sequence_loses_data_of_three_replicas,
 };
 
 pub const SHORT: &[Scenario] = scenarios! {
@@ -194,7 +195,6 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R38" => transitions::a_lagging_target_keeps_its_copy_during_an_upgrade,
     "R38" => transitions::no_sequence_loses_the_only_replica,
     "R38" => transitions::no_sequence_loses_data_of_two_replicas,
-    "R38" => transitions::no_sequence_loses_data_of_three_replicas,
     "R38" => waits::only_an_operator_gives_up_the_data_of_a_store,
     "R38" => waits::a_late_follower_keeps_its_copy_until_another_is_ready,
     "R41" => waits::a_flapping_member_hands_its_data_over,

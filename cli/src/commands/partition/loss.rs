@@ -36,8 +36,7 @@ pub(super) async fn checked_change(
     }
     // This changes nothing, and the leader checks the feature level before it looks for the map.
     if after == OnLoss::Wait
-        && let Ok(OnLoss::Continue) = map.on_loss().await
-        && let Err(failure) = map.set_on_loss(before).await.map_err(Failure::from)
+        && let Err(failure) = map.accept_loss(Vec::new()).await.map_err(Failure::from)
         && failure.code == Code::UpgradeNeeded
     {
         return Err(failure);
@@ -159,8 +158,13 @@ async fn choose(
         let group = view.group;
         return Err(MapError::NoPartition { group, partition }.into());
     }
+    let live = view.members.iter().filter(|it| it.incarnation.is_some());
+    let live = BTreeSet::from_iter(live.map(|it| &it.id));
     let is_chosen = |(id, loss): &(PartitionId, Loss)| {
-        (named.is_empty() || named.contains(id))
+        // A member that is back is about to open its data, so it must be named.
+        let is_back =
+            arguments.member.is_none() && loss.member.as_ref().is_some_and(|it| live.contains(it));
+        ((named.is_empty() && !is_back) || named.contains(id))
             && (arguments.member.is_none() || arguments.member == loss.member)
     };
     Ok(changes.read(|full| {

@@ -471,6 +471,16 @@ impl Change<'_> {
         let mut target = owner_first(&self.after);
         target.retain(|it| self.at.member(*it).lives() && self.state(*it) >= Some(least));
         if target.iter().all(|it| self.is_ready(*it)) {
+            if self.catch_up.is_some() {
+                // As after any move, the owner comes first.
+                let place = |it: &Replica| {
+                    target
+                        .iter()
+                        .take_while(|member| **member != it.member)
+                        .count()
+                };
+                self.after.replicas.sort_by_key(place);
+            }
             return false;
         }
         let mut awaited = target.clone();

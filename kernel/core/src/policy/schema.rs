@@ -310,10 +310,10 @@ impl PolicyCall {
             });
             let schema = REBALANCER_INPUT.iter().find(|it| it.table == table.name);
             for (name, kind) in schema.map(|it| it.columns).unwrap_or_default() {
-                // Only its age shows that a load was not reported.
+                // Only its age shows that a load was not reported. Earlier loads have none, and stay absent.
                 let mut askers = [*name].into_iter().chain(name.strip_suffix("-age"));
                 let is_needed = askers.any(|name| needs(&format!("{}.{name}", table.name)));
-                if table.column(name).is_some() || !is_needed {
+                if table.column(name).is_some() || !is_needed || name.starts_with("earlier-load") {
                     continue;
                 }
                 let rows = table.rows as usize;

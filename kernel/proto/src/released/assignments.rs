@@ -157,3 +157,21 @@ impl MapUpdate {
         })
     }
 }
+
+/// The field that [`Replica`] had. Programs can reach it through the `FullMap` of `folkmoot-admin`.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Readiness {
+    pub ready: bool,
+}
+
+impl core::ops::Deref for Replica {
+    type Target = Readiness;
+
+    fn deref(&self) -> &Readiness {
+        match self.is_ready() {
+            true => &Readiness { ready: true },
+            false => &Readiness { ready: false },
+        }
+    }
+}

@@ -142,7 +142,14 @@ impl Count {
                 .filter(|it| it.is_ready() && incarnation_of(it.member) == Some(it.incarnation));
             let wanted = state.map(map).map_or(0, |record| record.config.replicas);
             let ready = ready.count();
-            let is_short = ready < wanted as usize;
+            let movement = partition.assignment.movement.as_ref();
+            let in_time = movement.filter(|it| it.deadline > state.log_time());
+            let preparing = replicas.iter().filter(|it| {
+                !it.is_ready()
+                    && incarnation_of(it.member).is_some()
+                    && in_time.is_some_and(|movement| movement.target.contains(&it.member))
+            });
+            let is_short = ready + preparing.count() < wanted as usize;
             let census = self.maps.entry(map).or_default();
             census.ownerless += u64::from(!is_owned);
             census.short_of_replicas += u64::from(is_owned && is_short);

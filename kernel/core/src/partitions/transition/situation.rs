@@ -60,7 +60,8 @@ impl Presence {
         let is_given_up = assignment
             .vacancy
             .as_ref()
-            .is_some_and(|it| it.accepted.is_some());
+            .is_some_and(|it| it.accepted.is_some())
+            && assignment.state(replica, None) == Kept;
         match self.lives() {
             true => assignment.state(replica, self.incarnation) == Ready || !self.is_avoided,
             false => self.awaited_until(now).is_some() && !is_given_up,
@@ -176,9 +177,7 @@ impl Situation<'_> {
         }
         let ends = members_in(Behind).filter_map(|it| match it.lives() {
             true => Some(end.plus_millis(self.config.prepare_timeout_ms)),
-            false if vacancy.accepted.is_some() || mutation::is_on(Mutation::AwaitOnlyOwner) => {
-                None
-            }
+            false if mutation::is_on(Mutation::AwaitOnlyOwner) => None,
             false => it.awaited_until(self.now),
         });
         match ends.max().filter(|until| *until > self.now) {
