@@ -126,7 +126,7 @@ impl PartitionHandler for Handler {
         partition: PartitionId,
         key: &PartitionKey,
     ) -> Result<(), PrepareError> {
-        let preparation = Preparation::current().ok_or("the replica is no longer needed")?;
+        let preparation = Preparation::current().ok_or("the preparation was cancelled")?;
         match (preparation.source, preparation.data) {
             (Some(owner), _) => self.store.copy(partition, key, &owner).await,
             (None, DataState::Current) if self.store.lacks_data(partition)? => {

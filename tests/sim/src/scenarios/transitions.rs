@@ -112,7 +112,7 @@ fn search(replicas: u32) -> Result<(), String> {
             .into_iter()
             .map(|(state, action)| format!("{state:?}\n  {action:?}"));
         return Err(format!(
-            "{broken}; each state numbers the members anew:\n{}",
+            "{broken}; members are renumbered in each state:\n{}",
             Vec::from_iter(steps).join("\n")
         ));
     }
