@@ -73,7 +73,7 @@ impl Source {
             (None, None) => Target::Latest,
         };
         let (from, progress) = (&self.from, progress("read"));
-        if !is_single(from).await {
+        if !is_single(from).await.map_err(failed)? {
             let store = Store::open(from).map_err(failed)?;
             let mut archives = Archives::open(&store, &progress).await.map_err(failed)?;
             let restored = archives.restore(target).await;
@@ -144,16 +144,12 @@ pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
 }
 
 /// Returns whether a path or URL names a single backup, and not a directory with regular ones.
-pub(crate) async fn is_single(location: &Path) -> bool {
-    match Store::local_path(location) {
+pub(crate) async fn is_single(location: &Path) -> Result<bool, BackupError> {
+    Ok(match Store::local_path(location) {
         Some(path) => !path.is_dir(),
-        None => {
-            location
-                .extension()
-                .is_some_and(|ending| ending == "backup")
-                || Store::is_object(location).await
-        }
-    }
+        None if location.extension() == Some("backup".as_ref()) => true,
+        None => Store::is_object(location, name(location)).await?,
+    })
 }
 
 /// Loads a single backup from a file or URL.

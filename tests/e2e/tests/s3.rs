@@ -118,8 +118,8 @@ fn a_backup_in_several_parts_is_read_although_its_download_breaks_often() {
 fn a_single_backup_can_have_any_name() {
     let setting = Setting::new();
     let _server = setting.start();
-    let created = setting.cli.ask(&["backup", "create", "s3://backups/x"]);
-    let verified = setting.cli.ask(&["backup", "verify", "s3://backups/x"]);
+    let created = setting.cli.ask(&["backup", "create", "s3://backups/x~1"]);
+    let verified = setting.cli.ask(&["backup", "verify", "s3://backups/x~1"]);
     assert_eq!(verified["state_hash"], created["state_hash"]);
 }
 

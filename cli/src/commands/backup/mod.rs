@@ -64,7 +64,7 @@ pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result
 
 async fn verify(location: &Path) -> Result<State, BackupError> {
     let progress = progress("read");
-    if is_single(location).await {
+    if is_single(location).await? {
         return load(location, &progress).await;
     }
     let mut archives = Archives::open(&Store::open(location)?, &progress).await?;

@@ -289,16 +289,24 @@ impl Store {
         }
     }
 
-    /// Returns whether a URL names an object, and no prefix of others.
-    pub async fn is_object(url: &Path) -> bool {
-        let check = async {
-            let below = Self::open(url).ok()?.list().await.ok()?;
-            let is_prefix = !below.files.is_empty() || !below.directories.is_empty();
-            let name = url.file_name().filter(|_| !is_prefix)?;
-            let beside = Self::containing(url).ok()?.list().await.ok()?;
-            beside.files.into_iter().find(|file| name == file.as_str())
+    /// Returns whether a URL, which ends in `name`, names an object, and no prefix of others.
+    ///
+    /// # Errors
+    ///
+    /// The store cannot be read.
+    pub async fn is_object(url: &Path, name: &str) -> Result<bool, StoreError> {
+        let below = Self::open(url)?.list().await?;
+        if name.is_empty() || !below.files.is_empty() || !below.directories.is_empty() {
+            return Ok(false);
+        }
+        // The URL of a bucket has no parent.
+        let Ok(parent) = Self::containing(url) else {
+            return Ok(false);
         };
-        check.await.is_some()
+        match &parent.backend {
+            Backend::Directory(path) => Ok(path.join(name).is_file()),
+            Backend::S3(prefix) => prefix.has(name).await.map_err(parent.failed(name)),
+        }
     }
 
     /// Reads a small file, if it exists.

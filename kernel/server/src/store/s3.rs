@@ -109,6 +109,13 @@ impl Prefix {
         within(IDLE, self.store.delete(&self.key(file))).await
     }
 
+    pub(super) async fn has(&self, file: &str) -> io::Result<bool> {
+        match within(IDLE, self.store.head(&self.key(file))).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
     pub(super) async fn list(&self) -> io::Result<Listing> {
         let listed = self.store.list_with_delimiter(Some(&self.path));
         let listed = within(LIST_TIMEOUT, listed).await?;
