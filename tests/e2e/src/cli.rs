@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
 use serde_json::Value;
 
@@ -28,6 +29,7 @@ impl Cli {
     /// Waits until the server with this data directory has compiled all installed plugins.
     pub fn await_compiled(&self, data: &Path, server: &Process) {
         let plugins = self.ask(&["plugin", "list", "--timeout", "50"]);
+        let started = Instant::now();
         for plugin in plugins.as_array().expect("a list") {
             let digest = plugin["digest"].as_str().expect("a digest");
             // The server writes the checksum last.
@@ -43,7 +45,8 @@ impl Cli {
                     .flatten()
                     .find(is_checksum)
             };
-            wait_within(LOADING, "the code of a plugin", find, || server.stderr());
+            let left = LOADING.saturating_sub(started.elapsed());
+            wait_within(left, "the code of a plugin", find, || server.stderr());
         }
     }
 
