@@ -42,8 +42,8 @@ async fn ask(
     retry_transient(timeout, is_behind, once).await
 }
 
-/// Returns all answers, but waits only briefly after the first success. A server whose disk hangs must not
-/// delay its own replacement.
+/// Returns the answers that come until [`OTHERS_WITHIN`] after the first success. A server whose disk
+/// hangs must not prevent its own replacement.
 async fn soon_after_first<T>(
     asked: impl Iterator<Item = impl Future<Output = Result<T, NotServed>>>,
 ) -> Vec<Result<T, NotServed>> {
