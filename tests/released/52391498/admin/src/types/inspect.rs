@@ -70,6 +70,10 @@ mod maps {
         Page [Serialize] {
             view: MapView, policy_name: String, total: usize, next: Option<PartitionId>,
         }
+        FullMap [Clone, Debug, Default] {
+            through: folkmoot_client::Zxid, layout: folkmoot_client::Zxid, map: Option<_>,
+            members: BTreeMap<_, _>, partitions: BTreeMap<PartitionId, _>,
+        }
         Routed [Serialize] { routed: &str, route: Route }
     }
     functions! {

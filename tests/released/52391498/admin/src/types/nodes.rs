@@ -149,3 +149,17 @@ mod nodes {
         Changed::of(&str, &TreeOutcome) -> Changed;
     }
 }
+
+mod conversions {
+    use folkmoot_admin::multi::Guards;
+    use folkmoot_admin::{Code, Failure};
+    use folkmoot_client::{BackupError, CallError, ErrorKind, Guard, InstallError};
+
+    functions! {
+        Failure::from(BackupError) -> Failure;
+        Failure::from(CallError) -> Failure;
+        Failure::from(InstallError) -> Failure;
+        Code::from(ErrorKind) -> Code;
+        Vec::from(Guards) -> Vec<Guard>;
+    }
+}
