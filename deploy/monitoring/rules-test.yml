@@ -230,15 +230,20 @@ tests:
       - {series: 'folkmoot_awaiting_partitions{cluster_id="bad", server_id="1", group="g", member="a", ends="command"}', values: 3x9}
       - {series: 'folkmoot_awaiting_partitions{cluster_id="bad", server_id="1", ends="timeout"}', values: 3x9}
       - {series: 'folkmoot_awaiting_partitions{cluster_id="near", server_id="1", ends="command"}', values: 0 8 8 8 0x5}
-      - {series: 'folkmoot_partition_losses_total{cluster_id="bad", server_id="1"}', values: 0 0 2x7}
-      - {series: 'folkmoot_partition_losses_total{cluster_id="near", server_id="1"}', values: 2x4 0x4}
+      - {series: 'folkmoot_partition_loss_timestamp_seconds{cluster_id="bad", server_id="1", group="g", on_loss="wait"}', values: _ _ 100x7}
+      - {series: 'folkmoot_partition_loss_timestamp_seconds{cluster_id="near", server_id="1", group="g", on_loss="wait"}', values: -600x9}
+      - {series: 'folkmoot_partition_loss_timestamp_seconds{cluster_id="bad", server_id="1", on_loss="continue"}', values: _ _ 100x7}
     promql_expr_test:
       - eval_time: 9m
         expr: *ever
         exp_samples:
           - {labels: '{alertname="FolkmootMemberAwaited", cluster_id="bad", group="g"}', value: 1}
           - {labels: '{alertname="FolkmootMemberAwaited", cluster_id="bad"}', value: 1}
+          - {labels: '{alertname="FolkmootPartitionDataLost", cluster_id="bad", group="g"}', value: 1}
           - {labels: '{alertname="FolkmootPartitionDataLost", cluster_id="bad"}', value: 1}
+      - eval_time: 9m
+        expr: count by (group) (ALERTS{on_loss="wait"})
+        exp_samples: [{labels: '{group="g"}', value: 1}]
     alert_rule_test:
       - eval_time: 9m
         alertname: FolkmootMemberAwaited

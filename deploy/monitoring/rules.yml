@@ -205,8 +205,8 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemberawaited
 
       - alert: FolkmootPartitionDataLost
-        expr: max by (namespace, cluster_id) (increase(folkmoot_partition_losses_total[10m])) > 0
+        expr: time() - max by (namespace, cluster_id, group, on_loss) (folkmoot_partition_loss_timestamp_seconds) < 600
         labels: {severity: warning}
         annotations:
-          summary: A map in cluster {{ $labels.cluster_id }} has given up the newest data of partitions.
+          summary: The map of {{ or $labels.group "a group" }} in cluster {{ $labels.cluster_id }} has given up the newest data of partitions.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootpartitiondatalost

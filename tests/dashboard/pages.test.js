@@ -229,6 +229,20 @@ test('two clicks show why a partition is where it is, and why it moves', async (
   await shows(region(page, 'Last moves'), /Move began.*Request.*New owner.*Recovery/);
 });
 
+test('a replica that catches up is not shown as a move', async (t) => {
+  t.after(() => page.unrouteAll({ behavior: 'wait' }));
+  await page.route(/\/v1\/groups\/shards(\/map)?(\?|$)/, async (route) => {
+    const json = await (await route.fetch()).json();
+    if (json.map) json.map.catching_up = json.map.moving;
+    for (const { movement } of json.partitions ?? []) if (movement) movement.reason = 'rejoin';
+    await route.fulfill({ json });
+  });
+  await visit(page, '#/groups/shards');
+  await shows(heading(page), 'shards has 1 partition catching up');
+  await page.getByRole('link', { name: `Partition 3, on ${moving.from}, catching up` }).waitFor();
+  assert.equal(await region(page, 'Moves').count(), 0);
+});
+
 test('ranges show their widths, loads and origins, and one hash stays visible among many', async () => {
   cluster.spawn('member', 'join', 'split', '--id', 'w1', '--', 'sleep', '600');
   await cluster.shell('folkmoot partition create split --ranges 256 --readiness false');

@@ -1,7 +1,7 @@
 //! `auto-shard` meets its goals on the kernel, with noisy samples.
 
 use folkmoot_auto_shard::AutoShard;
-use folkmoot_sdk::rebalancer::Rebalancer;
+use folkmoot_sdk::rebalancer::{Input, PartitionRow, Plan, Rebalancer};
 use folkmoot_trials::rebalancing::{Options, Planner};
 use folkmoot_trials::sharding::{Measures, POLICIES, TRACES, Trace, run};
 
@@ -67,4 +67,21 @@ fn partitions_do_not_chase_sequential_keys() {
     let [own, hasty] = ["", r#"{"reports":1}"#].map(|it| play_configured("sequential-keys", it));
     assert!(10 * own.moves < hasty.moves, "{own:?} {hasty:?}");
     assert!(own.busiest < 1.05 * hasty.busiest, "{own:?} {hasty:?}");
+}
+
+#[test]
+fn a_policy_gets_the_earlier_loads_that_members_have_reported() {
+    let (row, mut seen) = (PartitionRow(0), Vec::new());
+    play("hot-key", "observer", &mut |input| {
+        // A component gets its input as tables.
+        let input = Input::from_tables(&input.to_tables()).unwrap();
+        let earlier = input.partition_details(row).earlier_loads.clone();
+        seen.extend(input.spec(row).load.map(|it| (it.value, earlier.unwrap())));
+        Ok(Plan::new())
+    });
+    assert!(seen[0].1.len() < 5, "{seen:?}");
+    assert_eq!(seen.last().unwrap().1.len(), 5);
+    for pair in seen.windows(2) {
+        assert!(pair[1].1.contains(&pair[0].0), "{pair:?}");
+    }
 }

@@ -137,8 +137,9 @@ struct RecipeDescription {
 struct PolicyDescription {
     #[serde(default)]
     needs: Vec<String>,
+    /// A policy of an earlier release can have a field of its own with this name.
     #[serde(default)]
-    wants: Vec<String>,
+    wants: serde_json::Value,
 }
 
 impl Manifest {
@@ -181,9 +182,11 @@ impl Manifest {
             json,
         };
         if let Some(policy) = world.policy() {
-            let PolicyDescription { needs, mut wants } = read(&manifest.json)?;
-            wants.retain(|column| policy.has_column(column));
-            manifest.needs = [needs, wants].concat();
+            let PolicyDescription { needs, wants } = read(&manifest.json)?;
+            let wants = wants.as_array().into_iter().flatten();
+            let known = wants.filter_map(|it| it.as_str().filter(|name| policy.has_column(name)));
+            manifest.needs = needs;
+            manifest.needs.extend(known.map(str::to_owned));
             let missing = manifest.needs.iter().find(|need| !policy.has_column(need));
             if let Some(column) = missing.cloned() {
                 return Err(ExamineError::MissingColumn { column, world });

@@ -273,6 +273,23 @@ fn a_policy_that_needs_an_unknown_column_is_refused() {
 }
 
 #[test]
+fn only_the_known_columns_in_wants_count() {
+    let needs = |wants: &str| {
+        let json = format!(r#"{{"name": "x", "version": "1", "wants": {wants}}}"#);
+        Manifest::parse(World::Rebalancer, &json)
+            .expect(wants)
+            .needs
+    };
+    assert_eq!(
+        needs(r#"["members.mood", 7, "members.load"]"#),
+        ["members.load"]
+    );
+    for other in ["null", "true", r#""balance""#, r#"{"zones": 3}"#] {
+        assert!(needs(other).is_empty());
+    }
+}
+
+#[test]
 fn a_detector_can_need_the_column_of_the_first_release() {
     let json = r#"{"name": "x", "version": "1", "needs": ["subjects.member"]}"#;
     assert!(Manifest::parse(World::FailureDetector, json).is_ok());

@@ -193,6 +193,7 @@ export interface MapSummary {
   replicas: number;
   unowned: number;
   moving: number;
+  catching_up?: number;
   policy: string;
   frozen: boolean;
   breaker: string | null;

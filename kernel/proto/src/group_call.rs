@@ -222,6 +222,9 @@ pub struct SetOnLoss {
 pub struct AcceptLoss {
     pub group: String,
     pub partitions: Vec<PartitionId>,
+    /// The zxid of the map in which they wait. A partition is skipped if it has had another owner since, or
+    /// if its awaited member has returned.
+    pub seen: Zxid,
 }
 
 /// A member's reports that it cannot keep replicas as they are. Only its own session can send them.

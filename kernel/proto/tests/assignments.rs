@@ -225,6 +225,7 @@ pub(crate) fn operations_on_losses() -> [(KernelOperation, [&'static str; 2]); 2
     let accept = AcceptLoss {
         group: "g".to_owned(),
         partitions: vec![PartitionId(3)],
+        seen: Zxid(9),
     };
     [
         (
@@ -233,7 +234,7 @@ pub(crate) fn operations_on_losses() -> [(KernelOperation, [&'static str; 2]); 2
         ),
         (
             KernelOperation::AcceptLoss(accept),
-            ["accept-loss", r#"{"group":"g","partitions":[3]}"#],
+            ["accept-loss", r#"{"group":"g","partitions":[3],"seen":9}"#],
         ),
     ]
 }

@@ -116,8 +116,13 @@ pub(crate) fn examine(digest: Digest) -> Option<String> {
     let planner = Planner::of(digest)?;
     if Planner::RESHAPING.contains(&planner) {
         let standard: Value = serde_json::from_str(&AutoShard::describe().to_json()).expect("JSON");
-        let (name, needs) = (format!("{planner:?}"), &standard["needs"]);
-        return Some(json!({"world": "rebalancer", "name": name, "needs": needs}).to_string());
+        let (name, needs, wants) = (
+            format!("{planner:?}"),
+            &standard["needs"],
+            &standard["wants"],
+        );
+        let fields = json!({"world": "rebalancer", "name": name, "needs": needs, "wants": wants});
+        return Some(fields.to_string());
     }
     Some(format!(
         "{{\"world\":\"rebalancer\",\"name\":\"{planner:?}\",\"needs\":[\"partitions.load\"]}}"
@@ -128,6 +133,14 @@ pub(crate) fn examine(digest: Digest) -> Option<String> {
 pub(crate) fn shows_loads(call: &PolicyCall) -> bool {
     let mut tables = call.tables.iter().flatten();
     tables.any(|table| table.column("load").is_some())
+}
+
+pub(crate) fn shows_earlier_loads(call: &PolicyCall) -> bool {
+    let mut tables = call.tables.iter().flatten();
+    tables.any(|table| match table.column("earlier-load-1") {
+        Some(Cells::F64s(loads)) => loads.iter().any(|it| *it >= 0.0),
+        _ => false,
+    })
 }
 
 pub(crate) fn shows_samples(call: &PolicyCall) -> bool {
@@ -223,7 +236,7 @@ fn plan(call: &PolicyCall, dice: &mut Dice) -> PolicyAnswer {
         Planner::OneForAll => Ok(each(&input, |_| Some(0))),
         Planner::Nonsense => Ok(nonsense(&input, dice)),
         Planner::AutoShard => {
-            let hasty = json!({"noise": 0, "merge_after_ms": 2_000});
+            let hasty = json!({"noise": 0, "reports": 2, "merge_after_ms": 2_000});
             let policy: AutoShard = serde_json::from_value(hasty).expect("a configuration");
             policy.plan(&input)
         }

@@ -181,6 +181,8 @@ events! {
     MovedForBalance => "moves for balance",
     /// A policy was called with the loads that owners had measured.
     LoadsShown => "policy calls with loads",
+    /// The call also had a report before the last one.
+    EarlierLoadsShown => "policy calls with earlier loads",
     SplitAtPoints => "splits at several points",
     SplitByPolicy => "splits by policies",
     MergedByOperator => "merges by operators",

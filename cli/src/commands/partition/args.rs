@@ -66,7 +66,7 @@ pub(crate) enum Partition {
     Cancel {
         #[command(flatten)]
         chosen: OnePartition,
-        /// Read the map first, and fail unless the present move has this id.
+        /// Read the map first, and fail unless the present move has this id. A new owner changes the id.
         #[arg(long = "move", value_name = "ID")]
         move_id: Option<u64>,
     },
@@ -256,10 +256,10 @@ pub(crate) enum LossAction {
 pub(crate) struct AcceptLoss {
     /// Name of the group.
     pub(crate) group: String,
-    /// Partitions, as N, N-M or NAME. [default: all that wait]
+    /// Partitions, as N, N-M or NAME. [default: all that wait, except for a live member]
     #[arg(value_name = "PARTITIONS", value_parser = several)]
     pub(crate) partitions: Vec<Choice>,
-    /// Give up only the data of this member.
+    /// Give up only the data of this member, even if it is alive.
     #[arg(long, value_name = "ID")]
     pub(crate) member: Option<String>,
 }

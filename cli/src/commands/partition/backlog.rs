@@ -140,7 +140,7 @@ fn describe(waiting: &Waiting, config: &MapConfig) -> String {
             detail.replace(',', ", ")
         ),
         ("slow-copies", _) => {
-            format!("because copies to {detail} have timed out, and now run fewer at a time")
+            format!("because copies to or from {detail} have timed out, and run fewer at a time")
         }
         (later, _) => format!("for {later}"),
     };

@@ -34,9 +34,11 @@ pub(super) async fn checked_change(
     if after == before {
         return Ok(None);
     }
-    // This changes nothing, and the leader checks the feature level before it looks for the map.
+    // The leader checks the feature level first, and then refuses this unless a map with readiness exists.
+    let readiness = |full: &FullMap| Some(full.map.as_ref().is_some_and(|it| it.config.readiness));
     if after == OnLoss::Wait
-        && let Err(failure) = map.accept_loss(Vec::new()).await.map_err(Failure::from)
+        && !map.watch().await?.read(readiness)?
+        && let Err(failure) = map.set_on_loss(after).await.map_err(Failure::from)
         && failure.code == Code::UpgradeNeeded
     {
         return Err(failure);
@@ -51,6 +53,8 @@ struct Loss {
     member: Option<String>,
     /// The live members with an outdated replica.
     outdated: BTreeSet<String>,
+    /// The other members with an outdated replica.
+    absent: BTreeSet<String>,
 }
 
 #[derive(Serialize)]
@@ -65,34 +69,52 @@ struct Accepted<'a> {
     group: &'a str,
     zxid: Zxid,
     losses: &'a [Lost],
+    /// The chosen partitions that the cluster has left as they are.
+    skipped: &'a [PartitionId],
 }
 
 impl Loss {
-    /// Returns none if the partition does not wait.
+    /// Returns none if the partition does not wait for its newest data.
     fn find(full: &FullMap, assignment: &Assignment) -> Option<Self> {
-        let outdated = |replica: &Replica| {
-            let member = full.members.get(&replica.member)?;
-            let state = assignment.state(replica, Some(member.incarnation?));
-            (state == ReplicaState::Behind).then(|| member.id.clone())
+        assignment
+            .vacancy
+            .as_ref()
+            .filter(|it| it.accepted.is_none())?;
+        let outdated = |lives: bool| {
+            let name = |replica: &Replica| {
+                let member = full.members.get(&replica.member)?;
+                let is_behind =
+                    assignment.state(replica, member.incarnation) == ReplicaState::Behind;
+                (is_behind && member.incarnation.is_some() == lives).then(|| member.id.clone())
+            };
+            assignment.replicas.iter().filter_map(name).collect()
         };
         let holder = assignment.owner.and_then(|it| full.members.get(&it.member));
-        assignment.vacancy.is_some().then(|| Self {
+        Some(Self {
             member: holder.map(|it| it.id.clone()),
-            outdated: assignment.replicas.iter().filter_map(outdated).collect(),
+            outdated: outdated(true),
+            absent: outdated(false),
         })
     }
 }
 
 impl Lost {
     fn line(&self, group: &str) -> String {
-        let Loss { member, outdated } = &self.loss;
+        let Loss {
+            member,
+            outdated,
+            absent,
+        } = &self.loss;
         let holder = member.as_deref().unwrap_or("a failed replica");
-        let rest = match Vec::from_iter(outdated.iter().map(String::as_str)).as_slice() {
-            [] => "no other live member has a copy, so they can start empty".to_owned(),
-            some => format!(
-                "they continue from the outdated copy on {}",
-                some.join(" or ")
+        let any = |ids: &BTreeSet<String>| Vec::from_iter(ids.iter().cloned()).join(" or ");
+        let rest = match (outdated.is_empty(), absent.is_empty()) {
+            (false, _) => format!("they continue from the outdated copy on {}", any(outdated)),
+            (true, false) => format!(
+                "they start empty, unless {} returns with an outdated copy within its delay: \
+                 `folkmoot member remove` ends that wait",
+                any(absent)
             ),
+            (true, true) => "no other member has a copy, so they start empty".to_owned(),
         };
         let partitions = spans(&self.partitions);
         format!(
@@ -108,10 +130,10 @@ pub(super) async fn accept(
 ) -> Result<(), Failure> {
     let group = &arguments.group;
     let map = PartitionMap::new(session, group);
-    let mut chosen = choose(&map, &arguments).await?;
+    let (seen, mut chosen) = choose(&map, &arguments).await?;
     let (mut losses, mut outcome) = (BTreeMap::<Loss, Vec<PartitionId>>::new(), Ok(Zxid::ZERO));
     for some in Vec::from_iter(chosen.keys().copied()).chunks(MAP_NAMED_MAX) {
-        outcome = map.accept_loss(some.to_vec()).await.map(|accepted| {
+        outcome = map.accept_loss(some.to_vec(), seen).await.map(|accepted| {
             for (id, loss) in accepted
                 .partitions
                 .iter()
@@ -130,10 +152,17 @@ pub(super) async fn accept(
     let lines = Vec::from_iter(losses.iter().map(|it| it.line(group)));
     // The requests before a failed one have taken effect.
     let zxid = outcome.inspect_err(|_| lines.iter().for_each(note))?;
+    let skipped = &Vec::from_iter(chosen.into_keys());
+    if !skipped.is_empty() {
+        note(format!(
+            "skipped partitions {}: they have just changed, or wait for the end of a lease",
+            spans(skipped)
+        ));
+    }
     if losses.is_empty() {
         return Err(Code::PartitionBusy.because(format!(
-            "no chosen partition of {group} still waits for its newest data, so nothing was given up: see \
-             `folkmoot partition map {group}`"
+            "nothing was given up: `folkmoot partition map {group}` shows which partitions wait for \
+             their newest data. If the awaited member is alive, name it with --member"
         )));
     }
     out.print_lines(
@@ -142,15 +171,16 @@ pub(super) async fn accept(
             group,
             zxid,
             losses,
+            skipped,
         },
     )
 }
 
-/// Returns the waiting partitions that the arguments select.
+/// Returns the zxid of the map, and the waiting partitions that the arguments select.
 async fn choose(
     map: &PartitionMap,
     arguments: &AcceptLoss,
-) -> Result<BTreeMap<PartitionId, Loss>, Failure> {
+) -> Result<(Zxid, BTreeMap<PartitionId, Loss>), Failure> {
     let changes = map.watch().await?;
     let view = changes.view()?;
     let named = BTreeSet::from_iter(choice::find(&view, &arguments.partitions)?);
@@ -170,6 +200,6 @@ async fn choose(
     Ok(changes.read(|full| {
         let all = full.partitions.iter();
         let waiting = all.filter_map(|(id, it)| Some((*id, Loss::find(full, &it.assignment)?)));
-        Some(waiting.filter(is_chosen).collect())
+        Some((view.zxid, waiting.filter(is_chosen).collect()))
     })?)
 }

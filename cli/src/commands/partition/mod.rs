@@ -125,7 +125,15 @@ async fn cancel(
     if let Some(expected) = move_id
         && present.is_none_or(|movement| movement.id.0 != expected)
     {
-        let text = format!("move {expected} has ended, so nothing was cancelled");
+        // The record does not show whether this is the same move.
+        let text = match present.filter(|it| !it.is_catch_up() && !it.target.is_empty()) {
+            Some(MoveView { id, target, .. }) => format!(
+                "partition {partition} is moving to {} under another id, so nothing was cancelled: a \
+                 new owner changes the id of a move. To cancel this one, pass --move {id}",
+                target.join(", ")
+            ),
+            None => format!("move {expected} has ended, so nothing was cancelled"),
+        };
         return Err(Code::GuardFailed.because(text));
     }
     // A leader of an earlier release would drop the replica that catches up.
@@ -208,16 +216,16 @@ async fn configure(
     }
     let plans_again =
         config.policy != before.policy || config.approval_percent != before.approval_percent;
-    // The first plan of a new policy needs the limits. An invalid configuration is refused below, and must
-    // not change them.
-    if limits != limits_before && config.validate().is_ok() {
-        map.limit_ranges(limits).await?;
-    }
     // As far as readiness allows, the map waits between the two requests, so that no mixture of old and
     // new settings gives up data.
     let is_first = before.readiness && (on_loss == Some(OnLoss::Wait) || !config.readiness);
     if let Some(on_loss) = on_loss.take_if(|_| is_first && config.validate().is_ok()) {
         map.set_on_loss(on_loss).await?;
+    }
+    // The first plan of a new policy needs the limits. An invalid configuration is refused below, and must
+    // not change them.
+    if limits != limits_before && config.validate().is_ok() {
+        map.limit_ranges(limits).await?;
     }
     let zxid = map.configure(config).await?;
     if let Some(on_loss) = on_loss {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use folkmoot_admin::files;
 use folkmoot_admin::inspect::awaited::{AwaitedData, awaited};
-use folkmoot_admin::inspect::maps::{policy_name, summary};
+use folkmoot_admin::inspect::maps::{policy_name, totals};
 use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges};
 use folkmoot_client::{
     Group, MapChanges, MapError, MapMember, MapView, MemberInfo, MemberState, OnLoss, PartitionMap,
@@ -56,7 +56,7 @@ async fn read_maps<T>(
 
 pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> {
     let plugins = session.plugins().await?;
-    let summaries = read_maps(session, |map| map.read(|full| summary(full, &plugins))).await?;
+    let summaries = read_maps(session, |map| map.read(|full| totals(full, &plugins))).await?;
     let headings = [
         "GROUP",
         "PARTITIONS",
@@ -64,16 +64,19 @@ pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> 
         "MEMBERS",
         "UNOWNED",
         "MOVING",
+        "CATCHING UP",
         "POLICY",
     ];
-    out.list(headings, &summaries, |map| {
+    out.list(headings, &summaries, |totals| {
+        let map = &totals.summary;
         [
             map.group.clone(),
             map.partitions.to_string(),
             map.replicas.to_string(),
             map.live_members.to_string(),
             map.unowned.to_string(),
-            map.moving.to_string(),
+            (map.moving - totals.catching_up).to_string(),
+            totals.catching_up.to_string(),
             map.policy.clone(),
         ]
     })

@@ -30,7 +30,7 @@ pub fn awaited(
     on_loss: OnLoss,
 ) -> Option<Vec<AwaitedData>> {
     let map = full.map.as_ref()?;
-    let mut waits = BTreeMap::<_, Vec<PartitionId>>::new();
+    let mut waits = BTreeMap::new();
     for (id, record) in full.partitions.range(ids) {
         // With a ready replica, it only waits for the end of a former lease.
         let mut replicas = record.assignment.replicas.iter();
@@ -42,16 +42,19 @@ pub fn awaited(
                 .owner
                 .and_then(|it| full.members.get(&it.member));
             let wait = (holder.map(|it| &it.id), vacancy.accepted.is_some());
-            waits.entry(wait).or_default().push(*id);
+            let end = vacancy.delay_end(&map.config);
+            let (first_end, partitions) = waits.entry(wait).or_insert((end, Vec::new()));
+            *first_end = end.min(*first_end);
+            partitions.push(*id);
         }
     }
     let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
     let described = waits
         .into_iter()
-        .map(|((holder, is_accepted), partitions)| {
+        .map(|((holder, is_accepted), (end, partitions))| {
             let member = members.iter().find(|it| Some(&it.id) == holder);
             let holder = (holder.cloned(), member.map(|it| &it.record));
-            let wait = Awaited::new(holder, is_accepted, (&map.config, on_loss), now);
+            let wait = Awaited::new(holder, (is_accepted, end), (&map.config, on_loss), now);
             AwaitedData {
                 text: wait.text(&map.group),
                 wait,

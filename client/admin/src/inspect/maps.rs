@@ -51,6 +51,27 @@ pub fn summary(full: &FullMap, plugins: &[PluginInfo]) -> Option<Summary> {
     })
 }
 
+/// A map in a list.
+#[derive(Serialize)]
+#[non_exhaustive]
+pub struct Totals {
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// The partitions in [`Summary::moving`] that stay where they are, while replicas catch up.
+    pub catching_up: usize,
+}
+
+pub fn totals(full: &FullMap, plugins: &[PluginInfo]) -> Option<Totals> {
+    let moves = full
+        .partitions
+        .values()
+        .filter_map(|it| it.assignment.movement.as_ref());
+    Some(Totals {
+        summary: summary(full, plugins)?,
+        catching_up: moves.filter(|it| it.is_catch_up()).count(),
+    })
+}
+
 /// Returns the owner of a partition, if the promoted incarnation is alive (rule R33).
 pub(super) fn live_owner(full: &FullMap, record: &PartitionRecord) -> Option<MemberIndex> {
     let owner = record.assignment.owner?;

@@ -36,6 +36,9 @@ impl PartitionMap {
     /// waiting. An outdated replica becomes the owner, or else an empty one, so **acknowledged writes
     /// can be lost**. Nothing is lost if the awaited member returns first.
     ///
+    /// `seen` is the [zxid of the view](crate::MapView::zxid) in which the partitions wait. The cluster
+    /// skips a partition that has had another owner since, or whose awaited member has returned.
+    ///
     /// # Errors
     ///
     /// The group has no map, there are too many partitions, or a server has an earlier release (a
@@ -43,11 +46,13 @@ impl PartitionMap {
     pub async fn accept_loss(
         &self,
         partitions: Vec<PartitionId>,
+        seen: Zxid,
     ) -> Result<ChangedPartitions, WriteError> {
         let group = self.group.name().to_owned();
         self.call(KernelOperation::AcceptLoss(AcceptLoss {
             group,
             partitions,
+            seen,
         }))
         .await
     }

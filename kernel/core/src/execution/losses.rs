@@ -1,8 +1,9 @@
 //! The losses of data that a server has applied, for its log and its metrics (rule R38).
 
-use folkmoot_proto::partition::PartitionId;
+use folkmoot_proto::partition::{OnLoss, PartitionId};
 use folkmoot_proto::{WallTime, Zxid};
 
+use crate::partitions::loss;
 use crate::state::{AppliedTxn, Notice, View};
 
 /// Partitions whose newest data a transaction has given up.
@@ -13,6 +14,7 @@ pub struct DataLoss {
     pub at: WallTime,
     /// Empty if the same entry removes the map.
     pub group: String,
+    pub on_loss: OnLoss,
     pub partitions: Vec<PartitionId>,
     /// The member that has the data; empty if it has reported its replica as failed.
     pub holder: String,
@@ -30,13 +32,15 @@ pub(super) fn collect(view: &impl View, txns: &[AppliedTxn], losses: &mut Vec<Da
                 accepted,
             } = notice
             {
+                let group = view
+                    .map(*map)
+                    .map(|it| it.group.clone())
+                    .unwrap_or_default();
                 losses.push(DataLoss {
                     zxid: txn.zxid,
                     at: txn.wall_time,
-                    group: view
-                        .map(*map)
-                        .map(|it| it.group.clone())
-                        .unwrap_or_default(),
+                    on_loss: loss::setting(view, &group),
+                    group,
                     partitions: partitions.clone(),
                     holder: holder.clone(),
                     accepted: *accepted,

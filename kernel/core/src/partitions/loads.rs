@@ -31,6 +31,13 @@ const AGAIN_MS: RangeInclusive<u64> = 1_000..=600_000;
 
 /// The columns that a policy declares if it plans by loads.
 const LOADS: [&str; 3] = ["partitions.load", "members.load", "samples.load"];
+const EARLIER_COLUMNS: [&str; EARLIER] = [
+    "earlier-load-1",
+    "earlier-load-2",
+    "earlier-load-3",
+    "earlier-load-4",
+    "earlier-load-5",
+];
 
 /// The number of ranges whose samples the leader keeps. The maps have equal parts of it.
 const SAMPLED_MAX: usize = 32 * 1024;
@@ -55,6 +62,8 @@ pub(super) struct Loads {
     again_at: Option<Tick>,
     /// The current policy, and whether it needs loads.
     needed_by: Option<(Digest, bool)>,
+    /// Whether the current policy requests earlier loads.
+    pub(super) wants_earlier: bool,
 }
 
 impl Loads {
@@ -109,12 +118,12 @@ impl Loads {
         if self.needed_by.map(|(policy, _)| policy) == policy {
             return;
         }
-        self.needed_by = policy.map(|digest| {
-            let component = view.component(digest);
-            let needs = component
-                .is_some_and(|component| LOADS.iter().any(|it| component.needs_column(it)));
-            (digest, needs)
-        });
+        let component = policy.and_then(|digest| view.component(digest));
+        let needs = |column: &str| component.is_some_and(|it| it.needs_column(column));
+        self.needed_by = policy.map(|digest| (digest, LOADS.into_iter().any(needs)));
+        self.wants_earlier = EARLIER_COLUMNS
+            .iter()
+            .any(|name| needs(&format!("partitions.{name}")));
     }
 
     /// Returns when the next question is due because of loads, or at the policy's own request.
@@ -145,30 +154,28 @@ impl Loads {
     /// Adds the loads to the tables `partitions` and `members`, as far as there are any.
     pub(super) fn add_to(&self, tables: &mut [Table], rows: &Rows, active: Tick) {
         for table in tables {
-            if table.name == "partitions" && rows.range_loads.iter().any(Option::is_some) {
-                add_columns(table, &rows.range_loads, active);
-                add_earlier(table, &rows.range_loads);
+            if table.name == "partitions" && rows.range_loads.last.iter().any(Option::is_some) {
+                rows.range_loads.add_to(table, active);
             } else if table.name == "partitions" && !self.known.is_empty() {
                 // Both are in ascending order of ids.
                 let mut known = self.known.iter().peekable();
-                let loads = rows.partitions.iter().map(|(partition, _)| {
+                let mut loads = LoadRows::new(rows.range_loads.with_earlier);
+                loads.last.reserve(rows.partitions.len());
+                for (partition, _) in &rows.partitions {
                     while known.next_if(|(other, _)| *other < partition).is_some() {}
-                    known
-                        .next_if(|(other, _)| *other == partition)
-                        .map(|it| *it.1)
-                });
-                let loads = Vec::from_iter(loads);
-                add_columns(table, &loads, active);
-                add_earlier(table, &loads);
+                    let load = known.next_if(|(other, _)| *other == partition);
+                    loads.push(load.map(|it| it.1));
+                }
+                loads.add_to(table, active);
             } else if let Some(Cells::Strings(names)) = table.column("name")
                 && table.name == "members"
                 && !self.members.is_empty()
             {
-                let loads = names
-                    .iter()
-                    .map(|name| self.members.get(name).map(|it| it.1));
-                let loads = Vec::from_iter(loads);
-                add_columns(table, &loads, active);
+                let mut loads = LoadRows::default();
+                for name in names {
+                    loads.push(self.members.get(name).map(|it| &it.1));
+                }
+                loads.add_to(table, active);
             }
         }
     }
@@ -184,24 +191,58 @@ pub(super) fn sample_table(samples: &[(u32, Sample)]) -> Table {
         .with("before", Cells::F64s(all().map(|it| it.1.before).collect()))
 }
 
-fn add_columns(table: &mut Table, loads: &[Option<Load>], active: Tick) {
-    let cells =
-        |it: Option<Load>| it.map_or((0.0, u64::MAX), |it| (it.load, active.millis_since(it.at)));
-    let (loads, ages) = loads.iter().copied().map(cells).unzip();
-    table.add("load", Cells::F64s(loads));
-    table.add("load-age", Cells::U64s(ages));
+/// The loads of the rows of a table.
+#[derive(Debug, Default)]
+pub(super) struct LoadRows {
+    /// The last report of each row, and when it arrived.
+    last: Vec<Option<(f64, Tick)>>,
+    with_earlier: bool,
+    /// The rows that have a load, if earlier loads are requested. Other maps do not pay for them.
+    earlier: Vec<(usize, Load)>,
 }
 
-/// Adds the earlier reports of partitions. A missing one is -1.
-fn add_earlier(table: &mut Table, loads: &[Option<Load>]) {
-    for back in 0..EARLIER {
-        let cell = |it: &Option<Load>| {
-            let load = it.as_ref().and_then(|it| it.earlier.get(back));
-            load.filter(|it| !it.is_nan())
-                .map_or(-1.0, |it| f64::from(*it))
-        };
-        let name = format!("earlier-load-{}", back + 1);
-        table.add(name.as_str(), Cells::F64s(loads.iter().map(cell).collect()));
+impl LoadRows {
+    pub(super) fn new(with_earlier: bool) -> Self {
+        Self {
+            with_earlier,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.last.len()
+    }
+
+    pub(super) fn push(&mut self, load: Option<&Load>) {
+        if let Some(load) = load.filter(|_| self.with_earlier) {
+            self.earlier.push((self.last.len(), *load));
+        }
+        self.last.push(load.map(|it| (it.load, it.at)));
+    }
+
+    fn add_to(&self, table: &mut Table, active: Tick) {
+        let cells = self.last.iter().map(|it| {
+            it.map_or((0.0, u64::MAX), |(load, at)| {
+                (load, active.millis_since(at))
+            })
+        });
+        let (loads, ages) = cells.unzip();
+        table.add("load", Cells::F64s(loads));
+        table.add("load-age", Cells::U64s(ages));
+        if self.earlier.is_empty() {
+            return;
+        }
+        let mut columns = EARLIER_COLUMNS.map(|name| (name, vec![-1.0; self.len()]));
+        for (row, load) in self.earlier.iter().filter(|it| it.1.is_recent(active)) {
+            for ((_, cells), earlier) in columns.iter_mut().zip(load.earlier) {
+                if let Some(cell) = cells.get_mut(*row).filter(|_| !earlier.is_nan()) {
+                    *cell = f64::from(earlier);
+                }
+            }
+        }
+        for (name, cells) in columns {
+            table.add(name, Cells::F64s(cells));
+        }
     }
 }
 
@@ -362,4 +403,58 @@ fn incarnation_of(
     let name = map.members.get(member.0 as usize)?;
     let live = view.node(&format!("{}/{name}", live_path(&map.group)))?;
     (live.stat.ephemeral_owner == Some(session)).then_some(live.stat.czxid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::range_loads::PAUSE_MS;
+    use super::*;
+
+    /// Returns the newest earlier loads of three partitions, of which only the second can have a load.
+    fn earlier(load: Option<Load>, are_wanted: bool, active: Tick) -> Option<Cells> {
+        let [ranges, names] = [false, true].map(|has_names| {
+            let mut loads = Loads::default();
+            let mut rows = Rows {
+                range_loads: LoadRows::new(are_wanted),
+                ..Rows::default()
+            };
+            for (id, load) in (0..).map(PartitionId).zip([None, load, None]) {
+                rows.partitions.push((id, None));
+                match has_names {
+                    true => loads.known.extend(load.map(|it| (id, it))),
+                    false => rows.range_loads.push(load.as_ref()),
+                }
+            }
+            let mut tables = [Table::new("partitions", 3)];
+            loads.add_to(&mut tables, &rows, active);
+            tables[0].column("earlier-load-1").cloned()
+        });
+        assert_eq!(ranges, names);
+        ranges
+    }
+
+    fn second_report(after_ms: u64) -> Load {
+        Load::new(9.0, Tick::ZERO.plus_millis(after_ms)).after(Load::new(7.0, Tick::ZERO))
+    }
+
+    #[test]
+    fn earlier_loads_are_built_only_on_request_and_with_a_load() {
+        let load = second_report(5_000);
+        assert!(earlier(Some(load), true, load.at).is_some());
+        assert_eq!(earlier(Some(load), false, load.at), None);
+        assert_eq!(earlier(None, true, load.at), None);
+    }
+
+    #[test]
+    fn earlier_loads_expire_during_a_pause_of_the_reports() {
+        for (pause_ms, age_ms, expected) in [
+            (PAUSE_MS, PAUSE_MS, 7.0),
+            (PAUSE_MS + 1, 0, -1.0),
+            (5_000, PAUSE_MS + 1, -1.0),
+        ] {
+            let load = second_report(pause_ms);
+            let shown = earlier(Some(load), true, load.at.plus_millis(age_ms));
+            assert_eq!(shown, Some(Cells::F64s(vec![-1.0, expected, -1.0])));
+        }
+    }
 }

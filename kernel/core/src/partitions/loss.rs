@@ -1,10 +1,12 @@
 //! The operator's decisions about partitions whose newest data is missing (rule R38).
 
+use folkmoot_proto::Zxid;
 use folkmoot_proto::group_call::{AcceptLoss, Partitions, SetOnLoss};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
-use folkmoot_proto::partition::{MapConfig, OnLoss, on_loss_path};
+use folkmoot_proto::partition::{MapConfig, MapRecord, OnLoss, PartitionRecord, on_loss_path};
 use folkmoot_proto::reply::Refusal;
 
+use super::assignment::replica_on;
 use super::operations::{bad, known_map, known_partition, run};
 use super::transition::Event;
 use crate::state::View;
@@ -12,7 +14,7 @@ use crate::transaction::TransactionBuilder;
 use crate::transaction::maps::{put_json, put_map, read_json};
 use crate::transaction::tree::check_count;
 
-pub(super) fn setting(view: &impl View, group: &str) -> OnLoss {
+pub(crate) fn setting(view: &impl View, group: &str) -> OnLoss {
     read_json(view, &on_loss_path(group)).unwrap_or_default()
 }
 
@@ -35,7 +37,7 @@ pub(crate) fn set(draft: &mut TransactionBuilder, call: &SetOnLoss) -> Result<()
     put_map(draft, map, record)
 }
 
-/// Ends the wait of those partitions that have no owner, and returns them.
+/// Ends the wait of those partitions that still wait as the operator saw them, and returns them.
 pub(crate) fn accept(
     draft: &mut TransactionBuilder,
     call: &AcceptLoss,
@@ -48,11 +50,26 @@ pub(crate) fn accept(
     let (map, record) = known_map(draft, &call.group)?;
     let (mut run, mut partitions) = (run(draft, map), Vec::new());
     for &partition in &call.partitions {
-        known_partition(draft, (map, &record), partition)?;
-        if run.change(draft, partition, &Event::AcceptLoss)?.is_taken {
+        let before = known_partition(draft, (map, &record), partition)?;
+        if holder_changed(draft.view(), &record, &before) <= call.seen
+            && run.change(draft, partition, &Event::AcceptLoss)?.is_taken
+        {
             partitions.push(partition);
         }
     }
     run.finish(draft)?;
     Ok(Partitions { partitions })
+}
+
+/// Returns when the holder of the newest data was last promoted or returned. Other replicas do not count,
+/// because an operator often starts their members at the same time.
+fn holder_changed(view: &impl View, map: &MapRecord, partition: &PartitionRecord) -> Zxid {
+    let Some(holder) = partition.assignment.owner else {
+        // A failed replica leaves no token.
+        return partition.changed;
+    };
+    let name = map.members.get(holder.member.0 as usize);
+    let joined = name.and_then(|it| view.incarnation(&map.group, it));
+    let recorded = replica_on(&partition.assignment, holder.member).map(|it| it.incarnation);
+    holder.token.max(joined.or(recorded).unwrap_or(Zxid::ZERO))
 }

@@ -384,7 +384,13 @@ impl Controller {
                 self.failed_moves
                     .retain(|_, (_, at)| now < at.plus_millis(FAILED_MOVE_MS));
                 PlanInputBuilder {
-                    question: PlanInput::new(turn.view(), (map, record), now, &self.failed_moves),
+                    question: PlanInput::new(
+                        turn.view(),
+                        (map, record),
+                        now,
+                        &self.failed_moves,
+                        self.loads.wants_earlier,
+                    ),
                     choice,
                     trigger,
                     generation: planner.generation,

@@ -12,9 +12,9 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::assignment::replica_on;
-use super::loads::sample_table;
+use super::loads::{LoadRows, sample_table};
 use super::outcomes::{FAILED_MOVE_MS, FailedMoves, UnderWay};
-use super::range_loads::{Hashes, Load, RangeLoads, Sample};
+use super::range_loads::{Hashes, RangeLoads, Sample};
 use super::range_notes;
 use super::roster::{MemberCache, MemberView};
 use crate::policy::{Cells, Table};
@@ -35,7 +35,7 @@ pub(super) struct Rows {
     pub(super) refusing: Vec<MemberIndex>,
     pub(super) partitions: Vec<(PartitionId, Option<Owner>)>,
     /// The load of each partition. Empty in a map of names.
-    pub(super) range_loads: Vec<Option<Load>>,
+    pub(super) range_loads: LoadRows,
 }
 
 /// The tables for a rebalancer, while they are gathered. Members are as they were at the beginning,
@@ -62,7 +62,7 @@ pub(super) struct PlanInput {
     replicas: Replicas,
     allowed: Allowed,
     moves: Moves,
-    range_loads: Vec<Option<Load>>,
+    range_loads: LoadRows,
     samples: Vec<(u32, Sample)>,
 }
 
@@ -115,6 +115,7 @@ impl PlanInput {
         (map, record): (MapId, &MapRecord),
         now: LogTime,
         failed: &FailedMoves,
+        with_earlier_loads: bool,
     ) -> Self {
         let roster = MemberCache::for_plan(view, (map, record), now);
         let row_of = roster.known().keys().copied().zip(0..).collect();
@@ -139,7 +140,7 @@ impl PlanInput {
             replicas: Replicas::default(),
             allowed: Allowed::default(),
             moves: Moves::default(),
-            range_loads: Vec::new(),
+            range_loads: LoadRows::new(with_earlier_loads),
             samples: Vec::new(),
         }
     }
@@ -178,7 +179,7 @@ impl PlanInput {
             let span = loads.get(*hashes);
             let samples = span.iter().flat_map(|it| &it.samples);
             self.samples.extend(samples.map(|it| (row as u32, *it)));
-            self.range_loads.push(span.map(|it| it.load));
+            self.range_loads.push(span.as_ref().map(|it| &it.load));
         }
     }
 

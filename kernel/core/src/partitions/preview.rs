@@ -42,7 +42,8 @@ impl Maps {
         let (map, record) = view.map_of(group)?;
         let (controller, none) = (self.controllers.get(&map), FailedMoves::new());
         let failed = controller.map_or(&none, |it| &it.failed_moves);
-        let mut question = PlanInput::new(view, (map, record), turn.log_time(), failed);
+        // Any policy can get this question, so it includes the earlier loads.
+        let mut question = PlanInput::new(view, (map, record), turn.log_time(), failed, true);
         question.gather(view, usize::MAX);
         if let Some(controller) = controller {
             question.gather_loads(&controller.loads.ranges);

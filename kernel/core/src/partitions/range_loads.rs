@@ -16,6 +16,9 @@ pub(super) const EARLIER: usize = 5;
 /// Only the last report of each such period is kept, in milliseconds. It is shorter than the interval of
 /// a client's reports, so that a delay loses none of them.
 const PERIOD_MS: u64 = 4_000;
+/// Earlier loads expire after this time without a report, in milliseconds. It is long, because HTTP
+/// members choose their own interval.
+pub(super) const PAUSE_MS: u64 = 300_000;
 
 /// The first and the last hash of a range.
 pub(super) type Hashes = (u64, u64);
@@ -35,8 +38,16 @@ impl Load {
         Self { load, at, earlier }
     }
 
+    /// Returns whether the earlier loads still count.
+    pub(super) fn is_recent(&self, active: Tick) -> bool {
+        active.millis_since(self.at) <= PAUSE_MS
+    }
+
     /// Returns this load as the successor of another one.
     pub(super) fn after(mut self, last: Self) -> Self {
+        if !last.is_recent(self.at) {
+            return self;
+        }
         let period = |it: Self| it.at.millis_since(Tick::ZERO) / PERIOD_MS;
         self.earlier = last.earlier;
         if period(self) != period(last) {

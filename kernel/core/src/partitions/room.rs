@@ -33,18 +33,16 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// Counts a partition on these members, and no longer where it was.
+    /// Counts a partition on these members. It must not be counted yet.
     pub(super) fn count(
         &mut self,
         partition: PartitionId,
         members: Vec<MemberIndex>,
         weights: Weights,
     ) {
-        self.forget(partition);
-        if !members.is_empty() {
-            self.change(&members, &weights, u64::strict_add);
-            self.counted.insert(partition, (members, weights));
-        }
+        self.change(&members, &weights, u64::strict_add);
+        let former = self.counted.insert(partition, (members, weights));
+        assert_eq!(former, None, "a partition is counted twice");
     }
 
     pub(super) fn forget(&mut self, partition: PartitionId) {

@@ -1,6 +1,7 @@
 //! A transaction of steps, within the budget (rules R35–R38).
 
 mod begin;
+mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, Tick};
 
+use self::faults::Faults;
 use super::assignment::{replica_on, revoking};
 use super::outcomes::UnderWay;
 use super::places::Places;
@@ -25,7 +27,7 @@ use super::{
 use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_MOVE_REASONS, LEVEL_OF_REPLICA_STATES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::failures::Failure;
-use crate::transaction::groups::{end_pause, record_failure};
+use crate::transaction::groups::end_pause;
 use crate::transaction::maps::put_note;
 use crate::turn::Turn;
 
@@ -195,8 +197,7 @@ pub(super) struct Run {
     in_flight: InFlight,
     elsewhere: Places,
     by_member: BTreeMap<MemberIndex, InFlight>,
-    /// The members that have failed, each with the number of its moves in progress.
-    failed: BTreeMap<MemberIndex, (Failure, usize)>,
+    faults: Faults,
     losses: BTreeMap<Loss, Vec<PartitionId>>,
     /// Dropped partitions. They are removed together, because each removal changes the layout.
     removed: BTreeSet<PartitionId>,
@@ -219,7 +220,7 @@ impl Run {
             in_flight: InFlight::default(),
             elsewhere,
             by_member: BTreeMap::new(),
-            failed: BTreeMap::new(),
+            faults: Faults::default(),
             losses: BTreeMap::new(),
             removed: BTreeSet::new(),
             reasons: BTreeMap::new(),
@@ -259,8 +260,9 @@ impl Run {
             };
             self.check_outcome(draft, controller, (partition, &before));
             let lease_over = self.lease_over(draft, controller, (partition, &before), active);
-            let step = self.change(draft, partition, &Event::Examine { lease_over })?;
-            self.weigh(draft, partition, &mut controller.room);
+            let step = self.step(draft, (partition, &before), &Event::Examine { lease_over })?;
+            let after = step.after.as_ref().unwrap_or(&before);
+            self.weigh(draft, (partition, after), &mut controller.room);
             if step.after.as_ref() != Some(&before) {
                 // It is examined again once the change is applied.
                 if step.after.is_some_and(|after| self.has_surplus(&after)) {
@@ -297,22 +299,21 @@ impl Run {
     }
 
     /// Counts the weights of a partition on those of its members that have a capacity.
-    fn weigh(&mut self, draft: &TransactionBuilder, partition: PartitionId, room: &mut Room) {
-        let view = draft.view();
-        if let Some(stored) = view.partition(self.map, partition) {
-            let members = stored.assignment.replicas.iter().map(|it| it.member);
-            let limited = members.filter(|it| {
-                !self
-                    .roster
-                    .member(view, &self.record, *it)
-                    .capacity
-                    .is_empty()
-            });
-            room.count(
-                partition,
-                limited.collect(),
-                room::weights(&stored.spec.weights),
-            );
+    fn weigh(
+        &mut self,
+        draft: &TransactionBuilder,
+        (partition, assignment): (PartitionId, &Assignment),
+        room: &mut Room,
+    ) {
+        let (view, roster) = (draft.view(), &mut self.roster);
+        let members = assignment.replicas.iter().map(|it| it.member);
+        let is_limited = |it: &_| !roster.member(view, &self.record, *it).capacity.is_empty();
+        let limited = Vec::from_iter(members.filter(is_limited));
+        room.forget(partition);
+        if !limited.is_empty()
+            && let Some(stored) = view.partition(self.map, partition)
+        {
+            room.count(partition, limited, room::weights(&stored.spec.weights));
         }
     }
 
@@ -433,9 +434,18 @@ impl Run {
         partition: PartitionId,
         event: &Event,
     ) -> Result<Step, Refusal> {
-        let Some(before) = self.assignment(draft, partition) else {
-            return Ok(Step::default());
-        };
+        match self.assignment(draft, partition) {
+            Some(before) => self.step(draft, (partition, &before), event),
+            None => Ok(Step::default()),
+        }
+    }
+
+    fn step(
+        &mut self,
+        draft: &mut TransactionBuilder,
+        (partition, before): (PartitionId, &Assignment),
+        event: &Event,
+    ) -> Result<Step, Refusal> {
         let others = match event {
             Event::Begin { target, .. } => target.as_slice(),
             _ => &[],
@@ -443,31 +453,39 @@ impl Run {
         let (zxid, now) = (draft.stamp().zxid, draft.stamp().log_time);
         let mut situation =
             self.roster
-                .situation((draft.view(), &self.record), (&before, others), (zxid, now));
+                .situation((draft.view(), &self.record), (before, others), (zxid, now));
         for (member, presence) in &mut situation.members {
             presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
         }
-        let step = transition(&before, event, &situation);
+        let step = transition(before, event, &situation);
         for &(member, failure) in &step.failures {
             self.blame(member, failure);
+        }
+        if let (Some(owner), Some(&(late, Failure::NotReady))) =
+            (before.owner, step.failures.first())
+            && Class::in_progress(before).is_some_and(|it| it != Class::Recovery)
+        {
+            self.faults
+                .timed_out(owner.member, self.moves_at(owner.member), late);
         }
         if let Some(loss) = step.loss {
             self.losses.entry(loss).or_default().push(partition);
         }
         match &step.after {
-            Some(after) if *after == before => {}
-            Some(after) => self.assign(draft, partition, &before, after.clone())?,
+            Some(after) if after == before => {}
+            Some(after) => self.assign(draft, partition, before, after.clone())?,
             None => _ = self.removed.insert(partition),
         }
         Ok(step)
     }
 
     pub(super) fn blame(&mut self, member: MemberIndex, failure: Failure) {
-        let moves = self
-            .by_member
-            .get(&member)
-            .map_or(0, |it| it.before(Class::Balance));
-        self.failed.entry(member).or_insert((failure, moves));
+        self.faults.blame(member, failure, self.moves_at(member));
+    }
+
+    fn moves_at(&self, member: MemberIndex) -> usize {
+        let in_progress = self.by_member.get(&member);
+        in_progress.map_or(0, |it| it.before(Class::Balance))
     }
 
     /// Writes a new assignment, and updates the number of moves.
@@ -518,13 +536,7 @@ impl Run {
                 });
             }
         }
-        // A failure that does not fit counts the next time.
-        let _ = draft.as_far_as_fits(self.failed, |draft, (member, failure)| {
-            let name = self.record.members.get(member.0 as usize);
-            name.map_or(Ok(()), |name| {
-                record_failure(draft, (&self.record.group, name), failure)
-            })
-        });
+        self.faults.record(draft, &self.record);
         if draft.len() > 0 && draft.view().feature_level() >= LEVEL_OF_MOVE_REASONS {
             let given = self
                 .reasons

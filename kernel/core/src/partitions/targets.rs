@@ -178,7 +178,16 @@ impl Targets {
         );
         self.for_room.retain(|member, queue| {
             let mut left = left(*member);
-            let first = queue.keys().take(visits).copied();
+            // Urgent moves that are too heavy must not hide the light ones of other classes.
+            let first = Class::ALL.into_iter().flat_map(|class| {
+                let lightest = (
+                    class,
+                    Weights::default(),
+                    (Reverse(u32::MAX), PartitionId(0)),
+                );
+                let keys = queue.range(lightest..).map(|(key, _)| *key);
+                keys.take_while(move |(it, ..)| *it == class).take(visits)
+            });
             let fitting =
                 Vec::from_iter(first.filter(|(_, weights, _)| room::take(&mut left, weights)));
             woken.extend(fitting.iter().filter_map(|key| queue.remove(key)));
@@ -311,5 +320,40 @@ impl Targets {
             );
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::Target;
+    use super::*;
+
+    #[test]
+    fn a_long_queue_for_room_hides_no_move_that_fits() {
+        let mut targets = Targets::default();
+        let heavy = core::iter::repeat_n((Class::Repair, 2), VISITS_PER_TURN);
+        for (id, (class, weight)) in (0..).zip(heavy.chain([(Class::Balance, 1)])) {
+            let target = Target {
+                members: Vec::new(),
+                incarnations: Vec::new(),
+                owner: None,
+                class,
+                stalled: None,
+                replicas: 1,
+            };
+            let planned = Planned {
+                partition: PartitionId(id),
+                target,
+                priority: 0,
+                explanation: String::new(),
+            };
+            targets.postpone(
+                planned,
+                Blocker::Room(MemberIndex(0), room::weights(&[weight])),
+            );
+        }
+        targets.wake_for_room(|_| room::weights(&[1]));
+        assert_eq!(targets.pop(Class::Repair), None);
+        assert!(targets.pop(Class::Balance).is_some());
     }
 }

@@ -312,8 +312,10 @@ impl PolicyCall {
             for (name, kind) in schema.map(|it| it.columns).unwrap_or_default() {
                 // Only its age shows that a load was not reported. Earlier loads have none, and stay absent.
                 let mut askers = [*name].into_iter().chain(name.strip_suffix("-age"));
-                let is_needed = askers.any(|name| needs(&format!("{}.{name}", table.name)));
-                if table.column(name).is_some() || !is_needed || name.starts_with("earlier-load") {
+                if table.column(name).is_some()
+                    || name.starts_with("earlier-load")
+                    || !askers.any(|name| needs(&format!("{}.{name}", table.name)))
+                {
                     continue;
                 }
                 let rows = table.rows as usize;
@@ -509,6 +511,14 @@ mod tests {
             .with("load", Cells::F64s(vec![0.0; 2]))
             .with("load-age", Cells::U64s(vec![u64::MAX; 2]));
         assert_eq!(call.tables, Some(vec![expected]));
+
+        // A trial can have only the last load. Earlier loads of zero would make it look like a burst.
+        let tables = Some(vec![
+            Table::new("partitions", 1).with("load", Cells::F64s(vec![9.0])),
+        ]);
+        call.tables.clone_from(&tables);
+        call.add_needed(|column| column.starts_with("partitions.earlier-load"));
+        assert_eq!(call.tables, tables);
     }
 
     fn assign(offsets: Vec<u32>) -> Table {

@@ -58,11 +58,13 @@ impl Component {
         struct Field {
             #[serde(default)]
             needs: Vec<String>,
+            /// A policy of an earlier release can have a field of its own with this name.
             #[serde(default)]
-            wants: Vec<String>,
+            wants: serde_json::Value,
         }
         (self.described()).is_some_and(|Field { needs, wants }| {
-            needs.iter().chain(&wants).any(|name| name == column)
+            let mut wants = wants.as_array().into_iter().flatten();
+            needs.iter().any(|name| name == column) || wants.any(|name| name == column)
         })
     }
 

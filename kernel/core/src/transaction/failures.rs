@@ -36,9 +36,15 @@ pub(crate) struct Failed {
     pub(crate) at: LogTime,
     /// The end of its pause. A transaction removes this, so that all who read the record agree.
     pub(crate) until: Option<LogTime>,
-    /// The most moves at a time, because more have timed out together.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    moves_max: Option<usize>,
+}
+
+/// A lower limit for a member's moves, because more copies have timed out together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Slowed {
+    pub(crate) moves_max: usize,
+    /// Whether the copies came from this member. Otherwise, they went to it.
+    pub(crate) is_source: bool,
+    at: LogTime,
 }
 
 /// What a map remembers of a member, across its incarnations.
@@ -51,6 +57,8 @@ pub(crate) struct Conduct {
     short_lives: Option<u8>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failed: Option<Failed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    slowed: Option<Slowed>,
 }
 
 impl Conduct {
@@ -97,26 +105,32 @@ impl Conduct {
             count: before.saturating_add(1),
             at: now,
             until: Some(now.plus_millis(pause.min(PAUSE_MS_MAX))),
-            moves_max: self.moves_max(now),
         });
     }
 
-    /// Records that the failure of this moment was a timeout with so many moves in progress. Later timeouts
-    /// of the same moves do not count.
-    pub(crate) fn slow_down(&mut self, moves: usize, now: LogTime) {
-        if let Some(failed) = &mut self.failed
-            && (failed.kind, failed.at) == (Failure::NotReady, now)
-            && moves > 1
+    /// Records a timeout with so many moves in progress. Later timeouts of the same moves do not count.
+    pub(crate) fn slow_down(
+        &mut self,
+        (moves, is_source): (usize, bool),
+        config: &MapConfig,
+        now: LogTime,
+    ) {
+        let is_known = |it: Slowed| now < it.at.plus_millis(config.prepare_timeout_ms);
+        if moves > 1
+            && !self.slowed.is_some_and(is_known)
             && !mutation::is_on(Mutation::RetryAllCopies)
         {
-            failed.moves_max = Some(moves.div_ceil(FEWER_MOVES));
+            self.slowed = Some(Slowed {
+                moves_max: moves.div_ceil(FEWER_MOVES),
+                is_source,
+                at: now,
+            });
         }
     }
 
-    pub(crate) fn moves_max(&self, now: LogTime) -> Option<usize> {
-        self.failed
-            .filter(|_| self.recent_failures(now) > 0)?
-            .moves_max
+    pub(crate) fn slowed(&self, now: LogTime) -> Option<Slowed> {
+        self.slowed
+            .filter(|it| now < it.at.plus_millis(FORGOTTEN_MS))
     }
 
     pub(crate) fn recent_failures(&self, now: LogTime) -> u32 {
@@ -134,10 +148,7 @@ impl Conduct {
 
     /// A restart is the usual repair, so it ends the pause, unless restarts are the fault.
     pub(crate) fn joined(&mut self, now: LogTime) {
-        self.changed = Some(now);
-        if let Some(failed) = &mut self.failed {
-            failed.moves_max = None;
-        }
+        (self.changed, self.slowed) = (Some(now), None);
         if !self.flaps() {
             self.end_pause();
         }

@@ -189,7 +189,21 @@ pub(crate) fn record_failure(
     let now = draft.stamp().log_time;
     Member::new(group, member).change_conduct(draft, |conduct, config| {
         conduct.fail(failure, config, now);
-        conduct.slow_down(moves, now);
+        if failure == Failure::NotReady {
+            conduct.slow_down((moves, false), config, now);
+        }
+    })
+}
+
+/// Records that copies from an owner have timed out while it sent so many. That is no failure of the owner.
+pub(crate) fn record_slow_source(
+    draft: &mut TransactionBuilder,
+    (group, member): (&str, &str),
+    copies: usize,
+) -> Result<(), Refusal> {
+    let now = draft.stamp().log_time;
+    Member::new(group, member).change_conduct(draft, |conduct, config| {
+        conduct.slow_down((copies, true), config, now);
     })
 }
 
@@ -485,10 +499,11 @@ impl<'a> Member<'a> {
             return Ok(());
         };
         let conduct = self.changed(draft, stored.conduct, change);
-        if conduct == core::mem::replace(&mut stored.conduct, conduct) {
+        let former = core::mem::replace(&mut stored.conduct, conduct);
+        if conduct == former {
             return Ok(());
         }
-        if stored.record.state == MemberState::Alive {
+        if stored.record.state == MemberState::Alive && conduct.failed != former.failed {
             "tried-again".clone_into(&mut stored.record.why);
             stored.record.since = draft.stamp().wall_time;
         }

@@ -25,11 +25,11 @@ import {
   section,
   table,
 } from '../parts.js';
-import { arrivals, mapPicture } from '../pictures/map.js';
+import { arrivals, isCatchUp, mapPicture } from '../pictures/map.js';
 import { strip } from '../pictures/strip.js';
 import { here, page } from '../route.js';
 import { folkmoot } from '../shell.js';
-import { isCatchUp, partition } from './partition.js';
+import { partition } from './partition.js';
 import { ranges } from './ranges.js';
 
 /** @import { Group, GroupDetail, MapPage, MapSummary, Member } from '../api.js' */
@@ -52,11 +52,15 @@ export function groups({ parts: [group, id], query }) {
   );
 }
 
+/** @param {MapSummary} map */
+const moveCount = ({ moving, catching_up = 0 }) => moving - catching_up;
+
 /** @param {Group} group */
 function state({ map, members_live }) {
   if (map?.unowned) return badge('bad', `${number(map.unowned)} without an owner`);
   if (map?.breaker) return badge('warn', 'Policy stopped');
-  if (map?.moving) return badge('moving', `${number(map.moving)} moving`);
+  if (map && moveCount(map)) return badge('moving', `${number(moveCount(map))} moving`);
+  if (map?.catching_up) return badge('moving', `${number(map.catching_up)} catching up`);
   if (map?.frozen) return badge('quiet', 'Frozen');
   return map ? badge('good', 'Settled') : members_live === 0 ? badge('quiet', 'No live members') : faint('No map');
 }
@@ -116,7 +120,10 @@ function verdict({ group, map, config, members_live }) {
     return { tone: 'bad', title: has(`has ${count(map.unowned, 'partition')} without an owner`), lead: [policy, wait] };
   }
   if (map.breaker) return { tone: 'warn', title: has('waits for your approval'), lead: policy };
-  if (map.moving) return { tone: 'moving', title: has(`is moving ${count(map.moving, 'partition')}`), lead: policy };
+  if (moveCount(map))
+    return { tone: 'moving', title: has(`is moving ${count(moveCount(map), 'partition')}`), lead: policy };
+  if (map.catching_up)
+    return { tone: 'moving', title: has(`has ${count(map.catching_up, 'partition')} catching up`), lead: policy };
   return { tone: 'good', title: has('is settled'), lead: ['Each partition has an owner. ', policy] };
 }
 
@@ -143,8 +150,9 @@ function recounted(detail, query) {
   const all = detail.map && pictured(detail, query).resource.data?.partitions;
   if (!detail.map || all?.length !== detail.map.partitions) return detail;
   const moving = all.filter(({ movement }) => movement).length;
+  const catching_up = all.filter(({ movement }) => isCatchUp(movement)).length;
   const unowned = all.filter(({ owner }) => !owner?.lives).length;
-  return { ...detail, map: { ...detail.map, moving, unowned } };
+  return { ...detail, map: { ...detail.map, moving, catching_up, unowned } };
 }
 
 /**
@@ -180,7 +188,7 @@ function one(detail, trail, query) {
         figures([
           ['Partitions', [number(map.partitions), map.replicas > 1 && faint(` × ${map.replicas}`)]],
           ['Live members', detail.members_live],
-          ['Moving', map.moving],
+          ['Moving', moveCount(map)],
           ['No owner', map.unowned],
         ]),
     ),
@@ -235,7 +243,7 @@ function picture(detail, map, query) {
   const tools = [
     choices('Partitions to show', [
       choice('All', null),
-      choice('Moving', 'moving'),
+      choice(map.catching_up ? 'Moving or catching up' : 'Moving', 'moving'),
       choice('No owner', 'unowned'),
       ...(member ? [/** @type {[Child, string, boolean]} */ ([name(member), here({}), true])] : []),
     ]),
@@ -301,15 +309,17 @@ const change = (from, [to, ...replicas]) => [
  */
 function moves(group, map, part) {
   const isComplete = part?.partitions.length === map.partitions;
-  const source = isComplete ? part : map.moving > 0 ? read.map(group, { moving: true, limit: MOVES }).data : undefined;
+  // The filter also passes catch-ups.
+  const limit = map.catching_up ? TILES : MOVES;
+  const source = isComplete ? part : moveCount(map) > 0 ? read.map(group, { moving: true, limit }).data : undefined;
   const running = (source?.partitions ?? []).flatMap(({ partition, owner, movement }) =>
-    movement
+    movement && !isCatchUp(movement)
       ? [
           {
             partition,
             change: change(owner?.member, movement.target),
             why: movement.reason,
-            state: badge('moving', isCatchUp(movement) ? 'Catching up' : capital(movement.phase)),
+            state: badge('moving', capital(movement.phase)),
             at: 0,
           },
         ]
@@ -322,9 +332,10 @@ function moves(group, map, part) {
   }));
   const rows = [...running, ...done].slice(0, MOVES);
   const more =
-    map.moving > MOVES && link(page(['groups', group], { show: 'moving' }), `All ${number(map.moving)} in progress`);
+    moveCount(map) > Math.min(running.length, MOVES) &&
+    link(page(['groups', group], { show: 'moving' }), `All ${number(moveCount(map))} in progress`);
   return (
-    rows.length > 0 &&
+    (rows.length > 0 || more) &&
     section(
       'Moves',
       more || 'In progress, or done while this page was open.',

@@ -19,6 +19,7 @@ import {
   section,
   table,
 } from '../parts.js';
+import { isCatchUp } from '../pictures/map.js';
 import { page } from '../route.js';
 import { folkmoot } from '../shell.js';
 
@@ -34,12 +35,6 @@ export function partition(group, id) {
   const trail = [link(page(['groups']), 'Groups'), link(page(['groups', group]), name(group)), `Partition ${id}`];
   return loadedPage(read.explanation(group, id), trail, (explanation) => explained(group, explanation, trail));
 }
-
-/**
- * Returns whether a move only asks replicas to prepare again. Cancelling it changes nothing.
- * @param {Partition['movement']} movement
- */
-export const isCatchUp = (movement) => movement?.reason === 'rejoin' && movement.phase === 'preparing';
 
 /**
  * @param {Partition} partition
@@ -101,7 +96,7 @@ function explained(group, { partition, members, members_total, keys, why_here, w
   };
   const candidates = members.toSorted((one, other) => Number(!one.has) - Number(!other.has));
   const catchesUp = isCatchUp(movement);
-  const began = movement && !catchesUp && history.find((step) => step.zxid === movement.id);
+  const began = movement && !catchesUp && history.find((step) => step.zxid === movement.id && step.step === 'began');
   const lead = began && ['The move began ', age(began.at_ms), '. ', began.says && ['Explanation: ', name(began.says)]];
   return [
     hero({ trail, ...verdict(partition), lead }),

@@ -65,9 +65,15 @@ export function arrivals({ group, partitions }) {
   return seen.arrivals;
 }
 
+/**
+ * Returns whether a move only asks replicas to prepare again. Cancelling it changes nothing.
+ * @param {Partition['movement']} movement
+ */
+export const isCatchUp = (movement) => movement?.reason === 'rejoin' && movement.phase === 'preparing';
+
 /** @param {Partition} partition */
 const nextOwner = ({ movement, owner }) =>
-  owner?.lives && movement?.target[0] === owner.member ? undefined : movement?.target[0];
+  isCatchUp(movement) || (owner?.lives && movement?.target[0] === owner.member) ? undefined : movement?.target[0];
 
 /** @param {Partition} partition */
 const labelOf = ({ key, partition }) => shortened(key.name ?? String(partition), 12);
@@ -174,7 +180,8 @@ function way(from, to) {
 function described(partition) {
   const [{ owner, movement, key }, next] = [partition, nextOwner(partition)];
   const place = owner?.lives ? `on ${owner.member}` : 'without an owner';
-  const move = movement ? `, ${next ? `moving to ${next}` : 'changing its replicas'} (${movement.reason})` : '';
+  const stays = isCatchUp(movement) ? 'catching up' : 'changing its replicas';
+  const move = movement ? `, ${next ? `moving to ${next}` : stays} (${movement.reason})` : '';
   return `Partition ${partition.partition}${key.name ? ` (${key.name})` : ''}, ${place}${move}`;
 }
 

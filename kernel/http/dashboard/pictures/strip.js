@@ -25,7 +25,7 @@ export function strip(group, { cells }, shown) {
     cells.map((_, index) => index),
   );
   const links = cells.map(({ first, last, moving, unowned }, index) => {
-    const label = `Partitions ${first} to ${last}: ${number(moving)} moving, ${number(unowned)} without an owner`;
+    const label = `Partitions ${first} to ${last}: ${number(moving)} moving or catching up, ${number(unowned)} without an owner`;
     const [x, y] = [step / 2 - 1.5, HEIGHT / 2 - 1.5];
     return h(
       'a.cell',

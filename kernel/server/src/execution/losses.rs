@@ -12,7 +12,7 @@ const PER_LINE: usize = 256;
 /// Logs a loss, and counts it unless it is older than the server's start. A restart applies entries again.
 pub(super) fn report(loss: &DataLoss, services: &Services, started: WallTime) {
     if let Some(metrics) = services.metrics.as_ref().filter(|_| loss.at >= started) {
-        metrics.figures().data_losses += loss.partitions.len() as u64;
+        metrics.count_loss(loss);
     }
     let cause = match (loss.holder.as_str(), loss.accepted) {
         ("", _) => "their last current replica has failed".to_owned(),

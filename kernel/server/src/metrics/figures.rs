@@ -54,7 +54,9 @@ pub(crate) struct Figures {
     pub(super) hot_keys: Vec<(String, u64)>,
     /// By group, member and end of the wait.
     pub(super) awaited: Vec<(Vec<String>, u64)>,
-    pub(crate) data_losses: u64,
+    pub(super) data_losses: u64,
+    /// The Unix time of the last loss, by the map's setting and its group.
+    pub(super) last_losses: BTreeMap<&'static str, BTreeMap<String, Duration>>,
     pub(super) range_changes: folkmoot_core::execution::RangeChanges,
 
     // The other threads.

@@ -23,7 +23,9 @@ mod trends;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use folkmoot_core::execution::DataLoss;
 use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::partition::OnLoss;
 
 pub(crate) use self::execution::Observer;
 pub(crate) use self::figures::{Figures, Peer, Process, Replication};
@@ -64,6 +66,20 @@ impl Metrics {
         self.figures().ownerless = owners::by_group(census, names_max, |of| of.ownerless);
         self.figures().hot_keys = owners::by_group(census, names_max, |of| of.hot_keys);
         self.figures().awaited = owners::by_awaited(census, names_max);
+    }
+
+    pub(crate) fn count_loss(&self, loss: &DataLoss) {
+        let mut figures = self.figures();
+        figures.data_losses += loss.partitions.len() as u64;
+        let on_loss = if loss.on_loss == OnLoss::Wait {
+            "wait"
+        } else {
+            "continue"
+        };
+        let groups = figures.last_losses.entry(on_loss).or_default();
+        let has_room = groups.len() < NAMES_MAX || groups.contains_key(&loss.group);
+        let name = (self.0.shows_names && has_room).then(|| loss.group.clone());
+        groups.insert(name.unwrap_or_default(), Duration::from_millis(loss.at.0));
     }
 
     /// The media type of [`Metrics::text`].

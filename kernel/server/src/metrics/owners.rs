@@ -9,7 +9,7 @@ use folkmoot_proto::partition::{
     Assignment, Awaited, HotKey, MapRecord, MemberIndex, PartitionId, WaitEnd, hot_keys_path,
     on_loss_path,
 };
-use folkmoot_proto::{MapId, Tick};
+use folkmoot_proto::{LogTime, MapId, Tick};
 use serde::de::DeserializeOwned;
 
 use crate::clock;
@@ -30,8 +30,8 @@ pub(crate) struct Census {
     pub(super) hot_keys: u64,
     /// The waits for the newest data, each with its number of partitions.
     pub(crate) awaited: Vec<(Awaited, u64)>,
-    /// The same during the count: by the holder, and by whether the loss is accepted.
-    vacancies: BTreeMap<(Option<MemberIndex>, bool), u64>,
+    /// The same during the count: by the holder, and by whether the loss is accepted. Each has its first end.
+    vacancies: BTreeMap<(Option<MemberIndex>, bool), (u64, LogTime)>,
 }
 
 #[derive(Debug, Default)]
@@ -89,20 +89,43 @@ fn read<T: DeserializeOwned>(state: &impl View, path: &str) -> Option<T> {
     serde_json::from_slice(state.node(path)?.data).ok()
 }
 
+fn member_record<T: DeserializeOwned>(
+    state: &impl View,
+    map: &MapRecord,
+    member: MemberIndex,
+) -> Option<T> {
+    let name = map.members.get(member.0 as usize)?;
+    read(state, &format!("{}/{name}", members_path(&map.group)))
+}
+
+/// Counts the replicas that prepare within their deadline. An avoided member does not count, because each
+/// restart and each further attempt gives it a new deadline.
+fn preparing(
+    assignment: &Assignment,
+    now: LogTime,
+    mut is_sound: impl FnMut(MemberIndex) -> bool,
+) -> usize {
+    let in_time = assignment.movement.as_ref().filter(|it| it.deadline > now);
+    let is_asked = |member| in_time.is_some_and(|it| it.target.contains(&member));
+    let replicas = assignment.replicas.iter();
+    replicas
+        .filter(|it| !it.is_ready() && is_asked(it.member) && is_sound(it.member))
+        .count()
+}
+
 fn awaited(state: &impl View, map: &MapRecord, census: &Census) -> Vec<(Awaited, u64)> {
     let on_loss = read(state, &on_loss_path(&map.group)).unwrap_or_default();
-    let (members, now) = (members_path(&map.group), clock::now().wall);
+    let now = clock::now().wall;
     let waits = census
         .vacancies
         .iter()
-        .map(|(&(holder, is_accepted), count)| {
+        .map(|(&(holder, is_accepted), &(count, end))| {
             let name = holder.and_then(|it| map.members.get(it.0 as usize));
-            let record =
-                name.and_then(|it| read::<MemberRecord>(state, &format!("{members}/{it}")));
+            let record = holder.and_then(|it| member_record::<MemberRecord>(state, map, it));
             let holder = (name.cloned(), record.as_ref());
             (
-                Awaited::new(holder, is_accepted, (&map.config, on_loss), now),
-                *count,
+                Awaited::new(holder, (is_accepted, end), (&map.config, on_loss), now),
+                count,
             )
         });
     waits.collect()
@@ -112,6 +135,7 @@ impl Count {
     /// Returns the beginning of the next slice, if there is one.
     fn slice(&mut self, state: &impl View) -> Option<Key> {
         let (mut left, mut next, mut incarnations) = (SLICE, None, BTreeMap::new());
+        let mut sound = BTreeMap::new();
         state.scan(&self.next, &mut |key, value| {
             let (&Key::Partition(map, _), Value::Partition(partition)) = (key, value) else {
                 return ControlFlow::Break(());
@@ -142,20 +166,30 @@ impl Count {
                 .filter(|it| it.is_ready() && incarnation_of(it.member) == Some(it.incarnation));
             let wanted = state.map(map).map_or(0, |record| record.config.replicas);
             let ready = ready.count();
-            let movement = partition.assignment.movement.as_ref();
-            let in_time = movement.filter(|it| it.deadline > state.log_time());
-            let preparing = replicas.iter().filter(|it| {
-                !it.is_ready()
-                    && incarnation_of(it.member).is_some()
-                    && in_time.is_some_and(|movement| movement.target.contains(&it.member))
-            });
-            let is_short = ready + preparing.count() < wanted as usize;
+            let is_sound = |member| {
+                *sound.entry((map, member)).or_insert_with(|| {
+                    let record = state
+                        .map(map)
+                        .and_then(|it| member_record(state, it, member));
+                    // The field `why` does not show the pause of a member that is cordoned, suspect or draining.
+                    record.is_some_and(|it: serde_json::Value| {
+                        let has = |field| it.pointer(field).is_some_and(|it| !it.is_null());
+                        has("/incarnation") && !has("/failed/until")
+                    })
+                })
+            };
+            let preparing = preparing(&partition.assignment, state.log_time(), is_sound);
+            let is_short = ready + preparing < wanted as usize;
             let census = self.maps.entry(map).or_default();
             census.ownerless += u64::from(!is_owned);
             census.short_of_replicas += u64::from(is_owned && is_short);
-            if let Some(vacancy) = vacancy.as_ref().filter(|_| ready == 0) {
+            if let Some(vacancy) = vacancy.as_ref().filter(|_| ready == 0)
+                && let Some(record) = state.map(map)
+            {
                 let wait = (owner.map(|it| it.member), vacancy.accepted.is_some());
-                *census.vacancies.entry(wait).or_default() += 1;
+                let end = vacancy.delay_end(&record.config);
+                let (count, first_end) = census.vacancies.entry(wait).or_insert((0, end));
+                (*count, *first_end) = (*count + 1, end.min(*first_end));
             }
             ControlFlow::Continue(())
         });
@@ -204,4 +238,36 @@ pub(super) fn by_group(
     let named = groups.into_iter().take(names_max);
     let named = named.map(|(group, count)| (group.clone(), count));
     named.chain([(String::new(), others)]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::Zxid;
+    use folkmoot_proto::partition::ReplicaState::{Behind, Ready};
+    use folkmoot_proto::partition::{Move, MovePhase, MoveReason, Replica};
+
+    use super::*;
+
+    #[test]
+    fn only_a_timely_catch_up_counts_as_a_replica() {
+        let replica = |(member, state)| Replica {
+            member: MemberIndex(member),
+            incarnation: Zxid(1),
+            state,
+        };
+        let assignment = Assignment {
+            replicas: [(0, Ready), (1, Behind), (2, Behind)].map(replica).to_vec(),
+            movement: Some(Move {
+                id: Zxid(2),
+                phase: MovePhase::Preparing,
+                target: vec![MemberIndex(0), MemberIndex(1)],
+                reason: MoveReason::Rejoin,
+                deadline: LogTime(10),
+            }),
+            ..Assignment::default()
+        };
+        assert_eq!(preparing(&assignment, LogTime(9), |_| true), 1);
+        assert_eq!(preparing(&assignment, LogTime(10), |_| true), 0);
+        assert_eq!(preparing(&assignment, LogTime(9), |_| false), 0);
+    }
 }

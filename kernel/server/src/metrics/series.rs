@@ -114,6 +114,11 @@ fn state(sample: &Sample) -> Vec<Family> {
         gauge("folkmoot_awaiting_partitions", "Leader only: the partitions that wait for the member with their newest data. A timeout ends the wait, or only a command. The member is shown only with its group.")
             .with(&["group", "member", "ends"], figures.awaited.iter().filter(|_| leads(sample)).cloned()),
         counter("folkmoot_partition_losses_total", "The partitions whose newest data a map has given up. Every server counts them.").is(figures.data_losses),
+        // A counter for each group would begin with its first loss, in which Prometheus finds no increase.
+        gauge("folkmoot_partition_loss_timestamp_seconds", "The last time at which a map with this setting gave up data, since the server's start.")
+            .with(&["group", "on_loss"], figures.last_losses.iter().flat_map(|(on_loss, groups)| {
+                groups.iter().map(move |(group, at)| (vec![group.clone(), (*on_loss).to_owned()], *at))
+            })),
         gauge("folkmoot_hot_keys", "Leader only: the keys that a policy finds too hot for any member.")
             .by(&["group"], figures.hot_keys.iter().filter(|_| leads(sample)).cloned()),
         counter("folkmoot_range_splits_total", "The splits of ranges, while this server led.").is(figures.range_changes.splits),

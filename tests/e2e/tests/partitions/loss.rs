@@ -5,7 +5,7 @@ use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::json;
 
 use super::{assert_refused, map, owner_of, wait_for_counts};
-use crate::support::{start_script, words};
+use crate::support::{idle_member, start_script, words};
 
 /// Reports every replica as ready, whatever data it has.
 const WORKER: &str = r#"
@@ -107,7 +107,7 @@ fn r38_the_newest_data_is_awaited_until_an_operator_gives_it_up() {
     wait_for_metric(losses, &[], 0.0);
 
     let accepted = cli.ask(&words("partition accept-loss workers 0"));
-    let lost = json!([{ "member": "b", "outdated": ["a"], "partitions": [0] }]);
+    let lost = json!([{ "member": "b", "outdated": ["a"], "absent": [], "partitions": [0] }]);
     assert_eq!(accepted["losses"], lost);
     wait_for_counts(&cli, &[("a", 1), ("nobody", 1)]);
     let logged = "workers has given up the newest data of partitions 0, because an operator has \
@@ -125,4 +125,84 @@ fn r38_the_newest_data_is_awaited_until_an_operator_gives_it_up() {
     assert_eq!(owner_of(&cli, 1), "b");
     assert_eq!(map(&cli)["awaited"], json!([]));
     wait_for_metric(losses, &[], 1.0);
+    let (text, last) = (
+        get(&monitor, "/metrics").unwrap().1,
+        "folkmoot_partition_loss_timestamp_seconds",
+    );
+    let labels = [("group", "workers"), ("on_loss", "wait")];
+    assert!(value(&text, last, &labels).is_some(), "{text}");
+}
+
+/// Starts `a` as the owner of the only partition, and `b` as its ready follower.
+fn owner_and_follower(cli: &Cli) -> (Process, Process) {
+    cli.run_ok(&words(
+        "partition create workers --ranges 1 --replicas 2 --offline-delay 3600 --prepare-timeout 3600",
+    ));
+    let a = start(cli, "a");
+    wait_for_counts(cli, &[("a", 1)]);
+    let b = start(cli, "b");
+    shows(cli, "partition explain workers 0", "b ready");
+    (a, b)
+}
+
+#[test]
+fn a_holder_that_opens_its_data_is_no_move_and_must_be_named() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let (a, b) = owner_and_follower(&cli);
+    cli.run_ok(&words("partition configure workers --on-loss wait"));
+    stop(b);
+    stop(a);
+    let _a = idle_member(&cli, "workers --id a");
+    let listed = || cli.ask(&words("partition list"))[0].clone();
+    let catches_up = || Some(listed()).filter(|it| it["catching_up"] == 1);
+    assert_eq!(
+        wait_until("a catch-up", catches_up, || listed().to_string())["moving"],
+        1
+    );
+    let table = shows(&cli, "partition list", "MOVING");
+    let row = table.lines().nth(1).unwrap().split_whitespace();
+    assert_eq!(Vec::from_iter(row)[5..7], ["0", "1"], "{table}");
+
+    assert_refused(
+        &cli,
+        "accept-loss workers",
+        (1, "partition-busy"),
+        "--member",
+    );
+    let accepted = cli.ask(&words("partition accept-loss workers --member a"));
+    let lost = json!([{ "member": "a", "outdated": [], "absent": ["b"], "partitions": [0] }]);
+    assert_eq!(accepted["losses"], lost);
+}
+
+#[test]
+fn cancelling_a_move_after_a_promotion_names_its_new_id() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let (a, _b) = owner_and_follower(&cli);
+    let _c = idle_member(&cli, "workers --id c");
+    cli.run_ok(&words("partition move workers 0 c b"));
+    let option = || format!("--move {}", map(&cli)["partitions"][0]["movement"]["id"]);
+    let cancel = format!("cancel workers 0 {}", option());
+    stop(a);
+    wait_for_counts(&cli, &[("b", 1)]);
+    let failed = (1, "guard-failed");
+    assert_refused(&cli, &cancel, failed, &option());
+    cli.run_ok(&words(&format!("partition cancel workers 0 {}", option())));
+    assert_refused(&cli, &cancel, failed, "has ended");
+}
+
+#[test]
+fn a_flapping_follower_is_a_missing_replica_despite_its_new_deadline() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let (_a, b) = owner_and_follower(&cli);
+    stop(b);
+    cli.run_ok(&words("member cordon workers b"));
+    for _ in 0..3 {
+        let _ = start_script(&cli, "member join workers --id b", "exit 1").end();
+    }
+    let _b = idle_member(&cli, "workers --id b");
+    shows(&cli, "partition explain workers 0", "b catching up");
+    shows(&cli, "cluster status", "too few replicas (1)");
 }

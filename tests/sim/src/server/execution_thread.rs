@@ -179,6 +179,9 @@ impl Server {
                 if crate::policies::shows_samples(&call) {
                     ctx.seen.count(Event::SamplesShown);
                 }
+                if crate::policies::shows_earlier_loads(&call) {
+                    ctx.seen.count(Event::EarlierLoadsShown);
+                }
                 if crate::policies::shows_loads(&call) {
                     ctx.seen.count(Event::LoadsShown);
                 }

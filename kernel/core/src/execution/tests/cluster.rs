@@ -116,6 +116,8 @@ impl Plugins for TestPlugins {
                 "samples.hash",
             ];
             Ok(format!("{{\"world\":\"rebalancer\",\"needs\":{needs:?}}}"))
+        } else if name.starts_with("rebalancer-with-own-wants") {
+            Ok(r#"{"world":"rebalancer","needs":["partitions.load"],"wants":3}"#.to_owned())
         } else if name.starts_with("rebalancer-by-load") {
             let needs = "[\"members.key\",\"partitions.load\"]";
             Ok(format!("{{\"world\":\"rebalancer\",\"needs\":{needs}}}"))

@@ -66,9 +66,9 @@ impl Run {
                     &controller.room,
                 )? {
                     Begun::Yes => {
-                        self.weigh(draft, partition, &mut controller.room);
                         self.explain(partition, planned.explanation);
                         let after = self.assignment(draft, partition).unwrap_or_default();
+                        self.weigh(draft, (partition, &after), &mut controller.room);
                         controller.began((partition, &after), planned.target);
                     }
                     Begun::Stale => controller.planner.target_outdated(),
@@ -144,7 +144,11 @@ impl Run {
             return Ok(Begun::Later(blocker));
         }
         let (target, reason) = (target.members.clone(), class.reason());
-        let step = self.change(draft, partition, &Event::Begin { target, reason })?;
+        let step = self.step(
+            draft,
+            (partition, &before),
+            &Event::Begin { target, reason },
+        )?;
         Ok(if step.is_taken {
             Begun::Yes
         } else {
@@ -274,12 +278,13 @@ impl Run {
     }
 
     /// Returns the lower limit of a member whose copies have timed out together (rule R41). It delays neither
-    /// a new owner nor the moves away from a sick member.
+    /// a new owner nor the moves away from a member that was slow to receive.
     fn slowed_to(&self, member: MemberIndex, class: Class, now: LogTime) -> Option<usize> {
         let facts = self.roster.known().get(&member)?;
-        let most = facts.conduct.moves_max(now)?;
-        let is_lower = most < self.record.config.member_moves_in_flight_max as usize;
-        (is_lower && class != Class::Recovery && facts.accepts_partitions()).then_some(most)
+        let slowed = facts.conduct.slowed(now)?;
+        let is_lower = slowed.moves_max < self.record.config.member_moves_in_flight_max as usize;
+        let applies = class != Class::Recovery && (slowed.is_source || facts.accepts_partitions());
+        (is_lower && applies).then_some(slowed.moves_max)
     }
 
     /// Takes one move from its budget. Returns false if the budget is used up.

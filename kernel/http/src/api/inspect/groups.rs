@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use folkmoot_admin::Code;
 use folkmoot_admin::inspect::groups::{self, Size};
-use folkmoot_admin::inspect::maps::{FullMap, Share, Summary, shares, summary};
+use folkmoot_admin::inspect::maps::{FullMap, Share, Totals, shares, totals};
 use folkmoot_admin::inspect::plugins::with_digest;
 use folkmoot_client::{MapConfig, MemberInfo};
 use serde::Serialize;
@@ -24,7 +24,7 @@ pub(super) struct Groups {
 struct Group {
     #[serde(flatten)]
     size: Size,
-    map: Option<Summary>,
+    map: Option<Totals>,
 }
 
 pub(super) async fn list(
@@ -41,7 +41,7 @@ pub(super) async fn list(
             continue;
         };
         let (map, plugins) = (copies::map(&caller, &name).await?, plugins.clone());
-        let map = copies::scan(&caller, map, move |full| summary(full, &plugins))
+        let map = copies::scan(&caller, map, move |full| totals(full, &plugins))
             .await
             .ok();
         groups.push(Group { size, map });
@@ -85,7 +85,7 @@ pub(super) async fn get(
     let detector = detector.map(|plugin| plugin.name.clone());
     let count = move |full: &FullMap| {
         let config = full.map.as_ref().map(|map| map.config.clone());
-        Some((summary(full, &plugins), config, shares(full)))
+        Some((totals(full, &plugins), config, shares(full)))
     };
     let (map, config, shares) =
         copies::scan(&caller, copies::map(&caller, &name).await?, count).await?;

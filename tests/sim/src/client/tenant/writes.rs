@@ -297,7 +297,8 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             ("set-on-loss", set.to_string().into_bytes())
         }
         KernelKind::AcceptLoss => {
-            let accept = json!({"group": group, "partitions": [groups::partition(dice)]});
+            let accept =
+                json!({"group": group, "partitions": [groups::partition(dice)], "seen": u64::MAX});
             ("accept-loss", accept.to_string().into_bytes())
         }
         KernelKind::SplitRange => {

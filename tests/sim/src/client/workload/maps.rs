@@ -205,7 +205,12 @@ impl Client {
             let all = ctx.checks.oracle.maps.now.keys().copied();
             let (group, partitions) =
                 (GROUP.to_owned(), all.filter(|_| dice.chance(150)).collect());
-            KernelOperation::AcceptLoss(AcceptLoss { group, partitions }).into()
+            KernelOperation::AcceptLoss(AcceptLoss {
+                group,
+                partitions,
+                seen: Zxid(u64::MAX),
+            })
+            .into()
         };
         self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);
     }

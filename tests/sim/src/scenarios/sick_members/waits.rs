@@ -57,7 +57,11 @@ pub(in super::super) fn only_an_operator_gives_up_the_data_of_a_store() -> Outco
             let (group, partitions) = (GROUP.to_owned(), vec![PartitionId(0)]);
             request(
                 &mut shards,
-                KernelOperation::AcceptLoss(AcceptLoss { group, partitions }),
+                KernelOperation::AcceptLoss(AcceptLoss {
+                    group,
+                    partitions,
+                    seen: folkmoot_proto::Zxid(u64::MAX),
+                }),
             )?;
             shards.pass(700)?;
             expect(
@@ -200,4 +204,39 @@ pub(in super::super) fn copies_that_time_out_together_are_tried_fewer_at_a_time(
         &shards,
         &format!("the attempts have {attempts:?} copies"),
     )
+}
+
+pub(in super::super) fn copies_from_one_owner_are_tried_fewer_at_a_time() -> Outcome {
+    // Each gets a single copy, so that only the owner's limit can fall.
+    let names = ["b", "c", "d", "e", "f", "g", "h", "i"];
+    for policy in [Policy::Kernel, Policy::Sticky] {
+        let mut shards = with_members(policy, 8, config(1), &["a"])?;
+        shards.operate(MapOperation::Freeze { frozen: true })?;
+        for name in names {
+            shards.join(name, Health::NeverReady)?;
+        }
+        shards.act("a", GroupOperation::Drain { drain: true })?;
+        let mut attempts = Vec::new();
+        for _ in 0..150 {
+            shards.pass(STEP_MS)?;
+            let copies: usize = names.iter().map(|it| shards.held(it)).sum();
+            attempts.extend(Some(copies).filter(|it| *it > 0));
+        }
+        attempts.dedup();
+        expect(
+            attempts == [8, 2, 1],
+            &shards,
+            &format!("the attempts have {attempts:?} copies"),
+        )?;
+    }
+    Ok(())
+}
+
+pub(in super::super) fn a_sick_receiver_does_not_slow_the_owner() -> Outcome {
+    let mut shards = with_members(Policy::Sticky, 16, config(1), &["a"])?;
+    shards.join("sick", Health::NeverReady)?;
+    shards.pass(2_000)?;
+    shards.join("next", Health::NeverReady)?;
+    shards.pass(500)?;
+    expect(shards.held("next") >= 5, &shards, "few copies have begun")
 }

@@ -398,3 +398,12 @@ fn a_policy_that_needs_no_loads_is_not_asked_because_of_them() {
     let (_, call) = shards.next_question(200).expect("the preview");
     assert_eq!(shown(&call).expect("loads")[0].0, 700.0);
 }
+
+#[test]
+fn a_field_wants_of_another_type_does_not_hide_the_needs_of_a_policy() {
+    let policy = "rebalancer-with-own-wants";
+    let mut shards = settle(planned_by(policy, Shards::without_map(1), config(), 1), 1);
+    shards.measure(0, 700);
+    let (_, call) = shards.next_question(15_000).expect("a question");
+    assert_eq!(trigger(&call), "load");
+}

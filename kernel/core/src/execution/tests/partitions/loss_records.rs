@@ -1,7 +1,8 @@
-//! The feature level of the operations on losses, and the records that a loss leaves.
+//! The operations on losses, their feature level, and the records that a loss leaves.
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{KernelOperation, Operation};
+use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::group_call::{AcceptLoss, SetOnLoss};
 use folkmoot_proto::partition::{MapConfig, MapOperation, OnLoss, PartitionId, on_loss_path};
 use folkmoot_proto::reply::KernelRefusal;
@@ -27,9 +28,18 @@ fn wait() -> Operation {
     KernelOperation::SetOnLoss(SetOnLoss { group, on_loss }).into()
 }
 
-fn accept() -> Operation {
+fn accept(seen: Zxid) -> Operation {
     let (group, partitions) = (GROUP.to_owned(), vec![PartitionId(0)]);
-    KernelOperation::AcceptLoss(AcceptLoss { group, partitions }).into()
+    KernelOperation::AcceptLoss(AcceptLoss {
+        group,
+        partitions,
+        seen,
+    })
+    .into()
+}
+
+fn last_change(shards: &Shards) -> Zxid {
+    shards.partition(PartitionId(0)).changed
 }
 
 /// Returns the audit lines and the notices of the whole log.
@@ -54,7 +64,7 @@ fn r5_nothing_about_losses_is_logged_below_their_feature_level() {
         ..shards.cluster.state(server(1)).servers().clone()
     };
     shards.cluster.change_servers(&servers);
-    for operation in [wait(), accept()] {
+    for operation in [wait(), accept(Zxid::ZERO)] {
         assert_eq!(
             shards.call(operation),
             Err(KernelRefusal::UpgradeNeeded.into())
@@ -81,7 +91,7 @@ fn r57_a_loss_has_an_audit_line_a_notice_and_a_step() {
     let holder = shards.owner_name(0).unwrap();
     shards.close(&holder);
     shards.pass(5000);
-    shards.call(accept()).unwrap();
+    shards.call(accept(last_change(&shards))).unwrap();
     shards.pass(2000);
 
     let (lines, notices) = records(&shards);
@@ -127,4 +137,59 @@ fn the_setting_on_losses_goes_with_its_map() {
     assert!(shards.view().node(&on_loss_path(GROUP)).is_some());
     shards.ask(MapOperation::Remove).unwrap();
     assert!(shards.view().node(&on_loss_path(GROUP)).is_none());
+}
+
+#[test]
+fn r38_an_operator_ends_only_the_wait_that_they_saw() {
+    for (has_served_again, has_gone_again) in [(false, false), (false, true), (true, true)] {
+        let mut shards = store(2);
+        shards.cluster.raise_feature_level();
+        shards.call(wait()).unwrap();
+        let holder = shards.owner_name(0).unwrap();
+        shards.close(&holder);
+        shards.pass(500);
+        let seen = last_change(&shards);
+        shards.obedient = has_served_again;
+        shards.join(&holder);
+        shards.pass(500);
+        assert_eq!(shards.owner(0).is_some(), has_served_again);
+        if has_gone_again {
+            shards.close(&holder);
+            shards.pass(500);
+        }
+        for (seen, is_accepted) in [(seen, false), (last_change(&shards), true)] {
+            shards.call(accept(seen)).unwrap();
+            let vacancy = shards.assignment(PartitionId(0)).vacancy.unwrap();
+            assert_eq!(vacancy.accepted.is_some(), is_accepted);
+        }
+    }
+}
+
+#[test]
+fn r38_an_accepted_loss_awaits_an_outdated_copy_until_its_member_is_removed() {
+    for returns in [true, false] {
+        let mut shards = store(2);
+        shards.cluster.raise_feature_level();
+        shards.configure(|it| (it.replicas, it.offline_delay_ms) = (2, 3_600_000));
+        shards.pass(2000);
+        assert_eq!(shards.replicas(), [0, 1]);
+        let holder = shards.owner_name(0).unwrap();
+        let outdated = other_than(&holder);
+        shards.close(outdated);
+        shards.close(&holder);
+        shards.join("empty");
+        shards.pass(500);
+        shards.call(accept(last_change(&shards))).unwrap();
+        shards.pass(5000);
+        assert_eq!(shards.owner_name(0), None);
+        let successor = if returns {
+            shards.join(outdated);
+            outdated
+        } else {
+            shards.ask_group(outdated, GroupOperation::Forget).unwrap();
+            "empty"
+        };
+        shards.pass(2000);
+        assert_eq!(shards.owner_name(0).as_deref(), Some(successor));
+    }
 }

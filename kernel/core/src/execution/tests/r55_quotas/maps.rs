@@ -83,6 +83,7 @@ fn r55_only_its_team_decides_on_the_losses_of_a_map_even_without_room() {
         KernelOperation::AcceptLoss(AcceptLoss {
             group: "pay.g".to_owned(),
             partitions: vec![PartitionId(0)],
+            seen: folkmoot_proto::Zxid::ZERO,
         }),
     ] {
         let reply = teams.call(&mut shop, operation.clone().into());
