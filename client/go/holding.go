@@ -13,9 +13,6 @@ type holding struct {
 
 func (h holding) isUnknown() bool { return h.State == "unknown" }
 
-// omitsIdle reports whether a replica that is missing can still be idle.
-func (h holding) omitsIdle() bool { return h.Idle == nil && h.Layout != 0 }
-
 type listedReplica struct {
 	duty
 	listedPreparation

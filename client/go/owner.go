@@ -107,6 +107,8 @@ type slot struct {
 	// stopPrepare also ends the pause after a failure of TryServe.
 	stopPrepare context.CancelFunc
 	preparation Preparation
+	// sourceInUse is the token of the source that Prepare has read, or 0 for none. It is nil before a read.
+	sourceInUse *Zxid
 	retries     retries
 	life
 	succession
@@ -119,7 +121,7 @@ func (m *Member) Own(ctx context.Context, handler Handler) (*Owner, error) {
 	return m.own(ctx, handler, nil)
 }
 
-func (m *Member) own(ctx context.Context, handler Handler, started func(map[PartitionID]Keys)) (*Owner, error) {
+func (m *Member) own(ctx context.Context, handler Handler, started func(context.Context, map[PartitionID]Keys)) (*Owner, error) {
 	s := m.group.session
 	o := &Owner{
 		member: m, session: s, handler: handler, startup: startup{started: started},
@@ -226,6 +228,9 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 		return
 	case list.State != "listed":
 		return
+	case list.Layout == 0 && o.layout != 0:
+		// A map is removed only after the end of its members, which drops nothing. The next heartbeat reports that end.
+		return
 	}
 	duties := make(map[PartitionID]duty, len(list.Partitions))
 	o.index = keyIndex[*slot]{}
@@ -245,13 +250,14 @@ func (o *Owner) applyLocked(list holding, until deadlines) {
 			})
 		}
 		known.preparation = listed.preparation()
+		known.followSource()
 		o.index.add(known.keys, known)
 	}
 	o.index.sort()
 	for id, slot := range o.slots {
 		if duties[id] == (duty{}) {
 			// Such a replica is forgotten without a call. A later Drop could free the data of its parts.
-			mayExist := slot.duty == idle && list.omitsIdle()
+			mayExist := slot.duty == idle && list.Idle == nil
 			if slot.duty != (duty{}) && !mayExist {
 				slot.retire(fresh)
 			}
@@ -387,10 +393,7 @@ func (o *Owner) serve(slot *slot) {
 func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
 	pause := backoff{last: 50 * time.Millisecond}
 	for o.handler.Prepare != nil {
-		// The source of the last attempt can have ended.
-		o.session.mu.Lock()
-		attempt := context.WithValue(ctx, preparationKey{}, slot.preparation)
-		o.session.mu.Unlock()
+		attempt := o.withPreparation(ctx, slot)
 		if ctx.Err() != nil {
 			return
 		}

@@ -45,12 +45,50 @@ func (l listedPreparation) preparation() Preparation {
 	return Preparation{Data: l.Data, Source: &Source{Member: l.SourceMember, Address: l.SourceAddress, Token: l.SourceToken}}
 }
 
+func (p Preparation) sourceToken() Zxid {
+	if p.Source == nil {
+		return 0
+	}
+	return p.Source.Token
+}
+
+// followSource ends a running Prepare that has read another source, so that it runs again. The list of an
+// older server has no sources, and ends nothing.
+func (s *slot) followSource() {
+	if s.sourceInUse != nil && s.preparation.Data != "" && *s.sourceInUse != s.preparation.sourceToken() {
+		s.sourceInUse = nil
+		s.stopPrepare()
+	}
+}
+
 type preparationKey struct{}
+
+// withPreparation returns the context for an attempt of Prepare.
+func (o *Owner) withPreparation(ctx context.Context, s *slot) context.Context {
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	preparation, token := s.preparation, s.preparation.sourceToken()
+	s.sourceInUse = nil
+	return context.WithValue(ctx, preparationKey{}, func() Preparation {
+		o.session.mu.Lock()
+		defer o.session.mu.Unlock()
+		if ctx.Err() == nil {
+			s.sourceInUse = &token
+			s.followSource()
+		}
+		return preparation
+	})
+}
 
 // PreparationFrom returns the preparation in the context of Prepare, as of the beginning of that call. It
 // returns false for other contexts, and at a server before 0.1.2. An owner can exist in that case.
+//
+// After this call, the context ends if the source changes, and Prepare runs again.
 func PreparationFrom(ctx context.Context) (Preparation, bool) {
-	preparation, _ := ctx.Value(preparationKey{}).(Preparation)
+	var preparation Preparation
+	if read, ok := ctx.Value(preparationKey{}).(func() Preparation); ok {
+		preparation = read()
+	}
 	return preparation, preparation.Data != ""
 }
 
@@ -61,8 +99,11 @@ func PreparationFrom(ctx context.Context) (Preparation, bool) {
 // started runs at most once, and returns before any function of the handler runs. OwnReplicas does not wait
 // for it. Each of these replicas gets Drop, Split or Merge when it ends.
 //
+// The context of started ends with the membership or the session. Stop deleting then, because the data can
+// belong to the member's next incarnation.
+//
 // A server before 0.1.2 cannot list all replicas. If the first map comes from one, started never runs.
-func (m *Member) OwnReplicas(ctx context.Context, handler Handler, started func(replicas map[PartitionID]Keys)) (*Owner, error) {
+func (m *Member) OwnReplicas(ctx context.Context, handler Handler, started func(ctx context.Context, replicas map[PartitionID]Keys)) (*Owner, error) {
 	return m.own(ctx, handler, started)
 }
 
@@ -72,7 +113,7 @@ var idle = duty{State: "idle"}
 // startup is the state of the function started.
 type startup struct {
 	// started is nil after the first list with a map.
-	started func(map[PartitionID]Keys)
+	started func(context.Context, map[PartitionID]Keys)
 	// hasStarted is nil unless the function was called, and is closed when it has returned.
 	hasStarted chan struct{}
 }
@@ -96,7 +137,7 @@ func (o *Owner) replicasLocked(list holding) []listedReplica {
 			replicas[listed.Partition] = listed.keys()
 		}
 		o.hasStarted = done
-		o.spawnLocked(func() { started(replicas); close(done) })
+		o.spawnLocked(func() { started(o.ctx, replicas); close(done) })
 	}
 	if o.hasStarted == nil {
 		// The handler does not expect the end of a replica that it has never received.

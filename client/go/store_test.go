@@ -53,9 +53,12 @@ func newStore(t *testing.T, hasStarted bool) *store {
 		if !hasStarted {
 			return member.Own(background, handler)
 		}
-		return member.OwnReplicas(background, handler, func(replicas map[PartitionID]Keys) {
+		return member.OwnReplicas(background, handler, func(ctx context.Context, replicas map[PartitionID]Keys) {
 			s.add("started", slices.Sorted(maps.Keys(replicas)))
-			<-s.results
+			select {
+			case <-s.results:
+			case <-ctx.Done():
+			}
 			s.add("returns")
 		})
 	})
@@ -129,6 +132,25 @@ func TestStoreFreesNothingThatAnOlderServerOmits(t *testing.T) {
 	s.requireNoFurtherCall(2)
 }
 
+func TestStoreEndsItsStartWithItsMembership(t *testing.T) {
+	s := newStore(t, true)
+	s.list("", span(1, 0, 9, ""))
+	s.await(t, "started [1]")
+	s.list("", "")
+	s.renew(s.beat(), `,"members":[{"state":"gone"}]`)
+	s.await(t, "returns")
+	s.requireNoFurtherCall(0)
+}
+
+func TestStoreFreesNothingWhenItsMapIsRemoved(t *testing.T) {
+	s := newStore(t, false)
+	s.list(span(1, 0, 9, `,"state":"follow"`), "")
+	s.renew(s.beat(), `,"members":[{"state":"listed","incarnation":5,"layout":0,"partitions":[]}]`)
+	// A Drop would precede this call.
+	s.list(span(1, 0, 9, owning), "")
+	s.await(t, "serve 1")
+}
+
 func TestStorePreparesForEachMoveFromThePresentSource(t *testing.T) {
 	s := newStore(t, false)
 	prepare := func(rest string) { s.list(span(1, 0, 9, `,"state":"prepare","move":`+rest), "") }
@@ -136,8 +158,12 @@ func TestStorePreparesForEachMoveFromThePresentSource(t *testing.T) {
 	s.await(t, "unknown")
 	prepare(`11,"data":"empty","source_member":"a","source_address":"a:1","source_token":7`)
 	s.await(t, "empty a a:1 7")
+	// The list of an older server changes no source.
+	prepare(`11`)
+	prepare(`11,"data":"empty","source_member":"a","source_address":"a:1","source_token":7`)
 	prepare(`11,"data":"empty"`)
-	s.results <- errors.New("the source has stopped")
+	s.await(t, "empty")
+	s.results <- errors.New("the disk is busy")
 	s.await(t, "empty")
 	// Without a move, the replica only waits.
 	prepare(`0,"data":"empty"`)
@@ -149,6 +175,26 @@ func TestStorePreparesForEachMoveFromThePresentSource(t *testing.T) {
 	prepare(`13,"data":"behind","source_member":"b","source_address":"b:1","source_token":13`)
 	report.reply(200, "{}")
 	s.await(t, "behind b b:1 13")
+}
+
+func TestStoreEndsOnlyAPreparationThatHasReadItsSource(t *testing.T) {
+	s, attempts := newStore(t, false), make(chan context.Context, 2)
+	s.Session.mu.Lock()
+	s.owner.handler.Prepare = func(ctx context.Context, _ PartitionID, _ Keys) error {
+		attempts <- ctx
+		<-ctx.Done()
+		return nil
+	}
+	s.Session.mu.Unlock()
+	const task = `,"state":"prepare","move":11,"data":"empty"`
+	s.list(span(1, 0, 9, task+`,"source_member":"a","source_token":7`), "")
+	first := Receive(t, attempts)
+	s.list(span(1, 0, 9, task), "")
+	s.requireNoFurtherCall(1)
+	Equal(t, first.Err() == nil, true)
+	PreparationFrom(first)
+	next, _ := PreparationFrom(Receive(t, attempts))
+	Equal(t, next, Preparation{Data: DataEmpty})
 }
 
 func TestStoreServesAfterAChangeWithoutARegularHeartbeat(t *testing.T) {

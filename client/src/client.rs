@@ -9,7 +9,7 @@ use folkmoot_proto::client::{ControlRequest, ServerStatus};
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::join::{JoinRefused, JoinReply, JoinRequest};
 use folkmoot_proto::servers::{ConsensusRole, Reported, ServerChange};
-use folkmoot_proto::{LogIndex, ServerId, SessionSecret, Tick};
+use folkmoot_proto::{ClusterId, LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::ClientConfig;
@@ -117,6 +117,15 @@ impl Client {
             lease_view,
             config.request_timeout,
         ))
+    }
+
+    /// Returns the id of the cluster, which never changes for a client. A restored cluster has a new id.
+    ///
+    /// # Errors
+    ///
+    /// The connection was lost, and no server can be reached.
+    pub async fn cluster_id(&self) -> Result<ClusterId, ConnectError> {
+        Ok(self.links.link(None, Urgency::New).await?.cluster)
     }
 
     /// Returns the transport of the present connection, or `None` while there is none. A client falls

@@ -79,6 +79,8 @@ pub enum OwnerEvent {
         key: PartitionKey,
         movement: Zxid,
     },
+    /// The source of a preparation has changed. An unfinished attempt must begin again.
+    SourceChanged { partition: PartitionId },
     /// The replica is no longer needed.
     CancelPrepare { partition: PartitionId },
     /// The member owns the partition.
@@ -350,9 +352,9 @@ impl OwnershipTracker {
         let Some(own) = replicas.find(|it| it.member == me) else {
             return false;
         };
-        let is_ready = own.is_ready() && own.incarnation == self.incarnation;
-        let role = match (table.held.contains_key(&partition), is_ready) {
+        let role = match (table.held.contains_key(&partition), own.is_ready()) {
             (true, _) => Role::Owner,
+            _ if own.incarnation != self.incarnation => Role::Inherited,
             (false, true) => Role::Follower,
             (false, false) => Role::Preparing,
         };
@@ -365,6 +367,9 @@ impl OwnershipTracker {
 
     /// Reports the end of a replica. Its heirs get the declines that the map did not reflect yet.
     fn retire(&mut self, table: &mut Table, partition: PartitionId, fresh: &[Keyed]) {
+        if table.replicas.role(partition) == Some(Role::Inherited) {
+            table.retired_as_inherited.insert(partition);
+        }
         let Some((key, mut declined)) = table.replicas.remove(partition) else {
             return;
         };
@@ -421,6 +426,12 @@ impl OwnershipTracker {
             None => table.preparing.remove(&partition),
         };
         if former.as_ref().map(|it| it.movement) == wanted {
+            let source = |it: Option<&Preparing>| Some(it?.source.as_ref()?.token);
+            if table.follows_sources
+                && source(former.as_ref()) != source(table.preparing(partition))
+            {
+                self.events.push(OwnerEvent::SourceChanged { partition });
+            }
             return;
         }
         if former.is_some() {

@@ -14,6 +14,8 @@ const GIVE_BACK_AGAIN_MS: u64 = 10_000;
 /// The role of a replica in the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
+    /// It still carries a former incarnation of the member.
+    Inherited,
     Preparing,
     Follower,
     Owner,

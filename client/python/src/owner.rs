@@ -81,17 +81,18 @@ impl Handler {
         self.call_with(name, of, guard, Vec::new()).await
     }
 
-    /// Runs a callback that is never aborted, and frees its turn.
+    /// Runs a callback, and then frees its turn.
     async fn call_once(
         &self,
         name: &'static str,
         of: Partition,
         heirs: &[(PartitionId, PartitionKey)],
-    ) {
+    ) -> bool {
         let id = of.0;
         let heirs = heirs.iter().map(|(id, key)| partition(*id, key)).collect();
-        self.call_with(name, of, None, heirs).await;
+        let result = self.call_with(name, of, None, heirs).await;
         lock(&self.turns).remove(&id);
+        result
     }
 
     async fn call_with(
@@ -107,7 +108,7 @@ impl Handler {
         let (sender, result) = oneshot::channel();
         let callback = Callback(Local::new(Running {
             result: Mutex::new(Some(sender)),
-            preparation: Preparation::current(),
+            preparation: Preparation::deferred(),
             _turn,
         }));
         let event: Event = (name, of, guard, parts, Some(callback));
@@ -134,8 +135,10 @@ impl Drop for Abort<'_> {
 impl PartitionHandler for Handler {
     async fn started(&self, replicas: &[(PartitionId, PartitionKey)]) {
         // No other callback runs meanwhile, so any partition can lend its turn.
-        self.call_once("replicas_at_start", (0, None, None), replicas)
-            .await;
+        let is_overridden = self.call_once("replicas_at_start", (0, None, None), replicas);
+        if !is_overridden.await {
+            self.ignore_started();
+        }
     }
 
     async fn prepare(
@@ -205,7 +208,7 @@ pub(crate) struct Callback(Local<Running>);
 
 struct Running {
     result: Mutex<Option<oneshot::Sender<bool>>>,
-    preparation: Option<Preparation>,
+    preparation: Option<Arc<dyn Fn() -> Preparation + Send + Sync>>,
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -213,7 +216,7 @@ struct Running {
 impl Callback {
     fn preparation(&self) -> Result<Option<Facts>> {
         let preparation = self.0.read(|running| running.preparation.clone())?;
-        Ok(preparation.flatten().map(facts))
+        Ok(preparation.flatten().map(|read| facts(read())))
     }
 
     fn is_aborted(&self) -> Result<bool> {

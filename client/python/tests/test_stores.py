@@ -1,11 +1,13 @@
 """The facts that a member needs if it stores data."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
 import folkmoot
 from folkmoot import OwnedPartition, Partition, Preparation, Session, Source, aio
+from folkmoot._blocking import _owner
 from folkmoot.testing import Server
 from support import eventually, until
 
@@ -73,6 +75,52 @@ def test_a_follower_learns_of_its_source_even_after_a_failed_start(
 
     asyncio.run(main())
     assert "the callback `replicas_at_start` has failed" in caplog.messages
+
+
+def test_a_copy_begins_again_when_its_source_ends(folkmoot_server: Server, name: str) -> None:
+    folkmoot_server.run("partition", "create", name, "--name=eu")
+    sources = []
+
+    class Target(aio.PartitionHandler):
+        async def prepare(self, partition: Partition) -> None:
+            source = Preparation.current().source
+            sources.append(source and source.member)
+            await asyncio.Event().wait()
+
+    async def main() -> None:
+        async with aio.connect() as second:
+            async with aio.connect() as first:
+                member = await first.group(name).join("a")
+                await eventually((await member.partitions()).owned)
+                await (await second.group(name).join("b")).partitions(Target())
+                folkmoot_server.run("partition", "move", name, "0", "b")
+                await eventually(lambda: sources)
+                await member.announce_restart(3600)
+            await eventually(lambda: len(sources) > 1)
+            assert sources == ["a", None]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_store", [False, True])
+def test_only_a_store_asks_for_inherited_replicas_and_for_sources(
+    session: Session,
+    folkmoot_server: Server,
+    name: str,
+    monkeypatch: pytest.MonkeyPatch,
+    is_store: bool,
+) -> None:
+    callbacks, stream = {}, _owner.Stream
+
+    def observe(call: tuple) -> tuple:
+        callbacks[call[0]] = call[-1] and Mock(wraps=call[-1])
+        return (*call[:-1], callbacks[call[0]])
+
+    monkeypatch.setattr(_owner, "Stream", lambda apart, calls, _: stream(apart, calls, observe))
+    folkmoot_server.run("partition", "create", name, "--name=eu")
+    until(session.group(name).join("a").partitions(Store() if is_store else None).owned)
+    callbacks["replicas_at_start"].finish.assert_called_once_with(is_store)
+    assert callbacks["prepare"].preparation.called == is_store
 
 
 def test_the_hash_of_a_key_is_in_its_range(

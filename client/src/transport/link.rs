@@ -74,6 +74,7 @@ pub(crate) struct Link {
     /// Distinguishes the successive connections of a client.
     pub(crate) generation: u64,
     pub(crate) endpoint: String,
+    pub(crate) cluster: ClusterId,
     pub(crate) server: ServerId,
     /// The servers of the cluster, as last reported.
     servers: watch::Receiver<Servers>,
@@ -161,6 +162,7 @@ impl Link {
         Self {
             generation,
             endpoint,
+            cluster: welcome.cluster,
             server: welcome.server,
             servers,
             outage,

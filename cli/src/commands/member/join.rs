@@ -82,7 +82,11 @@ async fn own(
 ) -> Result<u8, Failure> {
     let (pipes, ends) = Pipes::open().map_err(cannot_supervise)?;
     let (sender, calls) = mpsc::unbounded_channel();
-    let owner = supervisor.wait(member.partitions(Handler(sender))).await?;
+    let handler = Handler {
+        calls: sender,
+        data_events: arguments.data_events,
+    };
+    let owner = supervisor.wait(member.partitions(handler)).await?;
     let owner = owner.map_err(|error| match error {
         MapError::SessionEnded { .. } => session_ended(),
         MapError::TimedOut { .. } => no_answer(),

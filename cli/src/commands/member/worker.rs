@@ -53,20 +53,23 @@ pub(super) enum Release {
 }
 
 /// Passes the callbacks of the owner to the [`Worker`].
-pub(super) struct Handler(pub(super) mpsc::UnboundedSender<Call>);
+pub(super) struct Handler {
+    pub(super) calls: mpsc::UnboundedSender<Call>,
+    pub(super) data_events: bool,
+}
 
 impl Handler {
     async fn pass_on(&self, partition: PartitionId, key: &PartitionKey, fate: Fate) {
         let (done, recorded) = oneshot::channel();
         let _ = self
-            .0
+            .calls
             .send(Call::Replica(partition, key.clone(), fate, done));
         let _ = recorded.await;
     }
 
     async fn ask(&self, call: impl FnOnce(Done) -> Call) {
         let (done, answer) = oneshot::channel();
-        let _ = self.0.send(call(done));
+        let _ = self.calls.send(call(done));
         // Without an answer, the work may continue, so the partition must not be released.
         if answer.await.is_err() {
             std::future::pending().await
@@ -76,7 +79,10 @@ impl Handler {
 
 impl PartitionHandler for Handler {
     async fn started(&self, replicas: &[(PartitionId, PartitionKey)]) {
-        let _ = self.0.send(Call::Start(replicas.to_vec()));
+        match self.data_events {
+            true => _ = self.calls.send(Call::Start(replicas.to_vec())),
+            false => self.ignore_started(),
+        }
     }
 
     async fn prepare(
@@ -87,17 +93,18 @@ impl PartitionHandler for Handler {
         struct Running<'a>(&'a Handler, PartitionId);
         impl Drop for Running<'_> {
             fn drop(&mut self) {
-                let _ = self.0.0.send(Call::EndPrepare(self.1));
+                let _ = self.0.calls.send(Call::EndPrepare(self.1));
             }
         }
         let _running = Running(self, partition);
-        let call = |done| Call::Prepare(partition, key.clone(), Facts::current(), done);
+        let facts = self.data_events.then(Facts::current).flatten();
+        let call = |done| Call::Prepare(partition, key.clone(), facts, done);
         self.ask(call).await;
         Ok(())
     }
 
     async fn assigned(&self, grant: &Grant) {
-        let _ = self.0.send(Call::Assign(grant.clone()));
+        let _ = self.calls.send(Call::Assign(grant.clone()));
     }
 
     async fn keep_following(&self, partition: PartitionId, key: &PartitionKey) {
@@ -169,7 +176,6 @@ pub(super) struct Worker<'a> {
     pipes: Pipes,
     limit: &'a Limit,
     read_timeout: Duration,
-    data_events: bool,
     preparing: BTreeMap<PartitionId, (Preparation, Done)>,
     preparations: u64,
     cancelled: Cancelled,
@@ -200,7 +206,6 @@ impl<'a> Worker<'a> {
             pipes,
             limit,
             read_timeout: arguments.read_timeout,
-            data_events: arguments.data_events,
             preparing: BTreeMap::new(),
             preparations: 0,
             cancelled: Cancelled::default(),
@@ -257,22 +262,20 @@ impl<'a> Worker<'a> {
         for line in lines.iter().filter(|line| !line.trim().is_empty()) {
             self.receive(line).map_err(|why| bad_line(line, &why))?;
         }
-        self.follow_sources();
         self.follow_leases().await;
         self.check_progress()
     }
 
     fn handle(&mut self, call: Call) {
         match call {
-            Call::Start(replicas) if self.data_events => {
+            Call::Start(replicas) => {
                 for (partition, key) in &replicas {
                     self.pipes.push(Event::Held(*partition, key));
                 }
                 self.pipes.push(Event::Started);
             }
-            Call::Start(_) => {}
             Call::Prepare(partition, key, facts, done) => self.prepare(partition, key, facts, done),
-            Call::EndPrepare(partition) => _ = self.cancel(partition),
+            Call::EndPrepare(partition) => self.cancel(partition),
             Call::Replica(partition, key, fate, _done) => {
                 self.pipes.push(Event::Replica(partition, &key, &fate));
                 match fate {
@@ -321,7 +324,7 @@ impl<'a> Worker<'a> {
             number: self.preparations,
             source: None,
         };
-        if let Some(facts) = facts.filter(|_| self.data_events) {
+        if let Some(facts) = facts {
             preparation.source = facts.source;
             self.pipes.push(Event::Data(&preparation, facts.data));
             self.pipes.push(Event::Source(&preparation));
@@ -330,26 +333,11 @@ impl<'a> Worker<'a> {
         self.preparing.insert(partition, (preparation, done));
     }
 
-    /// Cancels a preparation that has no reply yet, and returns it.
-    fn cancel(&mut self, partition: PartitionId) -> Option<(Preparation, Done)> {
-        let (preparation, done) = self.preparing.remove(&partition)?;
-        self.pipes.push(Event::Cancelled(&preparation));
-        self.cancelled.insert(partition, preparation.number);
-        Some((preparation, done))
-    }
-
-    /// Repeats the preparations whose source has ended. Unlike a callback, a command cannot fail an attempt
-    /// to get the new facts.
-    fn follow_sources(&mut self) {
-        let orphans = self.preparing.iter().filter_map(|(partition, (sent, _))| {
-            sent.source.as_ref()?;
-            let facts = self.owner.preparation(*partition)?;
-            facts.source.is_none().then_some((*partition, facts))
-        });
-        for (partition, facts) in Vec::from_iter(orphans) {
-            if let Some((sent, done)) = self.cancel(partition) {
-                self.prepare(partition, sent.key, Some(facts), done);
-            }
+    /// Cancels a preparation that has no reply yet.
+    fn cancel(&mut self, partition: PartitionId) {
+        if let Some((preparation, _)) = self.preparing.remove(&partition) {
+            self.pipes.push(Event::Cancelled(&preparation));
+            self.cancelled.insert(partition, preparation.number);
         }
     }
 

@@ -87,7 +87,10 @@ pub struct Table {
     pub(super) meter: OnceLock<Mutex<Meter>>,
     pub(super) replicas: Replicas,
     pub(super) preparing: BTreeMap<PartitionId, Preparing>,
+    /// Whether the program has read a preparation. Otherwise, its work does not depend on a source.
+    pub follows_sources: bool,
     pub(super) succession: Succession,
+    pub(super) retired_as_inherited: BTreeSet<PartitionId>,
     /// Whether the map promotes only replicas that have reported ready.
     pub(super) readiness: bool,
     /// Whether the owner has changed what it may serve, since the leases were last checked.
@@ -207,7 +210,10 @@ impl Table {
     /// is no longer owned.
     pub fn decline(&mut self, partition: PartitionId, kind: DeclineKind) {
         match (kind, self.replicas.role(partition)) {
-            (DeclineKind::Unserved, None | Some(Role::Preparing | Role::Follower))
+            (
+                DeclineKind::Unserved,
+                None | Some(Role::Inherited | Role::Preparing | Role::Follower),
+            )
             | (DeclineKind::Unready, Some(Role::Owner)) => {}
             (_, Some(_)) => {
                 self.replicas.decline(partition, kind);
@@ -228,9 +234,16 @@ impl Table {
         self.replicas.end_wish(partition, Subject::Ownership);
     }
 
+    /// Returns whether the next drop, split or merge to handle ends a replica that never passed to this
+    /// incarnation.
+    pub fn has_retired_as_inherited(&self, partition: PartitionId) -> bool {
+        self.retired_as_inherited.contains(&partition)
+    }
+
     /// Records that the owner has handled a drop, a split or a merge, and so has ended its work on that
     /// replica. Returns the partitions whose predecessor it was.
     pub fn end_retired(&mut self, partition: PartitionId) -> BTreeSet<PartitionId> {
+        self.retired_as_inherited.remove(&partition);
         let later = self.succession.end(partition);
         let waits = |it: &PartitionId| self.held.get(it).is_some_and(|held| !held.gained);
         self.is_changed |= later.iter().any(waits);

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import json
 import math
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
@@ -176,11 +177,11 @@ class Preparation:
 
     @staticmethod
     def current() -> Preparation | None:
-        """Returns the preparation as of this attempt of `prepare`, or `None` in other callbacks."""
-        return current_preparation.get()
+        """Returns the latest preparation inside `prepare`, or `None` in other callbacks."""
+        return current_preparation.get(lambda: None)()
 
 
-current_preparation: ContextVar[Preparation | None] = ContextVar("preparation", default=None)
+current_preparation: ContextVar[Callable[[], Preparation | None]] = ContextVar("preparation")
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionKey};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
+use super::start::Start;
 use super::{PartitionHandler, Preparation, PrepareError, State};
 use crate::error::{MapError, WriteError};
 use crate::groups::group::Member;
@@ -111,8 +112,7 @@ pub(super) struct Engine<H> {
     stoppers: HashSet<tokio::task::Id>,
     calls: JoinSet<Result<(), PrepareError>>,
     called: HashMap<tokio::task::Id, PartitionId>,
-    /// The task of `started`, while it runs. All other callbacks wait for it.
-    starting: Option<tokio::task::Id>,
+    start: Start,
     state: watch::Sender<State>,
     /// Whether the cluster may have executed a decline.
     has_declined: bool,
@@ -140,7 +140,7 @@ impl<H: PartitionHandler> Engine<H> {
             stoppers: HashSet::new(),
             calls: JoinSet::new(),
             called: HashMap::new(),
-            starting: None,
+            start: Start::default(),
             state,
             has_declined: false,
             reports_first: false,
@@ -174,11 +174,15 @@ impl<H: PartitionHandler> Engine<H> {
                 Some(order) = orders.recv() => self.obey(order),
                 () = clock::sleep_until(wake.flatten()) => {}
             }
+            if end.is_some() {
+                // The data can belong to the member's next incarnation.
+                self.start.abort();
+            }
             if let Some(stops) = &mut self.stops
                 && self
                     .called
                     .keys()
-                    .chain(&self.starting)
+                    .chain(&self.start.running())
                     .all(|id| self.stoppers.contains(id))
             {
                 stops.clear();
@@ -216,13 +220,11 @@ impl<H: PartitionHandler> Engine<H> {
 
     fn start(&mut self, replicas: Vec<(PartitionId, PartitionKey)>) {
         // After a stop, the data can belong to the member's next incarnation.
-        if self.stops.is_none() {
+        self.start.is_cancelled = self.stops.is_some();
+        if !self.start.is_cancelled {
             let handler = Arc::clone(&self.handler);
-            let task = self.calls.spawn(async move {
-                handler.started(&replicas).await;
-                Ok(())
-            });
-            self.starting = Some(task.id());
+            let started = async move { handler.started(&replicas).await };
+            self.start.spawn(&mut self.calls, started);
         }
     }
 
@@ -277,6 +279,12 @@ impl<H: PartitionHandler> Engine<H> {
                     pause: no_pause,
                 },
             ),
+            OwnerEvent::SourceChanged { partition } => {
+                if let Some(queue) = self.queues.get_mut(&partition) {
+                    queue.restart_prepare();
+                }
+                return;
+            }
             OwnerEvent::CancelPrepare { partition } => {
                 let queue = self.queues.entry(partition).or_default();
                 queue.stop(|call| matches!(call, Call::Prepare { .. }));
@@ -341,6 +349,7 @@ impl<H: PartitionHandler> Engine<H> {
                 return;
             };
             let is_working = self.working.contains_key(&partition);
+            let is_over = self.stops.is_some() || self.start.is_cancelled;
             match (&call, is_working) {
                 (Call::Release { token, gains }, _)
                 | (Call::Revoke { token, gains } | Call::Lost { token, gains }, false) => {
@@ -348,8 +357,8 @@ impl<H: PartitionHandler> Engine<H> {
                     continue;
                 }
                 (Call::Stop, false) => continue,
-                _ if self.stops.is_some() && call.begins_work() => continue,
-                _ if self.starting.is_some() => return queue.waiting.push_front(call),
+                _ if is_over && call.begins_work() => continue,
+                _ if self.start.running().is_some() => return queue.waiting.push_front(call),
                 _ if call.is_about_replica() && self.table.read().has_predecessor(partition) => {
                     return queue.waiting.push_front(call);
                 }
@@ -359,9 +368,17 @@ impl<H: PartitionHandler> Engine<H> {
                 _ => {}
             }
             let (handler, table) = (Arc::clone(&self.handler), self.table.clone());
-            let task = self
-                .calls
-                .spawn(run(handler, table, partition, call.clone()));
+            // A handler does not expect the end of a replica that it has never received.
+            let is_unexpected = call.ends_replica()
+                && (self.start.is_cancelled
+                    || (self.start.is_ignored()
+                        && table.read().has_retired_as_inherited(partition)));
+            let task = match is_unexpected {
+                true => self.calls.spawn(async { Ok(()) }),
+                false => self
+                    .calls
+                    .spawn(run(handler, table, partition, call.clone())),
+            };
             self.called.insert(task.id(), partition);
             queue.running = Some(Running {
                 call,
@@ -377,8 +394,10 @@ impl<H: PartitionHandler> Engine<H> {
             Ok((id, result)) => (id, result),
             Err(error) => (error.id(), Err(error.into())),
         };
-        if self.starting.take_if(|it| *it == id).is_some() {
-            if let Err(error) = result {
+        if self.start.finish(id) {
+            if let Err(error) = result
+                && !self.start.is_cancelled
+            {
                 tracing::warn!(call = "started", %error, "a callback failed");
             }
             self.table.write().end_start();
@@ -580,14 +599,11 @@ impl Call {
 
     /// Returns whether the call waits for the callbacks of former partitions with the same keys.
     fn is_about_replica(&self) -> bool {
-        matches!(
-            self,
-            Self::Prepare { .. }
-                | Self::Follow(_)
-                | Self::Dropped(_)
-                | Self::Split(..)
-                | Self::Merged(..)
-        )
+        matches!(self, Self::Prepare { .. } | Self::Follow(_)) || self.ends_replica()
+    }
+
+    fn ends_replica(&self) -> bool {
+        matches!(self, Self::Dropped(_) | Self::Split(..) | Self::Merged(..))
     }
 
     fn ends_with_loss(&self) -> bool {
@@ -628,6 +644,18 @@ impl CallbackQueue {
         {
             running.stopped = true;
             running.task.abort();
+        }
+    }
+
+    /// Aborts a running `prepare`, which then begins again without a pause.
+    fn restart_prepare(&mut self) {
+        let running = self.running.as_ref().filter(|running| !running.stopped);
+        if let Some(mut call) = running.map(|running| running.call.clone())
+            && let Call::Prepare { pause, .. } = &mut call
+        {
+            *pause = Duration::ZERO;
+            self.stop(|call| matches!(call, Call::Prepare { .. }));
+            self.waiting.push_front(call);
         }
     }
 

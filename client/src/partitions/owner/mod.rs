@@ -3,6 +3,7 @@
 mod engine;
 mod owners;
 mod preparation;
+mod start;
 #[cfg(test)]
 mod tests;
 
@@ -49,17 +50,28 @@ pub trait PartitionHandler: Send + Sync + 'static {
     ///
     /// This is called once, as soon as the group has a map. No other callback runs, and the member owns
     /// nothing, until it has returned. That time counts towards the map's prepare timeout. Each listed
-    /// replica that ends later gets `replica_dropped`, `replica_split` or `replica_merged`.
+    /// replica that ends later gets `replica_dropped`, `replica_split` or `replica_merged`. Without this
+    /// method, you get those only for replicas that the cluster has given to the present incarnation. A
+    /// wrapper that passes this call to a handler without the method also counts as having none.
+    ///
+    /// If the session or the membership ends first, the future is dropped, and no other callback runs.
     fn started(&self, replicas: &[(PartitionId, PartitionKey)]) -> impl Future<Output = ()> + Send {
         let _ = replicas;
-        async {}
+        async { self.ignore_started() }
+    }
+
+    /// Lets the running `started` count as not implemented, for a handler that calls another program.
+    #[doc(hidden)]
+    fn ignore_started(&self) {
+        start::ignore();
     }
 
     /// Brings a replica up to date. After `Ok`, the member can be promoted to owner. After an
     /// error, this is called again, with pauses from 100 ms to 10 s. If the replica is no longer
     /// needed, the future is dropped.
     ///
-    /// [`Preparation::current`] returns the state of your data, and the owner to copy from.
+    /// [`Preparation::current`] returns the state of your data, and the owner to copy from. If you use it,
+    /// and that owner ends or changes, the future is dropped, and this is called again.
     fn prepare(
         &self,
         partition: PartitionId,

@@ -1,10 +1,14 @@
 //! The facts that `prepare` needs about its replica.
 
-use folkmoot_client_core::{DataState, SharedTable, Source};
+use std::sync::Arc;
+
+use folkmoot_client_core::{DataState, Preparing, SharedTable, Source};
 use folkmoot_proto::partition::PartitionId;
 
+struct Reader(Arc<dyn Fn() -> Preparation + Send + Sync>);
+
 tokio::task_local! {
-    static CURRENT: Preparation;
+    static CURRENT: Reader;
 }
 
 /// The state of a replica that must be prepared, and the member to copy it from.
@@ -21,18 +25,33 @@ pub struct Preparation {
 }
 
 impl Preparation {
-    /// Returns the preparation for which [`prepare`](crate::PartitionHandler::prepare) was called, as of
-    /// the start of this attempt. Returns `None` elsewhere, also in a task that `prepare` has spawned.
+    /// Returns the preparation for which [`prepare`](crate::PartitionHandler::prepare) was called, by the
+    /// latest map. Returns `None` elsewhere, also in a task that `prepare` has spawned.
+    ///
+    /// From an owner's first call on, a running `prepare` is dropped and called again if its source changes.
     #[must_use]
     pub fn current() -> Option<Self> {
-        CURRENT.try_with(Self::clone).ok()
+        Self::deferred().map(|read| read())
+    }
+
+    /// Returns [`Self::current`] as a function, which another thread can call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deferred() -> Option<Arc<dyn Fn() -> Self + Send + Sync>> {
+        CURRENT.try_with(|it| Arc::clone(&it.0)).ok()
+    }
+
+    fn new(preparing: &Preparing) -> Self {
+        Self {
+            data: preparing.data,
+            source: preparing.source.clone(),
+        }
     }
 
     pub(super) fn read(table: &SharedTable, partition: PartitionId) -> Option<Self> {
-        table.read().preparing(partition).map(|it| Self {
-            data: it.data,
-            source: it.source.clone(),
-        })
+        let mut table = table.write();
+        table.follows_sources = true;
+        table.preparing(partition).map(Self::new)
     }
 
     /// Runs an attempt, with the partition's preparation as the current one.
@@ -41,10 +60,13 @@ impl Preparation {
         partition: PartitionId,
         attempt: impl Future<Output = T>,
     ) -> T {
-        match Self::read(table, partition) {
-            Some(preparation) => CURRENT.scope(preparation, attempt).await,
-            // The event that aborts this attempt is on its way.
-            None => std::future::pending().await,
-        }
+        let first = table.read().preparing(partition).map(Self::new);
+        // Without a preparation, here or later, the event that aborts this attempt is on its way.
+        let Some(first) = first else {
+            return std::future::pending().await;
+        };
+        let table = table.clone();
+        let read = move || Self::read(&table, partition).unwrap_or_else(|| first.clone());
+        CURRENT.scope(Reader(Arc::new(read)), attempt).await
     }
 }

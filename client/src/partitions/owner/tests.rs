@@ -70,13 +70,18 @@ impl Drop for OnDrop {
 impl PartitionHandler for Arc<Handler> {
     async fn started(&self, _: &[(PartitionId, PartitionKey)]) {
         self.step("started", PartitionId(0)).await;
+        if self.gates.contains_key("default started") {
+            starts::WithoutStarted.started(&[]).await;
+        }
     }
 
     async fn prepare(&self, partition: PartitionId, _: &PartitionKey) -> Result<(), PrepareError> {
-        self.preparations
-            .lock()
-            .unwrap()
-            .push(Preparation::current());
+        if !self.gates.contains_key("no preparation") {
+            self.preparations
+                .lock()
+                .unwrap()
+                .push(Preparation::current());
+        }
         self.step("prepare", partition).await;
         Ok(())
     }
@@ -123,6 +128,18 @@ struct World {
 impl World {
     /// Callbacks in `gates` block until the test opens them. Each entry of `panics` causes one panic.
     async fn new(gates: &[&str], panics: &[&str]) -> Self {
+        let mut world = Self::without_map(gates, panics).await;
+        world.update(None, vec![me()], Vec::new());
+        let now = clock::now();
+        world.core.handle_heartbeat_ack(now, now, Some(Zxid(1)));
+        world.pass_on();
+        assert_eq!(world.call().await, "started 0");
+        // The engine is runnable if the callback has returned, and runs before this task continues.
+        tokio::task::yield_now().await;
+        world
+    }
+
+    async fn without_map(gates: &[&str], panics: &[&str]) -> Self {
         let (sender, calls) = mpsc::unbounded_channel();
         let gate = |name: &&str| ((*name).to_owned(), Semaphore::new(0));
         let handler = Arc::new(Handler {
@@ -162,13 +179,6 @@ impl World {
         let holder =
             OwnershipTracker::new(holding.group, holding.member, INCARNATION, holding.table);
         world.core.hold(clock::now(), KEY, holder);
-        world.update(None, vec![me()], Vec::new());
-        let now = clock::now();
-        world.core.handle_heartbeat_ack(now, now, Some(Zxid(1)));
-        world.pass_on();
-        assert_eq!(world.call().await, "started 0");
-        // The engine is runnable if the callback has returned, and runs before this task continues.
-        tokio::task::yield_now().await;
         world
     }
 

@@ -122,8 +122,9 @@ impl MapCopy {
             let entry = self.roster.get(*index).filter(|it| it.id == id)?;
             Some((entry.incarnation, held))
         });
-        // With an empty list, the member would delete the data that its next incarnation needs.
-        if own.is_some_and(|(live, _)| live != Some(incarnation)) {
+        // With an empty list, the member would delete the data that its next incarnation needs. A map has
+        // all live members.
+        if self.layout != Zxid::ZERO && own.is_none_or(|(live, _)| live != Some(incarnation)) {
             return Some(Holding::Gone);
         }
         let (mut partitions, mut idle) = (Vec::new(), Vec::new());

@@ -35,7 +35,7 @@ type command struct {
 	Recipe, Mount, Name, Operation      string
 	Argument                            json.RawMessage
 	Candidate, Item                     string
-	Busy                                bool
+	Busy, Started                       bool
 	Amount, Failures                    int64
 	Permits, Count, Participants        int
 	Group, Member, Address, Key, Kind   string
@@ -461,7 +461,12 @@ func own(ctx context.Context, s *folkmoot.Session, c command) (o *owning, err er
 	} else {
 		handler.Serve = func(partition *folkmoot.Partition) { _ = serve(partition) }
 	}
-	o.Owner, err = stored[*folkmoot.Member](c.Of).OwnReplicas(ctx, handler, func(replicas map[folkmoot.PartitionID]folkmoot.Keys) {
+	member := stored[*folkmoot.Member](c.Of)
+	if !c.Started {
+		o.Owner, err = member.Own(ctx, handler)
+		return o, err
+	}
+	o.Owner, err = member.OwnReplicas(ctx, handler, func(_ context.Context, replicas map[folkmoot.PartitionID]folkmoot.Keys) {
 		c.event("started", fields{"partitions": slices.AppendSeq([]folkmoot.PartitionID{}, maps.Keys(replicas))})
 	})
 	return o, err

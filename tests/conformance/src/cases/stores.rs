@@ -10,7 +10,8 @@ use crate::verdict::{Verdict, same};
 /// Starts a member that must have these replicas.
 fn start(stage: &Stage, id: &str, replicas: &[PartitionId]) -> Verdict<Owner> {
     const RULE: &str = "a starting member receives its replicas";
-    let mut member = Owner::join(stage, stage.client()?, id, false)?;
+    let own = json!({"op": "own", "started": true});
+    let mut member = Owner::join_with(stage, stage.client()?, id, own)?;
     let started = member.client.event(RULE, member.owner, "started")?;
     same(RULE, &started["partitions"], &json!(replicas))?;
     Ok(member)

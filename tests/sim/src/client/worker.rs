@@ -171,7 +171,10 @@ impl Worker {
         ctx.claims_changed = true;
         let duties = &mut owning.duties;
         match event {
-            OwnerEvent::Began | OwnerEvent::Started(_) | OwnerEvent::Follow { .. } => {}
+            OwnerEvent::Began
+            | OwnerEvent::Started(_)
+            | OwnerEvent::SourceChanged { .. }
+            | OwnerEvent::Follow { .. } => {}
             OwnerEvent::Dropped { partition, .. }
             | OwnerEvent::Split { partition, .. }
             | OwnerEvent::Merged { partition, .. } => {

@@ -176,3 +176,15 @@ fn a_preparation_has_a_source_only_while_the_incarnation_of_the_owner_lives() {
         assert_eq!(facts(), None);
     }
 }
+
+#[test]
+fn the_removal_of_the_map_drops_nothing() {
+    let mut owning = Owning::begin();
+    owning.change(20, 30, &[(P, caught_up(true))]);
+    let (partition, key) = (P, key());
+    assert_eq!(owning.events(), [OwnerEvent::Follow { partition, key }]);
+    owning
+        .script
+        .receive(update(None, 31, &FullBody::default()));
+    assert_eq!(owning.events(), []);
+}

@@ -46,13 +46,14 @@ class PartitionHandler:
 
         Compare `name` or `hashes`, not `id`: a range can have been split or merged meanwhile. This
         is called once, as soon as the group has a map. No other callback runs, and the member owns
-        nothing, until it has returned.
+        nothing, until it has returned. If the session ends first, a task is cancelled.
         """
 
     async def prepare(self, partition: Partition) -> None:
         """Brings a replica up to date, if the map requires that. An exception causes a retry.
 
-        `Preparation.current()` returns the state of your data, and the owner to copy from.
+        `Preparation.current()` returns the state of your data, and the owner to copy from. If you
+        use it, and that owner ends or changes, a task is cancelled, and this is called again.
         """
 
     async def assigned(self, partition: OwnedPartition) -> None:
@@ -269,7 +270,8 @@ class PartitionOwner(Scoped):
                 if callback is None:
                     self._pool.cancel(partition[0])
                 elif name in _OPTIONAL and not _overrides(self._handler, name):
-                    callback.finish(True)
+                    # The result of `_START` is whether the handler has received the list.
+                    callback.finish(name != _START)
                 else:
                     work = partial(self._answer, name, partition, guard, parts, callback)
                     self._pool.start(name, partition[0], work, callback)
@@ -294,9 +296,10 @@ class PartitionOwner(Scoped):
         if callback.is_aborted() or (name == "assigned" and self._deadline is not None):
             return False
         # Every callback sets this, because threads are reused.
-        current_preparation.set(_preparation(callback.preparation()))
+        current_preparation.set(lambda: _preparation(callback.preparation()))
         if name == _START:
-            return await self._run(name, [Partition(*it) for it in parts])
+            await self._run(name, [Partition(*it) for it in parts])
+            return True
         if name == "replica_split":
             return await self._run(name, Partition(*partition), [Partition(*it) for it in parts])
         if name == "replica_merged":

@@ -145,3 +145,11 @@ fn an_owner_is_the_source_only_while_its_incarnation_lives() {
         assert_eq!(listed(holding), expected(None));
     }
 }
+
+#[test]
+fn a_member_that_a_later_map_lacks_gets_no_empty_list() {
+    let record = record(OTHER, ReplicaState::Ready, (0, OTHER));
+    let members = [routed(0, "b", Some(OTHER))];
+    let holding = apply(&mut MapCopy::default(), (None, 20), &members, Some(record));
+    assert_eq!(holding, Some(Holding::Gone));
+}

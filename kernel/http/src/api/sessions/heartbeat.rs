@@ -230,3 +230,33 @@ fn listed(partition: Partition) -> Listed {
         }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_with_a_source_contains_no_other_object() {
+        let source = Source {
+            member: "a".to_owned(),
+            address: "a:1".to_owned(),
+            token: Zxid(7),
+        };
+        let task = Listed {
+            partition: PartitionId(2),
+            task: Task::Prepare { r#move: Zxid(8) },
+            key: Key::Name {
+                name: "eu".to_owned(),
+            },
+            preparation: Some(Preparation {
+                data: "behind",
+                source: Some(source),
+            }),
+        };
+        let expected = serde_json::json!({
+            "partition": 2, "state": "prepare", "move": 8, "name": "eu", "data": "behind",
+            "source_member": "a", "source_address": "a:1", "source_token": 7,
+        });
+        assert_eq!(serde_json::to_value(task).unwrap(), expected);
+    }
+}
