@@ -37,6 +37,9 @@ pub(crate) struct WorkerOptions {
     /// Store the values in this directory instead, and replicate them. Each worker needs its own.
     #[arg(long, value_name = "DIR", conflicts_with = "root")]
     data: Option<PathBuf>,
+    /// Continue with the data after a restore of the cluster, with its `restored_zxid`.
+    #[arg(long, value_name = "ZXID", requires = "data")]
+    restored_zxid: Option<u64>,
     /// Session timeout in seconds, after which the partitions of a crashed worker go to others.
     #[arg(long, default_value_t = 10)]
     pub(crate) session_timeout: u64,
@@ -44,8 +47,12 @@ pub(crate) struct WorkerOptions {
 
 /// Serves requests until it is interrupted, with a new session whenever one expires.
 pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -> Result<()> {
-    let open = |directory| Disk::open(directory, &format!("{} of {group}", options.id));
-    let disk = &options.data.as_deref().map(open).transpose()?;
+    let disk = &options.data.as_deref().map(Disk::open).transpose()?;
+    if let Some(disk) = disk {
+        let member = format!("{} of {group}", options.id);
+        let restored = options.restored_zxid.map(Zxid);
+        store::bind(disk, &member, client.cluster_id().await?, restored)?;
+    }
     let listener = &TcpListener::bind(options.listen).await?;
     let mut terminated = signal(SignalKind::terminate())?;
     let shutdown = async {
@@ -58,6 +65,7 @@ pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -
         let Some(disk) = disk else {
             return work(&session, stop, listener, group, options).await;
         };
+        store::check_map(&session, group, disk).await?;
         let member = join(&session, listener, group, options).await?;
         store::work(&session, stop, listener, group, &member, disk).await
     });

@@ -1,12 +1,14 @@
 //! The data directory. Values are stored by hash, so that a split or a merge moves no data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use folkmoot_client::Zxid;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::wire::Bucket;
 
@@ -18,41 +20,69 @@ const PAGE: usize = 64;
 pub(crate) struct Disk {
     database: Database,
     buckets: Keyspace,
-    /// The member's name, and each incarnation that has used this directory.
-    users: Keyspace,
+    /// The origin of the data, as JSON values by name.
+    facts: Keyspace,
 }
 
 impl Disk {
     /// Opens or creates the directory of a member.
-    pub(crate) fn open(directory: &Path, member: &str) -> Result<Self> {
+    pub(crate) fn open(directory: &Path) -> Result<Self> {
         let name = directory.display();
         let database = Database::builder(directory).open();
         let database = database.with_context(|| format!("cannot open {name}"))?;
         let buckets = database.keyspace("buckets", KeyspaceCreateOptions::default)?;
-        let users = database.keyspace("users", KeyspaceCreateOptions::default)?;
-        // Another member would delete the data, because the map does not list it for that member.
-        match users.get("member")? {
-            Some(user) => ensure!(
-                *user == *member.as_bytes(),
-                "{name} belongs to {}: give each worker its own directory",
-                String::from_utf8_lossy(&user)
-            ),
-            None => users.insert("member", member)?,
-        }
+        let facts = database.keyspace("facts", KeyspaceCreateOptions::default)?;
         Ok(Self {
             database,
             buckets,
-            users,
+            facts,
         })
     }
 
-    pub(super) fn add_user(&self, incarnation: Zxid) {
-        or_exit(self.users.insert(incarnation.to_string(), ""));
+    pub(super) fn fact<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        or_exit(self.facts.get(name)).map(|json| or_exit(serde_json::from_slice(&json)))
+    }
+
+    pub(super) fn record(&self, name: &str, fact: impl Serialize) {
+        or_exit(self.facts.insert(name, or_exit(serde_json::to_vec(&fact))));
         or_exit(self.database.persist(PersistMode::SyncAll));
     }
 
-    pub(super) fn was_used_by(&self, incarnation: Zxid) -> bool {
-        or_exit(self.users.contains_key(incarnation.to_string()))
+    /// Returns the zxid of the newest map on which the data depends.
+    pub(super) fn map_zxid(&self) -> Zxid {
+        self.fact("map").unwrap_or_default()
+    }
+
+    pub(super) fn depend_on(&self, map: Zxid) {
+        if map > self.map_zxid() {
+            self.record("map", map);
+        }
+    }
+
+    fn prepared(&self) -> BTreeSet<(u64, u64)> {
+        self.fact("prepared").unwrap_or_default()
+    }
+
+    pub(super) fn add_prepared(&self, hashes: &RangeInclusive<u64>) {
+        let mut ranges = self.prepared();
+        if ranges.insert((*hashes.start(), *hashes.end())) {
+            self.record("prepared", ranges);
+        }
+    }
+
+    /// Returns whether each of these hashes was ever prepared here. Ranges can have split or merged since.
+    pub(super) fn was_prepared(&self, hashes: &RangeInclusive<u64>) -> bool {
+        let mut missing = Some(*hashes.start());
+        for (first, last) in self.prepared() {
+            if missing.is_some_and(|hash| (first..=last).contains(&hash)) {
+                missing = last.checked_add(1);
+            }
+        }
+        missing.is_none_or(|hash| hash > *hashes.end())
+    }
+
+    pub(super) fn has_data(&self, hashes: &RangeInclusive<u64>) -> bool {
+        self.read(hashes).next().is_some()
     }
 
     pub(super) fn read(&self, hashes: &RangeInclusive<u64>) -> impl Iterator<Item = (u64, Bucket)> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use folkmoot_client::{
     DataState, Grant, PartitionHandler, PartitionId, PartitionKey, Preparation, PrepareError,
@@ -11,6 +12,9 @@ use folkmoot_client::{
 
 use super::{AGAIN_AFTER, ANSWER_WITHIN, Store, lock};
 use crate::wire::{Answer, Connections, PageRequest, Request, Update};
+
+/// The pause after each deleted page, which leaves the thread and the disk to requests.
+const FREE_PAUSE: Duration = Duration::from_millis(100);
 
 type Replica = (PartitionId, PartitionKey);
 
@@ -35,10 +39,10 @@ impl Store {
     async fn copy(
         &self,
         partition: PartitionId,
-        key: &PartitionKey,
+        hashes: &RangeInclusive<u64>,
         source: &Source,
     ) -> Result<(), PrepareError> {
-        let mut rest = hashes(key).ok_or("the map must consist of ranges")?;
+        let mut rest = hashes.clone();
         let mut connections = Connections::default();
         loop {
             let placement = self.placement(partition, source.token);
@@ -59,49 +63,51 @@ impl Store {
         }
     }
 
-    /// Returns whether the partition's last owner wrote to another directory than this one.
-    fn lacks_data(&self, partition: PartitionId) -> Result<bool, PrepareError> {
+    /// Returns whether the partition's last owner wrote to this directory.
+    fn was_owned_here(&self, partition: PartitionId) -> Result<bool, PrepareError> {
         let map = self.map.view()?;
         let owner = map.partition(partition).and_then(|it| it.owner.as_ref());
         let owner = owner.filter(|it| !it.lives).ok_or("the map has changed")?;
-        Ok(!self.disk.was_used_by(owner.incarnation))
+        let name = format!("incarnation {}", owner.incarnation);
+        Ok(self.disk.fact::<()>(&name).is_some())
     }
 
-    /// Deletes the data of the hashes that are in none of the `kept` replicas.
-    async fn free(&self, mut rest: RangeInclusive<u64>, kept: &[Replica]) {
-        let kept = Vec::from_iter(kept.iter().filter_map(|(_, key)| hashes(key)));
-        let mut freed = 0;
+    /// Deletes the data of former replicas. In a callback, this would use up the prepare timeout.
+    pub(super) async fn collect_garbage(self: Arc<Self>) -> anyhow::Result<()> {
         loop {
-            let (first, end) = rest.into_inner();
-            let last = match kept.iter().find(|it| it.contains(&first)) {
-                Some(range) => *range.end(),
-                None => {
-                    let later = kept.iter().filter(|it| *it.start() > first);
-                    let gap = first..=later.map(|it| it.start() - 1).fold(end, u64::min);
-                    let page = self.disk.first_page(&gap);
-                    freed += self.disk.replace(&page, &BTreeMap::new());
-                    *page.end()
-                }
-            };
-            if last >= end {
-                break;
+            self.has_garbage.notified().await;
+            let (mut next, mut freed) = (Some(0), 0);
+            while let Some(page) = next.and_then(|first| self.garbage_from(first)) {
+                freed += self.disk.replace(&page, &BTreeMap::new());
+                next = page.end().checked_add(1);
+                tokio::time::sleep(FREE_PAUSE).await;
             }
-            rest = last + 1..=end;
-            // The session's heartbeats need this thread too.
-            tokio::task::yield_now().await;
-        }
-        if freed > 0 {
-            println!("freed keys: {freed}");
+            if freed > 0 {
+                println!("freed keys: {freed}");
+            }
         }
     }
 
-    /// Forgets a replica, except for the data of the replicas that replace it.
-    async fn retire(&self, partition: PartitionId, key: &PartitionKey, heirs: &[Replica]) {
+    /// Returns the next page outside this member's replicas, by the present map: a replica can have returned.
+    fn garbage_from(&self, first: u64) -> Option<RangeInclusive<u64>> {
+        let map = self.map.view().ok()?;
+        let mut foreign: Vec<_> = map
+            .partitions
+            .iter()
+            .filter(|it| it.replicas.iter().all(|it| it.member != self.id))
+            .filter_map(|it| hashes(&it.key).filter(|it| *it.end() >= first))
+            .map(|it| first.max(*it.start())..=*it.end())
+            .collect();
+        foreign.sort_by_key(|it| *it.start());
+        let garbage = foreign.into_iter().find(|it| self.disk.has_data(it))?;
+        self.disk.depend_on(map.zxid);
+        Some(self.disk.first_page(&garbage))
+    }
+
+    fn retire(&self, partition: PartitionId) {
         lock(&self.shards).remove(&partition);
         lock(&self.applied).remove(&partition);
-        if let Some(hashes) = hashes(key) {
-            self.free(hashes, heirs).await;
-        }
+        self.has_garbage.notify_one();
     }
 }
 
@@ -117,8 +123,8 @@ pub(super) struct Handler {
 }
 
 impl PartitionHandler for Handler {
-    async fn started(&self, replicas: &[Replica]) {
-        self.store.free(0..=u64::MAX, replicas).await;
+    async fn started(&self, _: &[Replica]) {
+        self.store.has_garbage.notify_one();
     }
 
     async fn prepare(
@@ -126,16 +132,26 @@ impl PartitionHandler for Handler {
         partition: PartitionId,
         key: &PartitionKey,
     ) -> Result<(), PrepareError> {
+        let hashes = hashes(key).ok_or("the map must consist of ranges")?;
         let preparation = Preparation::current().ok_or("the preparation was cancelled")?;
-        match (preparation.source, preparation.data) {
-            (Some(owner), _) => self.store.copy(partition, key, &owner).await,
-            (None, DataState::Current) if self.store.lacks_data(partition)? => {
-                eprintln!("this directory lacks partition {partition}: use the right one");
-                Err("the data directory was replaced".into())
+        let is_intact = match (preparation.source, preparation.data) {
+            (Some(owner), _) => {
+                self.store.copy(partition, &hashes, &owner).await?;
+                true
             }
-            // The cluster decides whether this data is good enough.
-            (None, _) => Ok(()),
+            (None, DataState::Current) => self.store.was_owned_here(partition)?,
+            (None, DataState::Behind) => self.store.disk.was_prepared(&hashes),
+            // The cluster decides whether an empty replica is good enough.
+            (None, _) => true,
+        };
+        if !is_intact {
+            eprintln!(
+                "this directory lacks partition {partition}: use the right one, or add a worker"
+            );
+            return Err("the data directory was replaced".into());
         }
+        self.store.disk.add_prepared(&hashes);
+        Ok(())
     }
 
     async fn assigned(&self, grant: &Grant) {
@@ -151,16 +167,15 @@ impl PartitionHandler for Handler {
         println!("lost {partition}");
     }
 
-    async fn replica_dropped(&self, partition: PartitionId, key: &PartitionKey) {
-        self.store.retire(partition, key, &[]).await;
+    async fn replica_dropped(&self, partition: PartitionId, _: &PartitionKey) {
+        self.store.retire(partition);
     }
 
-    async fn replica_split(&self, partition: PartitionId, key: &PartitionKey, parts: &[Replica]) {
-        self.store.retire(partition, key, parts).await;
+    async fn replica_split(&self, partition: PartitionId, _: &PartitionKey, _: &[Replica]) {
+        self.store.retire(partition);
     }
 
-    async fn replica_merged(&self, partition: PartitionId, key: &PartitionKey, whole: &Replica) {
-        let heirs = std::slice::from_ref(whole);
-        self.store.retire(partition, key, heirs).await;
+    async fn replica_merged(&self, partition: PartitionId, _: &PartitionKey, _: &Replica) {
+        self.store.retire(partition);
     }
 }

@@ -6,6 +6,7 @@
 mod disk;
 mod follower;
 mod owner;
+mod start;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,11 +18,13 @@ use folkmoot_client::{
     Zxid,
 };
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 pub(crate) use self::disk::Disk;
 use self::follower::Handler;
 use self::owner::Shard;
+pub(crate) use self::start::{bind, check_map};
 use crate::wire::{Lines, Request};
 
 /// The time limit for another worker's answer, and the pause before the request is repeated.
@@ -32,6 +35,7 @@ const TURN_WITHIN: Duration = Duration::from_millis(500);
 
 /// The state of one incarnation.
 struct Store {
+    id: String,
     incarnation: Zxid,
     disk: Disk,
     /// The session's copy of the map, from which the grants and the callbacks come too.
@@ -40,6 +44,8 @@ struct Store {
     shards: Mutex<HashMap<PartitionId, Arc<tokio::sync::Mutex<Shard>>>>,
     /// As a follower: the token and the sequence number of each partition's last update.
     applied: Mutex<HashMap<PartitionId, (Zxid, u64)>>,
+    /// Wakes the task that deletes the data of former replicas.
+    has_garbage: Notify,
 }
 
 /// A partition under one owner.
@@ -51,11 +57,13 @@ struct Placement {
 }
 
 impl Store {
-    /// Returns `None` unless the map shows a live owner with exactly this token.
+    /// Returns `None` unless the map shows a live owner with exactly this token. Callers act on the result,
+    /// so the directory records the map's zxid.
     fn placement(&self, partition: PartitionId, token: Zxid) -> Option<Placement> {
         let map = self.map.view().ok()?;
         let partition = map.partition(partition)?;
         let owner = partition.live_owner().filter(|it| it.token == token)?;
+        self.disk.depend_on(map.zxid);
         let follows = |id: &str| {
             let mut replicas = partition.replicas.iter();
             id != owner.member && replicas.any(|it| it.member == id && it.lives)
@@ -78,14 +86,16 @@ pub(crate) async fn work(
     member: &Member,
     disk: &Disk,
 ) -> Result<(), ServiceError> {
-    disk.add_user(member.incarnation());
+    disk.record(&format!("incarnation {}", member.incarnation()), ());
     let map = PartitionMap::new(session, group);
     let store = Arc::new(Store {
+        id: member.id().to_owned(),
         incarnation: member.incarnation(),
         disk: disk.clone(),
         map: map.watch().await?,
         shards: Mutex::default(),
         applied: Mutex::default(),
+        has_garbage: Notify::new(),
     });
     let mut changes = map.watch().await?;
     let handler = Handler {
@@ -94,19 +104,20 @@ pub(crate) async fn work(
     let owner = member.partitions(handler).await?;
     owner.record_key("", 0);
     println!("{} serves", member.id());
-    let mut connections = JoinSet::new();
-    while changes.view().ok().is_none_or(|map| map.config.readiness) {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(Arc::clone(&store).collect_garbage());
+    loop {
+        changes.view().iter().try_for_each(start::check_config)?;
         tokio::select! {
             accepted = listener.accept() => {
-                connections.spawn(serve(accepted?.0, owner.clone(), Arc::clone(&store)));
+                tasks.spawn(serve(accepted?.0, owner.clone(), Arc::clone(&store)));
             }
-            Some(_) = connections.join_next() => {}
+            Some(_) = tasks.join_next() => {}
             changed = changes.changed() => changed?,
             ended = owner.ended() => return Err(ended.into()),
             () = stop.requested() => return Ok(session.close().await?),
         }
     }
-    Err(format!("{group} promotes replicas without data: set --readiness true").into())
 }
 
 /// Serves one connection. An error closes it, which means that the outcome is unknown.

@@ -68,6 +68,7 @@ impl Store {
             None => Answer::Value(found.cloned()),
             Some((_, expected)) if expected != found.map(|it| it.version) => Answer::Conflict,
             Some((value, expected)) => {
+                self.disk.depend_on(shard.token);
                 let version = expected.map_or(0, |version| version + 1);
                 let bucket = update.buckets.entry(hash).or_default();
                 bucket.insert(key, Versioned { value, version });

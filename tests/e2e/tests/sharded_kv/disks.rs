@@ -1,8 +1,12 @@
 //! `sharded-kv worker --data`: the members have the only copies of the data.
 
+mod starts;
+
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
+use std::ops::RangeInclusive;
 
 use folkmoot_client::{Client, MapChanges, PartitionMap, key_hash};
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Ran, Signal, wait_until};
@@ -50,6 +54,22 @@ fn exchange(member: &Value, request: &Value) -> Option<Value> {
     serde_json::from_str(&BufReader::new(stream).lines().next()?.ok()?).ok()
 }
 
+fn watch(cluster: &Cluster, group: &str) -> (MapChanges, (Client, Runtime)) {
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build();
+    let runtime = runtime.expect("a runtime");
+    let (map, client) = runtime.block_on(async {
+        let config = client_config(cluster).session_timeout(PATIENCE);
+        let client = Client::connect(config).await.expect("a connection");
+        let session = client.open_session().await.expect("a session");
+        let map = PartitionMap::new(&session, group).watch().await;
+        (map.expect("a watch"), client)
+    });
+    (map, (client, runtime))
+}
+
 impl Store {
     fn create(cluster: &Cluster, ids: &[&'static str], options: &str) -> Self {
         Self::create_in(cluster, "g", 10, ids, options)
@@ -62,18 +82,7 @@ impl Store {
         ids: &[&'static str],
         options: &str,
     ) -> Self {
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build();
-        let runtime = runtime.expect("a runtime");
-        let (map, client) = runtime.block_on(async {
-            let config = client_config(cluster).session_timeout(PATIENCE);
-            let client = Client::connect(config).await.expect("a connection");
-            let session = client.open_session().await.expect("a session");
-            let map = PartitionMap::new(&session, group).watch().await;
-            (map.expect("a watch"), client)
-        });
+        let (map, connection) = watch(cluster, group);
         let mut store = Self {
             cli: cluster.cli(),
             group: group.to_owned(),
@@ -82,7 +91,7 @@ impl Store {
             directories: TempDir::new().expect("a directory"),
             written: BTreeMap::new(),
             map,
-            _connection: (client, runtime),
+            _connection: connection,
         };
         ids.iter().for_each(|id| store.start(id));
         store.operate("create", &format!("--offline-delay 3600 {options}"));
@@ -107,8 +116,12 @@ impl Store {
     }
 
     fn start(&mut self, id: &'static str) {
+        self.start_with(id, &format!("--data {id}"));
+    }
+
+    fn start_with(&mut self, id: &'static str, options: &str) {
         let timeout = format!("--session-timeout {}", self.session_seconds);
-        let worker = self.spawn(&format!("worker --id {id} --data {id} {timeout}"));
+        let worker = self.spawn(&format!("worker --id {id} {options} {timeout}"));
         worker.line("a worker that serves", |line| line.ends_with("serves"));
         self.workers.insert(id, worker);
     }
@@ -142,15 +155,20 @@ impl Store {
         wait_until("a settled map", look, || format!("{:?}", self.map.view()))
     }
 
-    /// Repeats a request until the owner of a partition answers it, as the store's client does.
-    fn ask(&self, partition: &Value, request: &Value) -> Value {
+    /// Repeats a request until the owner of a partition answers it, as the store's client does. Also returns
+    /// whether an earlier attempt can have taken effect.
+    fn ask(&self, partition: &Value, request: &Value) -> (Value, bool) {
+        let is_repeated = Cell::new(false);
         let attempt = || {
             let map = json!(self.map.view().ok()?);
             let row = list(&map["partitions"]).find(|row| row["partition"] == *partition)?;
             let owner = list(&map["members"]).find(|it| it["id"] == row["owner"]["member"])?;
-            exchange(owner, request).filter(|answer| *answer != "Moved")
+            let answer = exchange(owner, request);
+            is_repeated.set(is_repeated.get() || answer.is_none());
+            answer.filter(|answer| *answer != "Moved")
         };
-        wait_until("an answer", attempt, || format!("{:?}", self.map.view()))
+        let answer = wait_until("an answer", attempt, || format!("{:?}", self.map.view()));
+        (answer, is_repeated.get())
     }
 
     /// Checks and increments a key in each partition that has an owner.
@@ -163,13 +181,17 @@ impl Store {
             let key = keys.find(|key| hashes.contains(&key_hash(key.as_bytes())));
             let key = key.expect("a key in the range");
             let (last, group) = (self.written.get(&key), &self.group);
-            let read = self.ask(&row["partition"], &json!({ "Get": { "key": key } }));
+            let get = json!({ "Get": { "key": key } });
+            let read = || self.ask(&row["partition"], &get).0["Value"]["value"].clone();
             let value = json!(last.map(u64::to_string));
-            assert_eq!(read["Value"]["value"], value, "{group} has lost a write");
+            assert_eq!(read(), value, "{group} has lost a write");
             let next = last.map_or(0, |last| last + 1);
             let put = json!({ "key": key, "value": next.to_string(), "expected": last });
-            // A conflict means that an earlier attempt has succeeded.
-            self.ask(&row["partition"], &json!({ "Put": put }));
+            let (answer, is_repeated) = self.ask(&row["partition"], &json!({ "Put": put }));
+            match is_repeated && answer == "Conflict" {
+                true => assert_eq!(read(), json!(next.to_string()), "{group}"),
+                false => assert_eq!(answer, json!({ "Written": { "version": next } }), "{group}"),
+            }
             self.written.insert(key, next);
         }
     }
@@ -259,14 +281,21 @@ fn writes_during_copies_splits_merges_and_faults_are_kept() {
 
 /// Sends a value of the key `k` to a follower, as the owner in `map` does. Returns whether it is stored.
 fn replicate(map: &Value, id: &str, sequence: u64) -> bool {
+    let hash = key_hash(b"k");
+    replicate_to_hashes(map, id, sequence, hash..=hash)
+}
+
+fn replicate_to_hashes(map: &Value, id: &str, sequence: u64, hashes: RangeInclusive<u64>) -> bool {
     let member = list(&map["members"]).find(|it| it["id"] == id);
-    let (member, hash) = (member.expect("a member"), key_hash(b"k"));
+    let member = member.expect("a member");
+    let bucket = json!({ "k": { "value": "unacknowledged", "version": 1 } });
+    let buckets = BTreeMap::from_iter(hashes.clone().map(|hash| (hash, &bucket)));
     let update = json!({
         "partition": 0,
         "token": map["partitions"][0]["owner"]["token"],
         "sequence": sequence,
-        "hashes": { "start": hash, "end": hash },
-        "buckets": { hash.to_string(): { "k": { "value": "unacknowledged", "version": 1 } } },
+        "hashes": hashes,
+        "buckets": buckets,
     });
     let request = json!({ "Replicate": { "follower": member["incarnation"], "update": update } });
     exchange(member, &request).expect("an answer") != "Moved"
