@@ -12,7 +12,7 @@ use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group_call::DeclineKind;
 use folkmoot_proto::partition::{
-    Assignment, MapOperation, MemberIndex, OnLoss, Owner, PartitionId, PartitionReport,
+    Assignment, MapOperation, MemberIndex, OnLoss, Owner, PartitionId, PartitionReport, Replica,
     on_loss_path,
 };
 use folkmoot_proto::{LogTime, Zxid};
@@ -36,6 +36,8 @@ struct Copies {
     complete: BTreeSet<MemberIndex>,
     /// The incarnations that get the writes, including the owner.
     receivers: BTreeSet<Zxid>,
+    /// The replicas that were ready before the present transaction.
+    ready: Vec<Replica>,
     /// The member that reports a failure of its replica in the present transaction.
     failing: Option<MemberIndex>,
     /// When the writer lost the key, and the earliest end that its delay has had since.
@@ -107,11 +109,12 @@ impl Copies {
         after: &Assignment,
         owner: Option<Owner>,
     ) -> Result<(), &'static str> {
+        self.ready = ready(oracle, after).copied().collect();
         let Some(Owner { member, .. }) = owner else {
             return Ok(());
         };
         if owner != self.writer {
-            self.receivers = ready(oracle, after).map(|it| it.incarnation).collect();
+            self.receivers = self.ready.iter().map(|it| it.incarnation).collect();
         }
         self.complete
             .retain(|it| incarnation(oracle, *it).is_some_and(|it| self.receivers.contains(&it)));
@@ -142,6 +145,10 @@ impl Copies {
         holder: MemberIndex,
         loss: Loss,
     ) -> Result<Event, &'static str> {
+        let lives = |it: &Replica| incarnation(oracle, it.member) == Some(it.incarnation);
+        if self.ready.iter().any(lives) {
+            return Err("the data is given up, although a replica was ready");
+        }
         if loss == (Loss::Logged { accepted: true }) {
             return match self.accepted {
                 Some(at)

@@ -186,15 +186,7 @@ impl Look<'_> {
             ));
         }
         self.keeps_permits(partition, before, after)?;
-        let has = |member: &MemberIndex| before.replicas.iter().any(|it| it.member == *member);
-        // A promotion gives the move in progress a new id.
-        let is_renewed = after.owner.is_some_and(|it| it.token == self.zxid)
-            && before
-                .movement
-                .as_ref()
-                .zip(after.movement.as_ref())
-                .is_some_and(|(old, new)| old.reason == new.reason && new.target.iter().all(has));
-        if ids(after).is_some_and(|(id, _)| id == self.zxid) && !is_renewed {
+        if ids(after).is_some_and(|(id, _)| id == self.zxid) && !self.is_renewed(before, after) {
             self.begun(before, after)?;
         }
         match rank(after) {
@@ -202,6 +194,24 @@ impl Look<'_> {
             None => self.moving.remove(&partition),
         };
         Ok(())
+    }
+
+    /// Returns whether a promotion has given the move in progress a new id (rule R40). The target stays,
+    /// except that a replica that has just got ready can take a free place.
+    fn is_renewed(&self, before: &Assignment, after: &Assignment) -> bool {
+        let (Some(old), Some(new)) = (&before.movement, &after.movement) else {
+            return false;
+        };
+        let has_got_ready = |member: &MemberIndex| {
+            let is_ready = |of| ready(self.oracle, of).any(|it| it.member == *member);
+            before.replicas.iter().any(|it| it.member == *member)
+                && !is_ready(before)
+                && is_ready(after)
+        };
+        let added = new.target.strip_prefix(old.target.as_slice());
+        after.owner.is_some_and(|it| it.token == self.zxid)
+            && (old.phase, old.reason) == (MovePhase::Preparing, new.reason)
+            && added.is_some_and(|it| it.iter().all(has_got_ready))
     }
 
     /// Checks that only its own failure removes the last ready replica outside the permits (rule R42).

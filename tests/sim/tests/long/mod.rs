@@ -150,6 +150,7 @@ fn whole_clusters_keep_every_promise() {
             Event::MemberRemoved,
             Event::MovedForBalance,
             Event::LoadsShown,
+            Event::EarlierLoadsShown,
             Event::SplitAtPoints,
             Event::SplitByPolicy,
             Event::MergedByOperator,
