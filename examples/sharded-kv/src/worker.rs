@@ -48,11 +48,6 @@ pub(crate) struct WorkerOptions {
 /// Serves requests until it is interrupted, with a new session whenever one expires.
 pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -> Result<()> {
     let disk = &options.data.as_deref().map(Disk::open).transpose()?;
-    if let Some(disk) = disk {
-        let member = format!("{} of {group}", options.id);
-        let restored = options.restored_zxid.map(Zxid);
-        store::bind(disk, &member, client.cluster_id().await?, restored)?;
-    }
     let listener = &TcpListener::bind(options.listen).await?;
     let mut terminated = signal(SignalKind::terminate())?;
     let shutdown = async {
@@ -65,7 +60,8 @@ pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -
         let Some(disk) = disk else {
             return work(&session, stop, listener, group, options).await;
         };
-        store::check_map(&session, group, disk).await?;
+        let user = (options.id.as_str(), group, client.cluster_id().await?);
+        store::bind(disk, &session, user, options.restored_zxid.map(Zxid)).await?;
         let member = join(&session, listener, group, options).await?;
         store::work(&session, stop, listener, group, &member, disk).await
     });

@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 pub(crate) use self::disk::Disk;
 use self::follower::Handler;
 use self::owner::Shard;
-pub(crate) use self::start::{bind, check_map};
+pub(crate) use self::start::bind;
 use crate::wire::{Lines, Request};
 
 /// The time limit for another worker's answer, and the pause before the request is repeated.

@@ -8,7 +8,20 @@ use folkmoot_client::{
 use super::Disk;
 
 /// Binds a directory to a member and a cluster. `restored` is the zxid as of which that cluster was restored.
-pub(crate) fn bind(
+pub(crate) async fn bind(
+    disk: &Disk,
+    session: &Session,
+    (id, group, cluster): (&str, &str, ClusterId),
+    restored: Option<Zxid>,
+) -> Result<(), ServiceError> {
+    let member = format!("{id} of {group}");
+    check_user(disk, &member, cluster, restored)?;
+    check_map(session, group, disk).await?;
+    disk.record("user", (member, cluster));
+    Ok(())
+}
+
+fn check_user(
     disk: &Disk,
     member: &str,
     cluster: ClusterId,
@@ -29,16 +42,11 @@ pub(crate) fn bind(
              cluster, or restore it to the highest such zxid of all workers, and pass --restored-zxid"
         );
     }
-    disk.record("user", (member, cluster));
     Ok(())
 }
 
 /// Checks that the group's map suits a store, and is the one under which the data was written.
-pub(crate) async fn check_map(
-    session: &Session,
-    group: &str,
-    disk: &Disk,
-) -> Result<(), ServiceError> {
+async fn check_map(session: &Session, group: &str, disk: &Disk) -> Result<(), ServiceError> {
     let now = session.sync().await?;
     let handle = PartitionMap::new(session, group);
     let map = handle.watch().await?.view().ok();
@@ -59,11 +67,12 @@ pub(crate) async fn check_map(
     }
     let began: Zxid = serde_json::from_slice(&session.get(&path).await?.data)?;
     let zxid = disk.map_zxid();
-    if zxid > began || !disk.has_data(&(0..=u64::MAX)) {
+    // A restored cluster continues with higher zxids, but a new one does not.
+    if (began < zxid && zxid <= now) || !disk.has_data(&(0..=u64::MAX)) {
         return Ok(());
     }
     Err(format!(
-        "the directory's map was removed after zxid {zxid}: start with an empty directory, or \
+        "the directory's map was removed or lost after zxid {zxid}: start with an empty directory, or \
          restore the cluster to the highest such zxid of all workers"
     )
     .into())

@@ -55,6 +55,11 @@ fn a_restored_map_must_be_as_new_as_the_data() {
     store.refuses("--data a", "needs the map of cluster");
     store.refuses(&too_old, "needs the map of cluster");
 
+    let never_restored = Cluster::start(1);
+    store.cli = never_restored.cli();
+    store.refuses(&unchanged, "map was removed or lost");
+    store.refuses("--data a", "needs the map of cluster");
+
     let _cluster = store.restore("new");
     store.start_with("a", &unchanged);
     assert_eq!(store.run("get after"), "backup");
@@ -116,6 +121,7 @@ fn an_intact_outdated_replica_takes_over_before_a_wiped_one() {
         store.settled();
         store.stop(id, Signal::TERM);
     }
+    store.map_with("the wait", |map| list(&map["awaited"]).count() > 0);
     store.operate("accept-loss", "2");
     // The first start must not make the directory look intact.
     for _ in 0..2 {
