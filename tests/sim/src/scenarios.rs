@@ -206,6 +206,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R37" => waits::a_move_waits_for_room_and_a_cycle_is_reported,
     "R41" => waits::copies_that_time_out_together_are_tried_fewer_at_a_time,
     "R41" => waits::copies_from_one_owner_are_tried_fewer_at_a_time,
+    "R41" => waits::quick_copies_lift_the_limit_of_an_owner,
     "R41" => waits::a_sick_receiver_does_not_slow_the_owner,
     "R41" => copies::owners_that_cannot_serve_lose_no_copy,
     "R38" => copies::a_slow_member_loses_only_the_copies_that_another_one_takes,

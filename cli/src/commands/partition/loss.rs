@@ -110,8 +110,8 @@ impl Lost {
         let rest = match (outdated.is_empty(), absent.is_empty()) {
             (false, _) => format!("they continue from the outdated copy on {}", any(outdated)),
             (true, false) => format!(
-                "they start empty, unless {} returns with an outdated copy within its delay: \
-                 `folkmoot member remove` ends that wait",
+                "they start empty, without the outdated copy on {}. If that member's offline delay \
+                 still runs, they wait for it, or for `folkmoot member remove`",
                 any(absent)
             ),
             (true, true) => "no other member has a copy, so they start empty".to_owned(),

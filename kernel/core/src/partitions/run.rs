@@ -461,13 +461,7 @@ impl Run {
         for &(member, failure) in &step.failures {
             self.blame(member, failure);
         }
-        if let (Some(owner), Some(&(late, Failure::NotReady))) =
-            (before.owner, step.failures.first())
-            && Class::in_progress(before).is_some_and(|it| it != Class::Recovery)
-        {
-            self.faults
-                .timed_out(owner.member, self.moves_at(owner.member), late);
-        }
+        self.note_pace(before, (event, &step), now);
         if let Some(loss) = step.loss {
             self.losses.entry(loss).or_default().push(partition);
         }

@@ -47,6 +47,15 @@ pub(crate) struct Slowed {
     at: LogTime,
 }
 
+/// A reason to change the limit of a member's moves.
+#[derive(Clone, Copy)]
+pub(crate) enum Pace {
+    /// A copy from it has timed out, with so many moves in progress.
+    SlowSource { moves: usize },
+    /// So many copies from it or to it have finished early.
+    Quick { copies: usize },
+}
+
 /// What a map remembers of a member, across its incarnations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Conduct {
@@ -126,6 +135,13 @@ impl Conduct {
                 at: now,
             });
         }
+    }
+
+    pub(crate) fn speed_up(&mut self, copies: usize, config: &MapConfig) {
+        self.slowed.take_if(|it| {
+            it.moves_max += copies;
+            it.moves_max >= config.member_moves_in_flight_max as usize
+        });
     }
 
     pub(crate) fn slowed(&self, now: LogTime) -> Option<Slowed> {

@@ -18,7 +18,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, SessionId, SessionSecret};
 
 use super::TransactionBuilder;
-use super::failures::{Conduct, Failure};
+use super::failures::{Conduct, Failure, Pace};
 use super::group_pool::{count, make_group};
 use super::maps::{member_forgotten, member_joined};
 use super::sessions::end_session;
@@ -195,15 +195,16 @@ pub(crate) fn record_failure(
     })
 }
 
-/// Records that copies from an owner have timed out while it sent so many. That is no failure of the owner.
-pub(crate) fn record_slow_source(
+/// Changes the limit of a member's moves. That is no failure of the member.
+pub(crate) fn record_pace(
     draft: &mut TransactionBuilder,
     (group, member): (&str, &str),
-    copies: usize,
+    pace: Pace,
 ) -> Result<(), Refusal> {
     let now = draft.stamp().log_time;
-    Member::new(group, member).change_conduct(draft, |conduct, config| {
-        conduct.slow_down((copies, true), config, now);
+    Member::new(group, member).change_conduct(draft, |conduct, config| match pace {
+        Pace::SlowSource { moves } => conduct.slow_down((moves, true), config, now),
+        Pace::Quick { copies } => conduct.speed_up(copies, config),
     })
 }
 

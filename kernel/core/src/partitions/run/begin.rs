@@ -44,6 +44,11 @@ impl Run {
             // Further moves would take room that the coming plan has counted as free.
             return Ok(Pending::Yes);
         }
+        if self.faults.has_failures() && !controller.targets.is_empty() {
+            // Only the next transaction sees the pauses and the lower limits.
+            controller.planned = true;
+            return Ok(Pending::Yes);
+        }
         self.wake(draft, controller);
         let merging = range_notes::merging(draft.view(), &self.record.group);
         let mut steps = 0..STEPS_PER_TXN;

@@ -190,19 +190,64 @@ pub(in super::super) fn a_move_waits_for_room_and_a_cycle_is_reported() -> Outco
     )
 }
 
+/// Returns the moves that are in progress.
+fn moves(shards: &Shards) -> Vec<(PartitionId, Zxid)> {
+    let all = shards.assignments().into_iter();
+    all.filter_map(|(id, it)| Some((id, it.movement?.id)))
+        .collect()
+}
+
 pub(in super::super) fn copies_that_time_out_together_are_tried_fewer_at_a_time() -> Outcome {
-    let mut shards = with_members(Policy::Sticky, 32, config(1), &["a"])?;
+    // Further moves wait for the places that the timeouts free.
+    let config = MapConfig {
+        member_moves_in_flight_max: 16,
+        ..config(1)
+    };
+    let mut shards = with_members(Policy::Sticky, 64, config, &["a"])?;
     shards.join("slow", Health::NeverReady)?;
     let mut attempts = Vec::new();
     for _ in 0..340 {
         shards.pass(STEP_MS)?;
-        attempts.extend(Some(shards.held("slow")).filter(|it| *it > 0));
+        attempts.extend(Some(moves(&shards)).filter(|it| !it.is_empty()));
     }
     attempts.dedup();
+    let attempts = Vec::from_iter(attempts.iter().map(Vec::len));
     expect(
         attempts == [16, 4, 1],
         &shards,
         &format!("the attempts have {attempts:?} copies"),
+    )
+}
+
+pub(in super::super) fn quick_copies_lift_the_limit_of_an_owner() -> Outcome {
+    let config = MapConfig {
+        min_residence_ms: 0,
+        balance_per_minute: 1_000,
+        ..config(1)
+    };
+    let mut shards = with_members(Policy::Sticky, 24, config, &["a"])?;
+    // Their copies time out at different times.
+    for name in ["b", "c"] {
+        shards.join(name, Health::NeverReady)?;
+        shards.pass(400)?;
+    }
+    shards.pass(1_500)?;
+    shards.join("d", Health::NeverReady)?;
+    shards.pass(200)?;
+    expect(
+        (1..=4).contains(&shards.held("d")),
+        &shards,
+        "the owner is not slowed",
+    )?;
+    set_health(&mut shards, "d", Health::Well);
+    shards.pass(2_000)?;
+    set_health(&mut shards, "d", Health::NeverReady);
+    shards.act("a", GroupOperation::Drain { drain: true })?;
+    shards.pass(500)?;
+    expect(
+        moves(&shards).len() == 12,
+        &shards,
+        "the owner is still slowed",
     )
 }
 
