@@ -77,6 +77,7 @@ def test_a_follower_learns_of_its_source_even_after_a_failed_start(
     assert "the callback `replicas_at_start` has failed" in caplog.messages
 
 
+@pytest.mark.usefixtures("session")
 def test_a_copy_begins_again_when_its_source_ends(folkmoot_server: Server, name: str) -> None:
     folkmoot_server.run("partition", "create", name, "--name=eu")
     sources = []

@@ -265,8 +265,13 @@ fn the_metrics_count_what_clients_do_and_show_names_only_on_request() {
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next());
     let missing = names.filter(|name| !metrics.contains(&format!("# TYPE {name} ")));
-    let of_peers = ["folkmoot_peer_silence_seconds", "folkmoot_peer_lag_entries"];
-    assert_eq!(missing.collect::<Vec<_>>(), of_peers);
+    // These need a peer, or a loss of data.
+    let absent = [
+        "folkmoot_peer_silence_seconds",
+        "folkmoot_peer_lag_entries",
+        "folkmoot_partition_loss_timestamp_seconds",
+    ];
+    assert_eq!(missing.collect::<Vec<_>>(), absent);
     assert!(!metrics.contains("secret-node") && !metrics.contains("secret-value"));
 
     cluster.kill(1);
