@@ -29,8 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// One place in the code logs this many warnings in [`REPEAT_WINDOW`].
 const REPEATS_MAX: u64 = 10;
 const REPEAT_WINDOW: Duration = Duration::from_mins(1);
-/// The output of plugins has one place in the code, and a limit of its own.
-const PLUGIN_TARGET: &str = "folkmoot::plugin";
+/// The output of plugins has a limit of its own, and an operator needs each loss of data.
+const UNLIMITED_TARGETS: [&str; 2] = ["folkmoot::plugin", "folkmoot_server::execution::losses"];
 
 /// The failures of this process's server, among them those of the log.
 pub(crate) static PROBLEMS: LazyLock<Problems> = LazyLock::new(Problems::default);
@@ -237,7 +237,7 @@ impl MakeWriter<'_> for Events {
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> Event {
-        if *event.level() > Level::WARN || event.target() == PLUGIN_TARGET {
+        if *event.level() > Level::WARN || UNLIMITED_TARGETS.contains(&event.target()) {
             return self.make_writer();
         }
         let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);

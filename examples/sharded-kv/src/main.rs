@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Parser, Subcommand};
-use folkmoot_client::{Client, ClientConfig};
+use folkmoot_client::{Client, ClientConfig, Session};
 use tokio::io::AsyncReadExt as _;
 
 use client::KvClient;
@@ -91,32 +91,34 @@ async fn main() -> Result<()> {
     let group = &arguments.group;
     match arguments.command {
         Command::Worker(options) => worker::run(&client, group, &options).await?,
-        Command::Client(command) => ask(&client, group, command).await?,
+        Command::Client(command) => {
+            let session = client.open_session().await?;
+            let outcome = ask(&session, group, command).await;
+            outcome.and(session.close().await.map_err(Into::into))?;
+        }
     }
     client.close().await;
     Ok(())
 }
 
-async fn ask(client: &Client, group: &str, command: ClientCommand) -> Result<()> {
-    let session = client.open_session().await?;
+async fn ask(session: &Session, group: &str, command: ClientCommand) -> Result<()> {
     match command {
         ClientCommand::Get { key } => {
-            let read = KvClient::new(&session, group).await?.get(&key).await?;
+            let read = KvClient::new(session, group).await?.get(&key).await?;
             match read {
                 Some(read) => println!("{}", read.value),
                 None => bail!("the key {key} does not exist"),
             }
         }
         ClientCommand::Put { key, value } => {
-            let mut kv = KvClient::new(&session, group).await?;
+            let mut kv = KvClient::new(session, group).await?;
             let read = kv.get(&key).await?;
             let version = kv.put(&key, &value, read.map(|read| read.version)).await?;
             println!("version {version}");
         }
-        ClientCommand::Count { keys } => count(KvClient::new(&session, group).await?, keys).await?,
-        ClientCommand::Load(options) => load::run(&session, group, options).await?,
+        ClientCommand::Count { keys } => count(KvClient::new(session, group).await?, keys).await?,
+        ClientCommand::Load(options) => load::run(session, group, options).await?,
     }
-    session.close().await?;
     Ok(())
 }
 

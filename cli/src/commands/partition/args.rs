@@ -262,6 +262,9 @@ pub(crate) struct AcceptLoss {
     /// Give up only the data of this member, even if it is alive.
     #[arg(long, value_name = "ID")]
     pub(crate) member: Option<String>,
+    /// Also give up the outdated copies of absent members, so that partitions can start empty.
+    #[arg(long)]
+    pub(crate) outdated_too: bool,
 }
 
 #[derive(Debug, Args)]

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::args::{AcceptLoss, LossAction};
 use super::choice;
-use super::picture::spans;
+use super::picture::{all_spans, spans};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -116,7 +116,7 @@ impl Lost {
             ),
             (true, true) => "no other member has a copy, so they start empty".to_owned(),
         };
-        let partitions = spans(&self.partitions);
+        let partitions = all_spans(&self.partitions).join(" ");
         format!(
             "{group}: giving up the newest data of partitions {partitions}, on {holder}; {rest}"
         )
@@ -131,6 +131,9 @@ pub(super) async fn accept(
     let group = &arguments.group;
     let map = PartitionMap::new(session, group);
     let (seen, mut chosen) = choose(&map, &arguments).await?;
+    if !arguments.outdated_too {
+        keep_outdated_copies(&chosen)?;
+    }
     let (mut losses, mut outcome) = (BTreeMap::<Loss, Vec<PartitionId>>::new(), Ok(Zxid::ZERO));
     for some in Vec::from_iter(chosen.keys().copied()).chunks(MAP_NAMED_MAX) {
         outcome = map.accept_loss(some.to_vec(), seen).await.map(|accepted| {
@@ -174,6 +177,23 @@ pub(super) async fn accept(
             skipped,
         },
     )
+}
+
+/// Fails if a partition can start empty, although an absent member has most of its data.
+fn keep_outdated_copies(chosen: &BTreeMap<PartitionId, Loss>) -> Result<(), Failure> {
+    let at_risk = chosen
+        .iter()
+        .filter(|(_, it)| it.outdated.is_empty() && !it.absent.is_empty());
+    let members = BTreeSet::from_iter(at_risk.clone().flat_map(|(_, it)| it.absent.clone()));
+    if members.is_empty() {
+        return Ok(());
+    }
+    Err(Code::PartitionBusy.because(format!(
+        "nothing was given up, because the outdated copies of partitions {} are on absent members: \
+         start {} first, or pass --outdated-too to let these partitions start empty",
+        spans(&Vec::from_iter(at_risk.map(|(id, _)| *id))),
+        Vec::from_iter(members).join(", ")
+    )))
 }
 
 /// Returns the zxid of the map, and the waiting partitions that the arguments select.

@@ -290,6 +290,14 @@ fn labels(view: &MapView) -> Vec<String> {
 /// Formats partitions as N and N-M. Omits all but the first 12 of these.
 pub(super) fn spans(partitions: &[PartitionId]) -> String {
     const SHOWN: usize = 12;
+    let mut shown = all_spans(partitions);
+    if shown.len() > SHOWN {
+        shown.splice(SHOWN.., ["...".to_owned()]);
+    }
+    shown.join(" ")
+}
+
+pub(super) fn all_spans(partitions: &[PartitionId]) -> Vec<String> {
     let mut spans: Vec<(u32, u32)> = Vec::new();
     for id in partitions.iter().map(|partition| partition.0) {
         match spans.last_mut() {
@@ -301,11 +309,7 @@ pub(super) fn spans(partitions: &[PartitionId]) -> String {
         true => first.to_string(),
         false => format!("{first}-{last}"),
     };
-    let mut shown: Vec<String> = spans.iter().take(SHOWN).map(span).collect();
-    if spans.len() > SHOWN {
-        shown.push("...".to_owned());
-    }
-    shown.join(" ")
+    spans.iter().map(span).collect()
 }
 
 /// Describes the phase and the reason of a move.

@@ -147,7 +147,7 @@ pub(super) fn avoided(members: &[MemberInfo]) -> Vec<String> {
             later => later,
         };
         Some(format!(
-            "{} {failure}: other members get the partitions, and it is tried again later",
+            "{} {failure}: it gets no new partitions, and is tried again later",
             member.id
         ))
     };

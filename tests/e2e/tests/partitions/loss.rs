@@ -133,6 +133,29 @@ fn r38_the_newest_data_is_awaited_until_an_operator_gives_it_up() {
     assert!(value(&text, last, &labels).is_some(), "{text}");
 }
 
+#[test]
+fn the_log_has_more_losses_than_it_has_other_warnings_of_a_kind() {
+    let mut cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    cli.run_ok(&words(
+        "partition create workers --ranges 12 --on-loss wait",
+    ));
+    let a = start(&cli, "a");
+    wait_for_counts(&cli, &[("a", 12)]);
+    stop(a);
+    let _b = start(&cli, "b");
+    shows(&cli, "partition map workers", "0-11 wait for a");
+    for partition in 0..12 {
+        cli.run_ok(&words(&format!(
+            "partition accept-loss workers {partition}"
+        )));
+        let logged = format!("newest data of partitions {partition},");
+        cluster
+            .process(1)
+            .note(&logged, |line| line.contains(&logged));
+    }
+}
+
 /// Starts `a` as the owner of the only partition, and `b` as its ready follower.
 fn owner_and_follower(cli: &Cli) -> (Process, Process) {
     cli.run_ok(&words(
@@ -170,7 +193,15 @@ fn a_holder_that_opens_its_data_is_no_move_and_must_be_named() {
         (1, "partition-busy"),
         "--member",
     );
-    let accepted = cli.ask(&words("partition accept-loss workers --member a"));
+    assert_refused(
+        &cli,
+        "accept-loss workers --member a",
+        (1, "partition-busy"),
+        "start b first",
+    );
+    let accepted = cli.ask(&words(
+        "partition accept-loss workers --member a --outdated-too",
+    ));
     let lost = json!([{ "member": "a", "outdated": [], "absent": ["b"], "partitions": [0] }]);
     assert_eq!(accepted["losses"], lost);
 }

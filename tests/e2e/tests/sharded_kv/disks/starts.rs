@@ -122,7 +122,7 @@ fn an_intact_outdated_replica_takes_over_before_a_wiped_one() {
         store.stop(id, Signal::TERM);
     }
     store.map_with("the wait", |map| list(&map["awaited"]).count() > 0);
-    store.operate("accept-loss", "2");
+    store.operate("accept-loss", "2 --outdated-too");
     // The first start must not make the directory look intact.
     for _ in 0..2 {
         store.start_with("a", "--data empty");
