@@ -48,6 +48,10 @@ pub(crate) struct WorkerOptions {
 /// Serves requests until it is interrupted, with a new session whenever one expires.
 pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -> Result<()> {
     let disk = &options.data.as_deref().map(Disk::open).transpose()?;
+    let store = match disk {
+        Some(disk) => Some((disk, client.cluster_id().await?)),
+        None => None,
+    };
     let listener = &TcpListener::bind(options.listen).await?;
     let mut terminated = signal(SignalKind::terminate())?;
     let shutdown = async {
@@ -57,10 +61,10 @@ pub(crate) async fn run(client: &Client, group: &str, options: &WorkerOptions) -
         }
     };
     let service = client.run(shutdown, |session, stop| async move {
-        let Some(disk) = disk else {
+        let Some((disk, cluster)) = store else {
             return work(&session, stop, listener, group, options).await;
         };
-        let user = (options.id.as_str(), group, client.cluster_id().await?);
+        let user = (options.id.as_str(), group, cluster);
         store::bind(disk, &session, user, options.restored_zxid.map(Zxid)).await?;
         let member = join(&session, listener, group, options).await?;
         store::work(&session, stop, listener, group, &member, disk).await

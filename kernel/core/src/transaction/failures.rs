@@ -1,7 +1,7 @@
 //! The failures of a member in its group's map, and the time for which it gets no partitions (rule R41).
 
 use folkmoot_proto::LogTime;
-use folkmoot_proto::partition::MapConfig;
+use folkmoot_proto::partition::{MapConfig, MemberIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::mutation::{self, Mutation};
@@ -38,7 +38,7 @@ pub(crate) struct Failed {
     pub(crate) until: Option<LogTime>,
 }
 
-/// A lower limit for a member's moves, because more copies have timed out together.
+/// A lower limit for a member's moves, because its copies have timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Slowed {
     pub(crate) moves_max: usize,
@@ -47,11 +47,22 @@ pub(crate) struct Slowed {
     at: LogTime,
 }
 
+/// A copy from a member that has timed out beside others, the first one within a prepare timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct LateCopy {
+    receiver: MemberIndex,
+    moves: usize,
+    at: LogTime,
+}
+
 /// A reason to change the limit of a member's moves.
 #[derive(Clone, Copy)]
 pub(crate) enum Pace {
-    /// A copy from it has timed out, with so many moves in progress.
-    SlowSource { moves: usize },
+    /// Copies from it have timed out, with so many moves in progress. The receivers differ if there were several.
+    Late {
+        moves: usize,
+        receivers: [MemberIndex; 2],
+    },
     /// So many copies from it or to it have finished early.
     Quick { copies: usize },
 }
@@ -68,6 +79,8 @@ pub(crate) struct Conduct {
     pub(crate) failed: Option<Failed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     slowed: Option<Slowed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    late_copy: Option<LateCopy>,
 }
 
 impl Conduct {
@@ -134,6 +147,29 @@ impl Conduct {
                 is_source,
                 at: now,
             });
+        }
+    }
+
+    /// Records the timeout of a copy from this member. A single receiver can be sick, so it takes two.
+    pub(crate) fn sent_late(
+        &mut self,
+        (moves, receiver): (usize, MemberIndex),
+        config: &MapConfig,
+        now: LogTime,
+    ) {
+        let overlaps = |it: &LateCopy| now < it.at.plus_millis(config.prepare_timeout_ms);
+        match self.late_copy.filter(overlaps) {
+            Some(first) if first.receiver != receiver => {
+                self.slow_down((first.moves, true), config, now)
+            }
+            None if moves > 1 => {
+                self.late_copy = Some(LateCopy {
+                    receiver,
+                    moves,
+                    at: now,
+                })
+            }
+            _ => {}
         }
     }
 

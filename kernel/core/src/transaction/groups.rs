@@ -203,7 +203,11 @@ pub(crate) fn record_pace(
 ) -> Result<(), Refusal> {
     let now = draft.stamp().log_time;
     Member::new(group, member).change_conduct(draft, |conduct, config| match pace {
-        Pace::SlowSource { moves } => conduct.slow_down((moves, true), config, now),
+        Pace::Late { moves, receivers } => {
+            for receiver in receivers {
+                conduct.sent_late((moves, receiver), config, now);
+            }
+        }
         Pace::Quick { copies } => conduct.speed_up(copies, config),
     })
 }

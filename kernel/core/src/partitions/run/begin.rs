@@ -282,7 +282,7 @@ impl Run {
         most.saturating_sub(in_progress.before(class))
     }
 
-    /// Returns the lower limit of a member whose copies have timed out together (rule R41). It delays neither
+    /// Returns the lower limit of a member whose copies have timed out (rule R41). It delays neither
     /// a new owner nor the moves away from a member that was slow to receive.
     fn slowed_to(&self, member: MemberIndex, class: Class, now: LogTime) -> Option<usize> {
         let facts = self.roster.known().get(&member)?;

@@ -31,12 +31,19 @@ impl Faults {
         self.failed.entry(member).or_insert((failure, moves));
     }
 
-    /// Slows an owner with so many moves in progress, unless the late member has as many.
     fn timed_out(&mut self, owner: MemberIndex, moves: usize, late: MemberIndex) {
-        if self.failed.get(&late).is_some_and(|(_, its)| *its < moves) {
-            self.paces
-                .entry(owner)
-                .or_insert(Pace::SlowSource { moves });
+        let receivers = [late; 2];
+        let pace = self
+            .paces
+            .entry(owner)
+            .or_insert(Pace::Late { moves, receivers });
+        if let Pace::Late {
+            receivers: [first, other],
+            ..
+        } = pace
+            && *first != late
+        {
+            *other = late;
         }
     }
 

@@ -280,8 +280,13 @@ pub(in super::super) fn copies_from_one_owner_are_tried_fewer_at_a_time() -> Out
 pub(in super::super) fn a_sick_receiver_does_not_slow_the_owner() -> Outcome {
     let mut shards = with_members(Policy::Sticky, 16, config(1), &["a"])?;
     shards.join("sick", Health::NeverReady)?;
-    shards.pass(2_000)?;
+    shards.pass(700)?;
+    // Its first copies are in progress at the timeout.
     shards.join("next", Health::NeverReady)?;
-    shards.pass(500)?;
-    expect(shards.held("next") >= 5, &shards, "few copies have begun")
+    shards.pass(900)?;
+    expect(
+        shards.held("sick") == 0 && shards.held("next") == 8,
+        &shards,
+        "few copies have begun",
+    )
 }
