@@ -137,17 +137,20 @@ impl Conduct {
         config: &MapConfig,
         now: LogTime,
     ) {
-        let is_known = |it: Slowed| now < it.at.plus_millis(config.prepare_timeout_ms);
-        if moves > 1
-            && !self.slowed.is_some_and(is_known)
-            && !mutation::is_on(Mutation::RetryAllCopies)
-        {
-            self.slowed = Some(Slowed {
-                moves_max: moves.div_ceil(FEWER_MOVES),
-                is_source,
-                at: now,
-            });
+        if moves <= 1 || mutation::is_on(Mutation::RetryAllCopies) {
+            return;
         }
+        let before = self.slowed(now);
+        let is_source = is_source || before.is_some_and(|it| it.is_source);
+        let known = before.filter(|it| now < it.at.plus_millis(config.prepare_timeout_ms));
+        let (moves_max, at) = known.map_or((moves.div_ceil(FEWER_MOVES), now), |it| {
+            (it.moves_max, it.at)
+        });
+        self.slowed = Some(Slowed {
+            moves_max,
+            is_source,
+            at,
+        });
     }
 
     /// Records the timeout of a copy from this member. A single receiver can be sick, so it takes two.
@@ -219,6 +222,28 @@ impl Conduct {
         self.short_lives = was_short.then(|| self.short_lives.unwrap_or(0).saturating_add(1));
         if self.short_lives >= Some(SHORT_LIVES_MAX) {
             self.fail(Failure::Flapping, config, now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn r41_timeouts_as_a_receiver_do_not_lift_the_limit_as_an_owner() {
+        let config = MapConfig::default();
+        for (later, moves_max) in [(LogTime(1), 8), (LogTime(config.prepare_timeout_ms), 2)] {
+            for (first, second) in [(false, false), (false, true), (true, false), (true, true)] {
+                let mut conduct = Conduct::default();
+                conduct.slow_down((32, first), &config, LogTime(0));
+                conduct.slow_down((8, second), &config, later);
+                let slowed = conduct.slowed(later).unwrap();
+                assert_eq!(
+                    (slowed.moves_max, slowed.is_source),
+                    (moves_max, first || second)
+                );
+            }
         }
     }
 }

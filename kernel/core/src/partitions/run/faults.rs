@@ -81,10 +81,13 @@ impl Run {
         let (true, Some(owner), Some(movement)) = (is_copy, before.owner, &before.movement) else {
             return;
         };
-        if let Some(&(late, Failure::NotReady)) = step.failures.first() {
-            self.faults
-                .timed_out(owner.member, self.moves_at(owner.member), late);
-        } else if let Event::Ready { member, .. } = *event
+        for &(late, failure) in &step.failures {
+            if failure == Failure::NotReady {
+                self.faults
+                    .timed_out(owner.member, self.moves_at(owner.member), late);
+            }
+        }
+        if let Event::Ready { member, .. } = *event
             && step.is_taken
             && now.plus_millis(self.record.config.prepare_timeout_ms / 3 * 2) <= movement.deadline
         {
