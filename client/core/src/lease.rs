@@ -77,6 +77,10 @@ impl Lease {
         self.renewed = self.renewed.max(sent);
     }
 
+    pub(crate) fn renewed(&self) -> Tick {
+        self.renewed
+    }
+
     /// Returns the end of the lease: the time of sending + timeout × (1 − drift).
     pub(crate) fn expires_at(&self) -> Tick {
         let micros = self.timeout_ms * (1000 - CLOCK_DRIFT_PERMILLE);

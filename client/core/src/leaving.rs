@@ -1,5 +1,6 @@
 //! When a session looks for another server, and when it stops looking.
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::Tick;
 use folkmoot_proto::client::Closure;
 
@@ -8,6 +9,10 @@ use crate::{Output, Phase, SessionCore};
 /// The client tries another server if the session is not attached within its timeout divided by
 /// this number, or within 1 s if that is longer.
 const ATTACH_TIMEOUT_DIVISOR: u64 = 4;
+/// The longest wait for an attachment that a slow commit explains.
+const COMMIT_MS_MAX: u64 = 60_000;
+/// The time after which a moving session sends heartbeats. Most moves take less, and need none.
+const QUICK_MS: u64 = 100;
 
 /// The reason why a session looks for another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +27,16 @@ pub enum Leaving {
 impl SessionCore {
     /// Begins a search if an answer is overdue, and ends one whose answer has come.
     pub(crate) fn review_server(&mut self, now: Tick) {
+        if self.beats_at().is_some_and(|at| at <= now)
+            && let (Some(session), Phase::Attaching { beats, .. }) = (self.session, &mut self.phase)
+        {
+            *beats = true;
+            let timeout_ms = self.timeout_ms;
+            self.outputs.push_back(Output::Moving {
+                session,
+                timeout_ms,
+            });
+        }
         if self.overdue_at().is_none_or(|at| at > now) {
             self.leaving.take_if(|why| *why == Leaving::Overdue);
         } else if self.leaving.is_none() {
@@ -35,6 +50,19 @@ impl SessionCore {
         }
     }
 
+    /// Returns when to begin heartbeats for an attachment that waits for its commit (rule R15).
+    pub(crate) fn beats_at(&self) -> Option<Tick> {
+        let Phase::Attaching {
+            since,
+            beats: false,
+        } = self.phase
+        else {
+            return None;
+        };
+        let may_beat = self.session.is_some() && !mutation::is_on(Mutation::NoRenewalWhileMoving);
+        may_beat.then(|| since.plus_millis(QUICK_MS))
+    }
+
     /// Returns why the session needs another server, or none if the present one will do.
     pub fn leaving(&self) -> Option<Leaving> {
         self.leaving
@@ -44,7 +72,18 @@ impl SessionCore {
     pub(crate) fn overdue_at(&self) -> Option<Tick> {
         let part = u64::from(self.timeout_ms) / ATTACH_TIMEOUT_DIVISOR;
         match self.phase {
-            Phase::Attaching { since } => Some(since.plus_millis(part.max(1000))),
+            Phase::Attaching { since, .. } => {
+                let least_ms = part.max(1000);
+                // Each further server would need another commit.
+                let wait_ms = match &self.lease {
+                    Some(lease) if lease.renewed() > since => lease.move_at().millis_since(since),
+                    None if !mutation::is_on(Mutation::OpenImpatiently) => {
+                        least_ms << self.late_opens.min(8)
+                    }
+                    _ => 0,
+                };
+                Some(since.plus_millis(wait_ms.min(COMMIT_MS_MAX).max(least_ms)))
+            }
             Phase::Attached { since } => {
                 let lease = self.lease.as_ref()?;
                 Some(lease.move_at().max(since.plus_millis(part)))

@@ -73,8 +73,8 @@ pub type Servers = Vec<ServerId>;
 enum Phase {
     /// There is no stream.
     Detached,
-    /// A stream is open, and the first frame was sent at this time.
-    Attaching { since: Tick },
+    /// A stream is open, and the first frame was sent at this time. Heartbeats begin if the answer is late.
+    Attaching { since: Tick, beats: bool },
     /// The server accepts requests.
     Attached { since: Tick },
     /// The session has ended, or was refused.
@@ -109,6 +109,8 @@ pub struct SessionCore {
     closing: bool,
     /// The reason for the last [`Output::Move`] on this stream, while it applies.
     leaving: Option<Leaving>,
+    /// The number of servers that have not opened the session in time.
+    late_opens: u32,
     /// The server waits for the notification that all watches were resumed.
     resuming: bool,
     checked: Checked,
@@ -135,6 +137,7 @@ impl SessionCore {
             outputs: VecDeque::new(),
             closing: false,
             leaving: None,
+            late_opens: 0,
             resuming: false,
             checked: Checked::default(),
         }
@@ -254,8 +257,12 @@ impl SessionCore {
             return;
         }
         self.servers = servers;
-        self.leaving = None;
-        self.phase = Phase::Attaching { since: now };
+        let was_late = self.leaving.take() == Some(Leaving::Overdue);
+        self.late_opens = self.late_opens.saturating_add(was_late.into());
+        self.phase = Phase::Attaching {
+            since: now,
+            beats: false,
+        };
         self.greeting = Some(match self.session {
             None => {
                 let first = self.opened_at.get_or_insert(now);
@@ -566,6 +573,7 @@ impl SessionCore {
             .chain([
                 lease,
                 self.overdue_at().filter(|_| self.leaving.is_none()),
+                self.beats_at(),
                 self.maps.timeout(),
             ])
             .flatten()

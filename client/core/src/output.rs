@@ -71,6 +71,9 @@ pub enum Output {
         epoch: ConnEpoch,
         timeout_ms: u32,
     },
+    /// The attachment takes its time: include the session in the heartbeats of this connection, with the
+    /// epoch [`MOVING`](folkmoot_proto::client::MOVING).
+    Moving { session: SessionId, timeout_ms: u32 },
     /// An owner of partitions needs a heartbeat now. If the session is attached, call
     /// [`Heartbeats::attach`](crate::Heartbeats::attach) again.
     Heartbeat { timeout_ms: u32 },

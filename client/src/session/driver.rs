@@ -16,7 +16,7 @@ use folkmoot_client_core::{
     Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
     WatchEvent,
 };
-use folkmoot_proto::client::{ClientFrame, Closure, Query, ReadOutcome, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, Closure, MOVING, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, WatchId, Zxid};
@@ -85,6 +85,12 @@ struct Attachment {
     waiting: Option<Waiting>,
     /// The reason why the session looks for another server meanwhile.
     overdue: Option<String>,
+}
+
+impl Attachment {
+    fn is_attached(&self) -> bool {
+        self.registered.is_some_and(|(_, epoch)| epoch != MOVING)
+    }
 }
 
 type Connecting =
@@ -273,7 +279,7 @@ impl Driver {
             }
         }
         // A call that waits in the cluster has had its first reply.
-        let is_attached = attachment.registered.is_some();
+        let is_attached = attachment.is_attached();
         if is_attached && self.core.backlog() == 0 && !attachment.awaits_watch {
             attachment.waiting = None;
         } else if attachment.waiting.is_none() {
@@ -363,6 +369,15 @@ impl Driver {
                     timeout_ms,
                 } => {
                     self.handle_attached(session, epoch, timeout_ms);
+                }
+                Output::Moving {
+                    session,
+                    timeout_ms,
+                } => {
+                    if let Some(attachment) = &mut self.attachment {
+                        attachment.registered = Some((session, MOVING));
+                    }
+                    self.register(timeout_ms);
                 }
                 Output::Heartbeat { timeout_ms } => self.register(timeout_ms),
                 Output::Lease(view) => {

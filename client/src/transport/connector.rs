@@ -18,7 +18,7 @@ use crate::transport::patience::{Patience, jitter, limit, pause_after};
 use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
 use crate::transport::sockets::Sockets;
-use crate::transport::wire::{CLOSE_TIMEOUT, CLOSED, Transport, Wire};
+use crate::transport::wire::{CLOSE_TIMEOUT, CLOSED, Transport, Wire, failed};
 
 /// The mean time until a client tries to return to its home, in session timeouts.
 const RETURN_TIMEOUTS: u32 = 4;
@@ -198,7 +198,8 @@ impl Connector {
         }
         let order = self.next_order(state);
         state.current.take_if(|link| link.is_closed());
-        let connected = self.race(order, state.cluster, urgency).await;
+        let keep = |greeted| std::future::ready(Ok(greeted));
+        let connected = self.race(order, state.cluster, urgency, keep).await;
         let count = state.failure.as_ref().map_or(0, |last| last.count);
         let (count, at) = (count.saturating_add(1), Instant::now());
         state.failure = connected.as_ref().err().map(|error| Failure {
@@ -234,6 +235,7 @@ impl Connector {
         let link = Arc::new(Link::start(state.generation, endpoint, greeted));
         self.shared.send_replace(Arc::downgrade(&link));
         let silence = link.silence(self.patience.clone(), self.config.session_timeout);
+        let unfit = link.unfit.clone();
         let (connector, generation) = (Arc::downgrade(self), state.generation);
         tokio::spawn(async move {
             // In a box, because most clients never need its memory.
@@ -242,6 +244,7 @@ impl Connector {
             tokio::select! {
                 _ = silence.wire.closed() => {}
                 _ = Self::leave_when_silent(&connector, generation, &silence) => {}
+                _ = Self::leave_when_unfit(&connector, (generation, &silence.wire), unfit) => {}
                 Some(()) = returning, if is_away => {}
             }
         });
@@ -286,6 +289,48 @@ impl Connector {
                 return Some(());
             }
         }
+    }
+
+    /// Replaces the connection to a server that asks its clients to leave, once a better one has answered.
+    /// Until then, heartbeats can still pass there (rule R65).
+    async fn leave_when_unfit(
+        this: &Weak<Self>,
+        (generation, wire): (u64, &Wire),
+        mut unfit: watch::Receiver<bool>,
+    ) -> Option<()> {
+        let mut failures = 0_u32;
+        loop {
+            unfit.wait_for(|is_unfit| *is_unfit).await.ok()?;
+            if Box::pin(this.upgrade()?.find_better(generation)).await {
+                wire.close("the client has found a better server");
+                return Some(());
+            }
+            failures = failures.saturating_add(1);
+            sleep(pause_after(failures)).await;
+        }
+    }
+
+    /// Tries each endpoint once. Returns whether the shared connection is no longer this generation.
+    async fn find_better(self: Arc<Self>, generation: u64) -> bool {
+        let mut state = self.state.lock().await;
+        if !state.is_at(generation) {
+            return true;
+        }
+        let (order, cluster) = (self.next_order(&mut state), state.cluster);
+        drop(state);
+        let check = |mut greeted: Greeted| async move {
+            let is_fit = greeted.has_leader().await?;
+            is_fit
+                .then_some(greeted)
+                .ok_or_else(|| failed("it cannot serve".to_owned()))
+        };
+        let found = self.race(order, cluster, Urgency::Resuming, check).await;
+        let mut state = self.state.lock().await;
+        if let Some(connected) = found.ok().filter(|_| state.is_at(generation)) {
+            connected.log();
+            self.adopt(&mut state, connected);
+        }
+        !state.is_at(generation)
     }
 
     /// Moves the sessions from the connection to a `server` back to the home, once that works. After a
@@ -373,11 +418,13 @@ impl Connector {
         order
     }
 
-    async fn race(
+    /// Returns the first connection that passes the check.
+    async fn race<Checked: Future<Output = Result<Greeted, AttemptError>> + Send + 'static>(
         &self,
         order: Vec<String>,
         cluster: Option<ClusterId>,
         urgency: Urgency,
+        check: fn(Greeted) -> Checked,
     ) -> Result<Connected, ConnectError> {
         let mut failed = Vec::new();
         let attempts = order.into_iter().map(|endpoint| {
@@ -388,8 +435,7 @@ impl Connector {
                 dialler.resolve_timeout = ATTEMPT_TIMEOUT;
             }
             async move {
-                let keep = |greeted| std::future::ready(Ok(greeted));
-                match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, keep).await {
+                match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check).await {
                     Ok(greeted) => Ok(Connected { endpoint, greeted }),
                     Err(error) => Err(Attempt { endpoint, error }),
                 }

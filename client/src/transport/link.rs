@@ -80,6 +80,8 @@ pub(crate) struct Link {
     servers: watch::Receiver<Servers>,
     /// Whether the server reports that no server can serve.
     outage: watch::Receiver<bool>,
+    /// Whether the server asks its clients to find a better one.
+    pub(super) unfit: watch::Receiver<bool>,
     wire: Wire,
     version: Version,
     control: mpsc::UnboundedSender<Control>,
@@ -147,6 +149,7 @@ impl Link {
         let (control, commands) = mpsc::unbounded_channel();
         let (reported, servers) = watch::channel(welcome.servers);
         let (reported_outage, outage) = watch::channel(false);
+        let (reported_unfit, unfit) = watch::channel(false);
         let version = stream.version();
         let task = ControlTask {
             wire: wire.clone(),
@@ -156,6 +159,7 @@ impl Link {
             notices: BTreeMap::new(),
             servers: reported,
             outage: reported_outage,
+            unfit: reported_unfit,
             expectations: expectations.clone(),
         };
         tokio::spawn(task.run());
@@ -166,6 +170,7 @@ impl Link {
             server: welcome.server,
             servers,
             outage,
+            unfit,
             wire,
             version,
             control,
@@ -468,6 +473,7 @@ struct ControlTask {
     notices: BTreeMap<SessionId, Notices>,
     servers: watch::Sender<Servers>,
     outage: watch::Sender<bool>,
+    unfit: watch::Sender<bool>,
     expectations: Arc<Expectations>,
 }
 
@@ -545,6 +551,7 @@ impl ControlTask {
             ControlReply::Closing { reason } => tracing::debug!(reason, "the server is closing"),
             ControlReply::Welcome { servers, .. } => _ = self.servers.send_replace(servers),
             ControlReply::Outage { is_present } => _ = self.outage.send_replace(is_present),
+            ControlReply::Unfit { is_present } => _ = self.unfit.send_replace(is_present),
             ControlReply::Status(_)
             | ControlReply::Health(_)
             | ControlReply::ServerKeys(_)

@@ -42,8 +42,6 @@ pub enum ConsensusInput {
     LeaderEnded(Term),
     /// The disk has room for client writes, or no longer has.
     Room(bool),
-    /// Execution has stalled (rule R19).
-    ExecutionStalls,
     /// Transfer leadership before the server stops.
     TransferLeadership,
 }
@@ -122,7 +120,6 @@ pub fn consensus_turn(
             ConsensusInput::LogRemoved(up_to) => consensus.log_removed(now, up_to),
             ConsensusInput::LeaderEnded(term) => consensus.handle_leader_ended(now, term),
             ConsensusInput::Room(has_room) => consensus.report_room(now, has_room),
-            ConsensusInput::ExecutionStalls => consensus.report_stall(now),
             ConsensusInput::TransferLeadership => consensus.transfer_leadership(now, None),
         }
     }
@@ -133,7 +130,8 @@ pub fn consensus_turn(
     actions
 }
 
-fn drain(consensus: &mut Consensus) -> impl Iterator<Item = Action> {
+/// Takes the actions of consensus.
+pub fn drain(consensus: &mut Consensus) -> impl Iterator<Item = Action> {
     core::iter::from_fn(|| consensus.poll_action())
 }
 

@@ -9,6 +9,7 @@
 //! - [`log`]: how log records are encoded in segments, and how they are recovered.
 //! - [`checkpoint`]: the interface to the storage that keeps the state between restarts.
 //! - [`consensus`]: Raft, independent of nodes and plugins.
+//! - [`health`]: whether a server keeps its leadership and its clients.
 //! - [`policy`]: the interface through which execution calls a policy.
 //! - `transaction`: what each operation checks and changes.
 //! - [`audit`]: the line of the audit log for each transaction.
@@ -30,6 +31,7 @@ pub mod consensus;
 pub mod detection;
 pub mod driver;
 pub mod execution;
+pub mod health;
 pub mod inspection;
 pub mod log;
 pub mod partitions;

@@ -573,6 +573,32 @@ mutations! {
     PanicUnanswered = "R63",
     /// Work that panics again and again is suspended only in the memory of one leader.
     SuspensionUnlogged = "R63",
+    /// A leader never gives way to a better one.
+    KeepLead = "R65",
+    /// A server never sends its clients away.
+    KeepClients = "R65",
+    /// A server compares its disk with the quickest one, and not with those of a majority.
+    CompareWithQuickest = "R65",
+    /// Each spike counts as a hang, although all servers have such spikes.
+    ForgetSpikes = "R65",
+    /// The pause between voluntary transfers does not grow.
+    TransferWithoutPause = "R65",
+    /// Only the writes of clients record the log clock.
+    ClockUnlogged = "R9",
+    /// The leader records the log clock although no deadline is pending.
+    ClockAlwaysLogged = "R9",
+    /// A client cannot renew its lease while its attachment waits for a commit.
+    NoRenewalWhileMoving = "R15",
+    /// The leader acknowledges the heartbeat of a moving client without a quorum round.
+    MovingWithoutQuorum = "R15",
+    /// A moving client extends the leases of its partitions, whatever revokes it has missed.
+    MovingWithoutPosition = "R35",
+    /// A client never waits longer for a session to open, however slow the commits are.
+    OpenImpatiently = "R15",
+    /// A new leader ignores how long a session was silent under its predecessor.
+    SilenceForgotten = "R53",
+    /// The silence of a session under any former leader counts, even after later contact.
+    SilenceOutlastsContact = "R53",
 }
 
 #[cfg(feature = "mutants")]

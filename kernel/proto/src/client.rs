@@ -113,7 +113,14 @@ pub enum ControlReply {
     Join(Box<Result<crate::join::JoinReply, crate::join::JoinRefused>>),
     /// The [`ServerHealth::keys`] of the `Health` that follows. Since version 4.
     ServerKeys(Vec<(ServerId, crate::Digest)>),
+    /// Whether this server asks the client to find a better one. It keeps the sessions meanwhile (rule R65).
+    /// Since version 5.
+    Unfit { is_present: bool },
 }
+
+/// The epoch in the heartbeats of a session whose attachment is not committed yet (rule R15). Servers before
+/// version 5 do not accept them.
+pub const MOVING: ConnEpoch = ConnEpoch(u64::MAX);
 
 /// The `last_seen` of a client that keeps no zxids. The server serves the session once it has applied
 /// everything that was committed before the frame arrived (rule R20). Since version 3.

@@ -80,6 +80,21 @@ pub enum PeerMessage {
         own: Digest,
         revoked: Vec<Digest>,
     },
+    /// In place of `Fitness`, since version 5.
+    Health(Box<(Fitness, Latencies)>),
+}
+
+/// How quick a server is (rule R65).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Latencies {
+    /// The longest present wait for its disk, its execution or a commit. None if it can take no clients.
+    pub delay_ms: Option<u64>,
+    /// The time of the last write to its log, or of the present one if that is longer.
+    pub latest_ms: u64,
+    /// The mean time of its recent writes.
+    pub mean_ms: u64,
+    /// The longest recent stall of its disk or its execution that has ended.
+    pub spike_ms: u64,
 }
 
 /// How well a server can take clients and the leadership. It tells all peers four times a second.
@@ -342,6 +357,12 @@ pub enum LeaderMessage {
     },
     /// A client reads loads (`Query::Loads`). Since feature level 3.
     ReadLoads(Box<(RecordingReader, LoadsQuery)>),
+    /// The leader of `term` was deposed. Without further contact, it would have kept each of these sessions
+    /// for so many milliseconds at most (rule R53). Since feature level 4.
+    Ceilings {
+        term: Term,
+        sessions: Vec<(SessionId, u64)>,
+    },
 }
 
 /// The fields of [`LeaderMessage::OpenSession`], and the client.

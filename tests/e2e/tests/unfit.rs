@@ -92,6 +92,27 @@ fn a_follower_whose_log_waits_sends_its_clients_to_the_others() {
 }
 
 #[test]
+fn r65_a_client_without_a_better_server_keeps_its_own() {
+    let cluster = &mut Cluster::start(3);
+    let leader = cluster.leader();
+    let follower = leader % 3 + 1;
+    let mut config = client_config(cluster);
+    config.learn_servers = false;
+    cluster.cli_of(leader).run_ok(&["create", "/a"]);
+    let (bound, _runtime) = session_at(cluster, follower, config);
+    let (writer, runtime) = session_at(cluster, leader, client_config(cluster));
+    cluster.process(follower).limit_files(3);
+    for _ in 0..40 {
+        runtime
+            .block_on(writer.set("/a", vec![1; 1_000_000], None))
+            .unwrap();
+    }
+    cluster.wait_for_problem(follower, "unfit", true);
+    runtime.block_on(bound.get("/a")).unwrap();
+    assert_eq!(bound.state(), SessionState::Active);
+}
+
+#[test]
 fn clients_stay_while_no_server_can_serve() {
     let mut cluster = Cluster::init(3);
     cluster.serve_monitor();

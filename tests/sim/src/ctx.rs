@@ -120,6 +120,8 @@ pub(crate) struct Ctx {
     pub(crate) roads: Roads,
     pub(crate) exchanges: Exchanges,
     pub(crate) departures: Departures,
+    /// What each running server does with its clients.
+    pub(crate) services: BTreeMap<ServerId, folkmoot_core::health::Service>,
     /// When a ZooKeeper client last got the lock.
     pub(crate) visitor_locked_at: Moment,
     pub(crate) dice: Dice,

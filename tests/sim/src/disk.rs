@@ -105,10 +105,30 @@ pub(crate) struct SimDisk {
     /// Typical duration of an operation, in microseconds.
     latency: u64,
     slow: bool,
-    /// Duration of every write while the storage under all servers is overloaded, in microseconds.
-    overload: Option<u64>,
+    delay: Option<Delay>,
     fail_next: bool,
     full: bool,
+}
+
+/// The time that a share of a disk's operations takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Delay {
+    /// The least and the most.
+    pub(crate) millis: (u64, u64),
+    pub(crate) per_mille: u64,
+}
+
+impl Delay {
+    pub(crate) fn lasting(millis: u64) -> Self {
+        Self::spikes(millis, 1000)
+    }
+
+    pub(crate) fn spikes(millis: u64, per_mille: u64) -> Self {
+        Self {
+            millis: (millis * 3 / 4, millis * 5 / 4),
+            per_mille,
+        }
+    }
 }
 
 impl SimDisk {
@@ -123,7 +143,7 @@ impl SimDisk {
             reported: Vec::new(),
             latency,
             slow: false,
-            overload: None,
+            delay: None,
             fail_next: false,
             full: false,
         }
@@ -139,8 +159,8 @@ impl SimDisk {
     /// sound disk.
     pub(crate) fn duration(&mut self, typical: u64) -> u64 {
         let slowness = if self.slow { 50 } else { 1 };
-        match self.overload {
-            Some(micros) => self.dice.between(micros / 4 * 3, micros / 4 * 5),
+        match self.delay.filter(|it| self.dice.chance(it.per_mille)) {
+            Some(Delay { millis, .. }) => self.dice.between(1000 * millis.0, 1000 * millis.1),
             None => self.dice.delay(typical * slowness),
         }
     }
@@ -224,9 +244,8 @@ impl SimDisk {
         self.slow = slow;
     }
 
-    /// Makes every write take about `micros`, or ends that.
-    pub(crate) fn set_overload(&mut self, micros: Option<u64>) {
-        self.overload = micros;
+    pub(crate) fn set_delay(&mut self, delay: Option<Delay>) {
+        self.delay = delay;
     }
 
     /// Makes the next operation fail, which ends the process.
@@ -241,7 +260,7 @@ impl SimDisk {
     /// Ends all faults of this disk.
     pub(crate) fn heal(&mut self) {
         self.slow = false;
-        self.overload = None;
+        self.delay = None;
         self.fail_next = false;
         self.full = false;
     }

@@ -4,7 +4,7 @@ use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::{ServerId, SessionId};
 
 use crate::dice::Dice;
-use crate::disk::CrashKind;
+use crate::disk::{CrashKind, Delay};
 use crate::time::Moment;
 use crate::wires::ClientId;
 
@@ -34,6 +34,7 @@ pub(crate) enum Fault {
     Storm,
     StormEnds,
     SlowDisk(ServerId),
+    DelayDisk(ServerId, Delay),
     /// Every write takes this many microseconds on all servers, as on overloaded shared storage.
     SlowDisks(u64),
     MendSlowDisks,
@@ -234,6 +235,10 @@ impl Schedule {
                 Some(other) => vec![(0, Fault::BreakLink(id, other.id))],
                 None => Vec::new(),
             },
+            Kind::SlowDisk if self.dice.chance(400) => {
+                let fault = Fault::DelayDisk(id, Delay::lasting(self.dice.between(10, 2_000)));
+                self.for_a_while(fault, Fault::MendDisk(id), 6_000_000)
+            }
             Kind::SlowDisk => self.for_a_while(Fault::SlowDisk(id), Fault::MendDisk(id), 3_000_000),
             Kind::SlowDisks => {
                 let micros = self.dice.between(200_000, 1_000_000);

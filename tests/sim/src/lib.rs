@@ -51,6 +51,7 @@ pub use run::{Report, run_seed, run_seeds};
 pub use seen::{Event, Seen};
 pub use time::Moment;
 pub use violation::Violation;
+pub use world::slow_disks::{Outcome, run_slow_disks};
 
 /// The parts of a server that run the kernel's real code; small models replace the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

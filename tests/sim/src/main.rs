@@ -1,6 +1,7 @@
 //! `folkmoot-sim`: runs the simulator from the command line.
 
 mod mutants;
+mod slow_disks;
 mod soak;
 
 use std::io::Write as _;
@@ -46,6 +47,18 @@ enum Command {
         verbose: bool,
         #[command(flatten)]
         world: WorldArguments,
+    },
+    /// Run worlds with slow disks, and check their progress during the faults.
+    SlowDisks {
+        /// Range of seeds, `A..B`, without B.
+        #[arg(long, default_value = "0..100", value_parser = parse_range)]
+        seeds: std::ops::Range<u64>,
+        /// Run them again without each remedy, and fail if one gains nothing.
+        #[arg(long)]
+        remedies: bool,
+        /// Print every event.
+        #[arg(long)]
+        verbose: bool,
     },
     /// Run each seed twice and compare the trace hashes, which must be equal.
     Meta {
@@ -125,6 +138,11 @@ fn main() -> ExitCode {
             }
             run(seeds, threads, keep_going, &world.options(false))
         }
+        Command::SlowDisks {
+            seeds,
+            remedies,
+            verbose,
+        } => slow_disks::run(&seeds, remedies, verbose),
         Command::Soak { hours, worlds } => soak::run(soak::Length {
             time: Duration::from_secs_f64(hours * 3600.0),
             worlds,

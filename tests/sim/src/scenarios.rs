@@ -31,6 +31,7 @@ mod servers;
 mod sessions;
 mod sharing;
 mod sick_members;
+mod slow_disks;
 mod successions;
 mod team_policies;
 mod team_sessions;
@@ -174,6 +175,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R41" => replicas::a_late_member_can_still_be_first,
     "R37" => replicas::moves_that_wait_for_one_member_delay_no_others,
     "R41" => replicas::a_partition_that_is_given_back_stays_away,
+    "R35" => maps::a_moving_owner_must_have_seen_the_last_revoke,
     "R35" => replicas::an_owner_fails_only_with_its_token,
     "R40" => replicas::a_lagging_follower_catches_up_before_it_owns,
     "R41" => replicas::a_cordoned_member_keeps_what_it_has_and_gets_no_more,
@@ -296,6 +298,16 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R64" => relay::a_relay_shares_a_session_with_other_servers,
     "R64" => sessions::no_stream_shares_a_session_that_is_ending,
     "R58" => relay::a_relay_refuses_a_number_only_after_a_quorum_round,
+    "R65" => slow_disks::a_leader_whose_disk_alone_is_slow_gives_way,
+    "R65" => slow_disks::clients_leave_a_follower_whose_disk_hangs,
+    "R65" => slow_disks::a_server_that_each_commit_needs_keeps_its_place,
+    "R65" => slow_disks::spikes_on_all_disks_do_not_move_the_lead_around,
+    "R65" => slow_disks::a_fault_that_follows_the_lead_moves_it_ever_more_rarely,
+    "R15" => slow_disks::clients_open_and_move_sessions_on_slow_disks,
+    "R53" => slow_disks::transfers_keep_neither_dead_sessions_nor_timers,
+    "R15" => sessions::a_moving_client_renews_its_lease_through_a_quorum,
+    "R53" => sessions::no_former_silence_ends_a_later_lease,
+    "R9" => sessions::only_a_pending_deadline_records_the_clock,
     "R62" => bugs::a_wrong_usage_is_recounted,
     "R63" => bugs::a_request_that_panics_leaves_only_its_reply,
     "R63" => bugs::no_later_leader_repeats_an_expiry_that_panics,

@@ -58,6 +58,8 @@ events! {
     MajorityDamaged => "losses on a disk that a majority needs",
     /// The disks of all servers became slow at the same time.
     AllDisksSlow => "periods in which all disks are slow",
+    ClientsSentAway => "slow servers that send their clients away",
+    RenewedWhileMoving => "leases renewed before an attachment",
     /// A server started with damage below its durable mark, and does not vote until it is repaired.
     DamageFound => "damaged logs found",
     SyncFailed => "syncs failed",

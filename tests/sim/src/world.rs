@@ -7,6 +7,7 @@ mod faults;
 mod operator;
 mod progress;
 mod restore;
+pub(crate) mod slow_disks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,6 +97,10 @@ impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
         let mut dice = Dice::new(seed, "world");
         let voters = dice.pick(&[1, 3, 3, 3, 3, 5]).copied().unwrap_or(3);
+        Self::with_voters(seed, options, voters, dice)
+    }
+
+    fn with_voters(seed: u64, options: &Options, voters: u64, mut dice: Dice) -> Self {
         let whole = options.layers == Layers::Whole;
         let yard = Yard::of(seed).filter(|_| whole);
         // The other worlds have a cluster that an earlier release has created.
@@ -136,6 +141,7 @@ impl World {
                 roads: Roads::new(seed),
                 exchanges: Exchanges::new(seed, heal_at),
                 departures: Departures::default(),
+                services: BTreeMap::new(),
                 visitor_locked_at: Moment::START,
                 dice,
                 ambushes: Ambushes::new(seed),
@@ -478,16 +484,18 @@ impl World {
         let incarnation = self.servers[place(from)].incarnation();
         let level = self.servers[place(from)].feature_level();
         self.servers[place(to)].set_peer_level(from, level);
+        self.servers[place(to)].note_message(self.ctx.now, from, &message);
         match message {
             PeerMessage::Consensus(message) => {
                 let input = ConsensusInput::Message(from, incarnation, message);
                 self.server(to).give_network(input);
             }
-            // Each simulated server has its own limit of memory, and sends no reports.
+            // Each simulated server has its own limit of memory, and serves no status.
             PeerMessage::Room { .. }
             | PeerMessage::AskReport { .. }
             | PeerMessage::Report(_)
             | PeerMessage::Keys { .. }
+            | PeerMessage::Health(_)
             | PeerMessage::Fitness(_) => {}
             PeerMessage::Execution(_) if self.servers[place(to)].replaced(from, incarnation) => {}
             PeerMessage::Execution(message) => {

@@ -136,7 +136,7 @@ impl Driver {
             return;
         };
         tracing::debug!(server = %attachment.link.server, reason, "detached");
-        let steady = attachment.since.elapsed() >= STEADY && attachment.registered.is_some();
+        let steady = attachment.since.elapsed() >= STEADY && attachment.is_attached();
         self.failures = if steady {
             0
         } else {

@@ -1,26 +1,41 @@
 //! The decisions of a leader about the cluster: changes of the servers, which `membership` decides,
-//! and leadership transfer (thesis §3.10), requested by an operator or caused by a stall or a full
-//! disk of the leader (rule R19).
+//! and leadership transfer (thesis §3.10), requested by an operator or caused by the leader's health (rule
+//! R65) or its full disk.
 
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::servers::{ChangeRefused, ServerChange, Servers};
-use folkmoot_proto::{Incarnation, ServerId, Term, Tick};
+use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick};
 
 use super::membership::{Leading, Step};
 use super::progress::Progress;
-use super::role_change::{Cause, Change};
+use super::role_change::{Cause, Change, Handicap};
 use super::{Consensus, ConsensusEvent, RoleState};
 
-/// Election timeouts for which a server must have led before a stall makes it transfer its
-/// leadership. If all servers stall, for example on a machine with too few cores, leadership would
-/// otherwise move around without end, and no work would be done.
+/// Election timeouts for which a server must have led before a full disk makes it transfer its
+/// leadership. By then, its followers have reported their room.
 const LEADERSHIP_TIMEOUTS_MIN: u64 = 4;
 
-/// The factor by which a leader's disk must be slower than those of a quorum of the others before
-/// leadership moves. Equal disks differ by up to a factor of two, because a write may have to wait
-/// for the previous one.
-const DISK_FACTOR_MIN: u64 = 4;
+/// The state of consensus, for the judgement of this server's health.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Vitals {
+    pub(crate) leader: Option<ServerId>,
+    pub(crate) voters: Vec<ServerId>,
+    /// The voters that answer this leader, each with whether its disk has room.
+    pub(crate) followers: Vec<(ServerId, bool)>,
+    pub(crate) election_timeout_ms: u64,
+    pub(crate) commit: LogIndex,
+    /// Whether the log has later entries than `commit`.
+    pub(crate) awaits_commit: bool,
+    /// Whether an entry is committed that is not on this server's disk.
+    pub(crate) is_overtaken: bool,
+    pub(crate) is_disk_full: bool,
+    /// The time of the oldest record that is not durable, and the beginning of its write.
+    pub(crate) unwritten_since: Option<Tick>,
+    pub(crate) writing_since: Option<Tick>,
+    /// The beginning and the end of each write since the last time.
+    pub(crate) written: Vec<(Tick, Tick)>,
+}
 
 /// A transfer in progress. The leader appends no entries until it ends.
 #[derive(Debug)]
@@ -140,32 +155,47 @@ impl Consensus {
         self.begin_transfer(target, Cause::Requested);
     }
 
-    /// Reports that execution has stalled. A leader then transfers its leadership (rule R19), if it
-    /// has led for four election timeouts. A slow disk needs no report, because consensus measures
-    /// its own writes.
-    pub fn report_stall(&mut self, now: Tick) {
+    /// Does the same, because `successor` would be the better leader.
+    pub fn give_way(&mut self, now: Tick, successor: ServerId, handicap: Handicap) {
         self.begin(now);
-        self.transfer_on_stall(Cause::Stall);
+        self.begin_transfer(Some(successor), Cause::Handicap(handicap));
     }
 
-    /// Transfers leadership if this leader's writes take longer than an election timeout, and those
-    /// of the others are faster. If all disks are slow, an election takes several slow writes, and
-    /// the next leader would be no better.
-    pub(super) fn watch_own_disk(&mut self) {
-        let timeout_ms = self.config.election_timeout_ms;
-        if self.out.is_outpaced(self.now, timeout_ms, DISK_FACTOR_MIN) {
-            self.transfer_on_stall(Cause::SlowDisk);
+    /// Sets the peers that come last in a transfer without a target.
+    pub(crate) fn avoid_successors(&mut self, peers: Vec<ServerId>) {
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.avoided = peers;
         }
     }
 
-    fn transfer_on_stall(&mut self, cause: Cause) {
-        let patience_ms = LEADERSHIP_TIMEOUTS_MIN * self.config.election_timeout_ms;
-        let is_settled = |since| self.now.millis_since(since) >= patience_ms;
-        if let RoleState::Leader(leader) = &self.role
-            && is_settled(leader.since)
-        {
-            self.begin_transfer(None, cause);
+    pub(crate) fn take_vitals(&mut self) -> Vitals {
+        let (latest, timeout_ms) = (self.membership.latest(), self.config.election_timeout_ms);
+        let mut followers = Vec::new();
+        if let RoleState::Leader(leader) = &self.role {
+            for (&peer, progress) in &leader.peers {
+                if latest.stays_voter(peer) && self.is_reachable(progress) {
+                    followers.push((peer, progress.has_room(leader.since, self.now, timeout_ms)));
+                }
+            }
         }
+        Vitals {
+            leader: self.leader(),
+            voters: latest.voters().to_vec(),
+            followers,
+            election_timeout_ms: timeout_ms,
+            commit: self.commit,
+            awaits_commit: self.log.last_index() > self.commit,
+            is_overtaken: self.commit > self.out.durable(),
+            is_disk_full: !self.has_room,
+            unwritten_since: self.out.unwritten_since(),
+            writing_since: self.out.writing_since(),
+            written: self.out.take_written(),
+        }
+    }
+
+    fn is_reachable(&self, peer: &Progress) -> bool {
+        peer.contact
+            .is_some_and(|at| self.now.millis_since(at) < self.config.election_timeout_ms)
     }
 
     pub(super) fn begin_transfer(&mut self, target: Option<ServerId>, cause: Cause) {
@@ -195,11 +225,7 @@ impl Consensus {
         let RoleState::Leader(leader) = &self.role else {
             return None;
         };
-        let is_reachable =
-            |contact| self.now.millis_since(contact) < self.config.election_timeout_ms;
-        leader.most_advanced(self.membership.latest(), |peer| {
-            peer.contact.is_some_and(is_reachable)
-        })
+        leader.most_advanced(self.membership.latest(), |peer| self.is_reachable(peer))
     }
 
     /// Requests the target to start an election, once it has the whole log.

@@ -69,8 +69,9 @@ pub use action::{
     Action, ConsensusConfig, ConsensusEvent, ConsensusStatus, LogRead, LogReadId, LogReadRequest,
     PeerProgress, ProposeRefused, ProposedBatch, RecoverError, Role,
 };
+pub(crate) use leadership::Vitals;
 pub use reads::READS_PENDING_MAX;
-pub use role_change::RoleChange;
+pub use role_change::{Handicap, RoleChange};
 
 use self::admission::Admission;
 use self::backlog::Backlog;
@@ -395,7 +396,7 @@ impl Consensus {
     /// Reports that all writes up to and including `id` are on disk.
     pub fn handle_durable(&mut self, now: Tick, id: PersistId) {
         self.begin(now);
-        for event in self.out.made_durable(id) {
+        for event in self.out.made_durable(self.now, id) {
             match event {
                 DurableEvent::HardState(since) => self.await_votes(since),
                 DurableEvent::SnapshotInstalled(meta) => self.finish_install(meta),

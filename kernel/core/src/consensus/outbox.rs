@@ -14,6 +14,9 @@ use crate::mutation::{self, Mutation};
 /// drop them: a stalled disk must not fill the memory with answers to heartbeats.
 const HELD_MESSAGES_MAX: usize = 1024;
 
+/// Maximum number of finished writes whose times wait to be taken.
+const WRITTEN_MAX: usize = 1024;
+
 /// A term, and this server's vote in it.
 type Vote = (Term, Option<ServerId>);
 
@@ -32,6 +35,10 @@ pub(super) struct Outbox {
     durable_vote: Vote,
     /// Messages that depend on a hard state that is not durable yet.
     held: VecDeque<Held>,
+    /// The end of the last write.
+    written_at: Tick,
+    /// See [`Vitals::written`](super::Vitals::written).
+    written: Vec<(Tick, Tick)>,
 }
 
 /// A `Persist` action that is not durable yet.
@@ -41,8 +48,6 @@ struct Write {
     since: Tick,
     /// The last entry that this write makes durable; lowered if entries are truncated meanwhile.
     last: LogIndex,
-    /// The time at which a quorum of the other servers had all of its entries on disk.
-    on_quorum_at: Option<Tick>,
     /// The hard state as of this write.
     vote: Vote,
     event: Option<DurableEvent>,
@@ -78,6 +83,8 @@ impl Outbox {
             written_vote: vote,
             durable_vote: vote,
             held: VecDeque::new(),
+            written_at: Tick::ZERO,
+            written: Vec::new(),
         }
     }
 
@@ -97,23 +104,19 @@ impl Outbox {
         self.written_vote
     }
 
-    /// Records that the entries up to `index` are committed. If a write is still pending then, a
-    /// quorum of the other servers had its entries on disk without this one.
-    pub(super) fn committed(&mut self, now: Tick, index: LogIndex) {
-        let writes = self.in_flight.iter_mut();
-        for write in writes.take_while(|write| write.last <= index) {
-            write.on_quorum_at.get_or_insert(now);
-        }
+    /// Returns when the oldest record that is not durable was passed to the log.
+    pub(super) fn unwritten_since(&self) -> Option<Tick> {
+        self.in_flight.front().map(|write| write.since)
     }
 
-    /// Returns whether a pending write has taken at least `longest_ms`, and at least `factor` times
-    /// as long as a quorum of the others needed for the same entries.
-    pub(super) fn is_outpaced(&self, now: Tick, longest_ms: u64, factor: u64) -> bool {
-        self.in_flight.iter().any(|write| {
-            let own_ms = now.millis_since(write.since);
-            let is_slower = |at: Tick| own_ms >= factor * at.millis_since(write.since);
-            own_ms >= longest_ms && write.on_quorum_at.is_some_and(is_slower)
-        })
+    /// Returns when the present write began. The log has one at a time, for all waiting records.
+    pub(super) fn writing_since(&self) -> Option<Tick> {
+        self.unwritten_since()
+            .map(|since| since.max(self.written_at))
+    }
+
+    pub(super) fn take_written(&mut self) -> Vec<(Tick, Tick)> {
+        core::mem::take(&mut self.written)
     }
 
     pub(super) fn hard_state_is_durable(&self) -> bool {
@@ -199,7 +202,6 @@ impl Outbox {
             id,
             since: now,
             last,
-            on_quorum_at: None,
             vote: self.written_vote,
             event,
         });
@@ -232,8 +234,14 @@ impl Outbox {
 
     /// Handles the completion of all writes up to `id`: sends the messages that waited for them,
     /// and returns the events that took effect.
-    pub(super) fn made_durable(&mut self, id: PersistId) -> Vec<DurableEvent> {
+    pub(super) fn made_durable(&mut self, now: Tick, id: PersistId) -> Vec<DurableEvent> {
         assert!(id < self.next_persist, "{id:?} was never written");
+        // A second report in one turn is of the same write, or of one whose time is unknown.
+        let began = self
+            .writing_since()
+            .filter(|_| now > self.written_at && self.written.len() < WRITTEN_MAX);
+        self.written.extend(began.map(|began| (began, now)));
+        self.written_at = now;
         let mut events = Vec::new();
         while self.in_flight.front().is_some_and(|write| write.id <= id) {
             if let Some(write) = self.in_flight.pop_front() {

@@ -30,6 +30,8 @@ const RESEND_AFTER_HEARTBEATS: u64 = 3;
 /// The state of a leader, for one term.
 #[derive(Debug)]
 pub(super) struct Leadership {
+    /// The peers that would be poor leaders (rule R65).
+    pub(super) avoided: Vec<ServerId>,
     server: ServerId,
     /// The no-op entry that began the term.
     pub(super) first_index: LogIndex,
@@ -73,6 +75,7 @@ impl Leadership {
             announced: LogIndex::ZERO,
             reads: Vec::new(),
             transfer: None,
+            avoided: Vec::new(),
             committed_before: (now, first_index),
             takes_writes: true,
             undelivered: Backlog::default(),
@@ -117,7 +120,8 @@ impl Leadership {
         })
     }
 
-    /// Returns the peer with the longest log, among the `eligible` ones that stay voters.
+    /// Returns the peer with the longest log, among the `eligible` ones that stay voters. Avoided
+    /// ones come last.
     pub(super) fn most_advanced(
         &self,
         configuration: &Configuration,
@@ -126,7 +130,7 @@ impl Leadership {
         let peers = self.peers.iter();
         peers
             .filter(|(peer, progress)| configuration.stays_voter(**peer) && eligible(progress))
-            .max_by_key(|(_, progress)| progress.counted_index)
+            .max_by_key(|(peer, progress)| (!self.avoided.contains(peer), progress.counted_index))
             .map(|(peer, _)| *peer)
     }
 
@@ -181,7 +185,6 @@ impl Consensus {
     /// Handles a leader's timeouts: heartbeats and overdue transfers.
     pub(super) fn tick_leader(&mut self) {
         self.end_overdue_transfer();
-        self.watch_own_disk();
         self.check_room();
         if let RoleState::Leader(leader) = &mut self.role
             && self.now >= leader.heartbeat_due
@@ -441,7 +444,6 @@ impl Consensus {
             return;
         }
         self.commit = commit;
-        self.out.committed(self.now, commit);
         self.commit_servers();
         self.deliver();
         self.send_appends_to_all();

@@ -36,10 +36,17 @@ pub(super) enum Cause {
     /// The term, and the server that has it. The sender of a snapshot is not known here.
     HigherTerm(Term, Option<ServerId>),
     Requested,
-    Stall,
-    SlowDisk,
+    Handicap(Handicap),
     FullDisk,
     Leaves,
+}
+
+/// The part of a leader that holds the cluster back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handicap {
+    Disk,
+    Execution,
+    Plugin,
 }
 
 impl fmt::Display for RoleChange {
@@ -81,8 +88,11 @@ impl fmt::Display for Cause {
                 return write!(f, "a snapshot has the higher term {term}");
             }
             Self::Requested => "an operator has requested it, or this server stops",
-            Self::Stall => "execution has stalled for longer than the election timeout",
-            Self::SlowDisk => "its disk is much slower than those of the others",
+            Self::Handicap(Handicap::Plugin) => "it cannot run a plugin",
+            Self::Handicap(Handicap::Execution) => {
+                "execution has stalled for longer than the election timeout"
+            }
+            Self::Handicap(Handicap::Disk) => "its disk is much slower than those of the others",
             Self::FullDisk => "its disk is full",
             Self::Leaves => "it leaves the cluster",
         })

@@ -4,6 +4,9 @@ use folkmoot_proto::{LogTime, Tick};
 
 use crate::mutation::{self, Mutation};
 
+/// The longest time without a transaction while a deadline is pending. A leader change loses at most this.
+pub(super) const RECORD_MS: u64 = 2_000;
+
 /// The log clock (rule R9): the last applied log time, plus the leader's monotonic time since its
 /// first apply of the term. It stands still while there is no leader, so that a change of leader
 /// never shortens a duration. It is independent of wall clocks.

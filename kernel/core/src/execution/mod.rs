@@ -39,7 +39,7 @@ use self::deferred::Deferred;
 use self::frontend::Frontend;
 use self::hashes::Hashes;
 pub use self::leader::FailingEvent;
-use self::leader::Leader;
+use self::leader::{Bequest, Leader};
 pub use self::losses::DataLoss;
 use self::recounts::Recounts;
 use crate::consensus::ConsensusEvent;
@@ -71,6 +71,8 @@ pub struct Execution {
     deferred: Deferred,
     /// Only while this server leads.
     leader: Option<Leader>,
+    /// From the end of its leadership until there is another leader.
+    bequest: Option<Bequest>,
     hashes: Hashes,
     recounts: Recounts,
     /// The applied entry that was last reported to consensus.
@@ -102,6 +104,7 @@ impl Execution {
             cx: Context::new(config, state, now),
             deferred: Deferred::default(),
             leader: None,
+            bequest: None,
             hashes: Hashes::default(),
             recounts: Recounts::new(now.tick),
         }
@@ -282,6 +285,11 @@ impl Execution {
             ConsensusEvent::LeaderChanged { leader, term } => {
                 self.first_term = self.first_term.or(leader.map(|_| term));
                 self.frontend.leader_changed(&mut self.cx, leader);
+                if let Some(leader) = leader
+                    && let Some(bequest) = self.bequest.take()
+                {
+                    bequest.send(&mut self.cx, leader);
+                }
             }
             ConsensusEvent::ProposeRefused {
                 term,
@@ -549,8 +557,8 @@ impl Execution {
 
     /// Ends the leadership, and discards its overlay, warm instances and queued requests (rule R4).
     fn deposed(&mut self, term: Term) {
-        if self.leader_of(term).is_some() {
-            self.leader = None;
+        if let Some(leader) = self.leader.take_if(|leader| leader.term() == term) {
+            self.bequest = leader.bequeath(&self.cx);
             self.cx.drop_overlay();
         }
     }

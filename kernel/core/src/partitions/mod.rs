@@ -117,6 +117,8 @@ struct Controller {
     unapplied: (Zxid, usize),
     /// Partitions that may need a step later.
     later: BTreeSet<(LogTime, PartitionId)>,
+    /// Those that still had a deadline at their last examination.
+    timed: BTreeSet<PartitionId>,
     /// The move that revokes each partition from its owner, and when this leader applied the
     /// revoke, on its active clock (rule R35).
     revoked: BTreeMap<PartitionId, (Zxid, Tick)>,
@@ -167,6 +169,7 @@ impl Controller {
             unlisted: Unlisted::all(),
             unapplied: (Zxid::ZERO, 0),
             later: BTreeSet::new(),
+            timed: BTreeSet::new(),
             revoked: BTreeMap::new(),
             targets: Targets::default(),
             short: BTreeMap::new(),
@@ -207,6 +210,7 @@ impl Controller {
     fn forget_partition(&mut self, partition: PartitionId) {
         self.loads.forget(partition);
         self.room.forget(partition);
+        self.timed.remove(&partition);
         self.lagging.remove(&partition);
         self.short.remove(&partition);
         self.under_way.remove(&partition);
@@ -427,6 +431,13 @@ impl Maps {
             .pauses
             .extend(pause.map(|until| (until, member.to_owned())));
         controller.planner.changed_by(zxid, "member");
+    }
+
+    /// Returns whether a map waits for a time on the log clock.
+    pub(crate) fn have_deadline(&self) -> bool {
+        let is_idle =
+            |it: &Controller| it.timed.is_empty() && it.pauses.is_empty() && it.declined.is_empty();
+        !self.controllers.values().all(is_idle)
     }
 
     /// Returns when a controller has work if no input arrives before. `tick_of` converts log times.

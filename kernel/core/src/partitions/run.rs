@@ -255,6 +255,7 @@ impl Run {
             let Some(partition) = controller.examine.pop_first() else {
                 break;
             };
+            controller.timed.remove(&partition);
             let Some(before) = self.assignment(draft, partition) else {
                 continue;
             };
@@ -270,6 +271,7 @@ impl Run {
                 }
                 continue;
             }
+            controller.timed.extend(step.due.map(|_| partition));
             match step.due {
                 Some(due) if due <= draft.stamp().log_time => pending = Pending::Yes,
                 due => controller.later.extend(due.map(|due| (due, partition))),

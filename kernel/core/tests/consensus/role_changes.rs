@@ -1,6 +1,6 @@
 //! The sentences with which a server logs the changes of its role.
 
-use folkmoot_core::consensus::Consensus;
+use folkmoot_core::consensus::{Consensus, Handicap};
 
 use crate::consensus::cluster::Cluster;
 use crate::consensus::fixtures::*;
@@ -101,8 +101,6 @@ fn a_transfer_names_its_reason() {
         let changes = after(&mut cluster, script, 1);
         changes[0].split_once(": ").unwrap().1.to_owned()
     };
-    let slow = reason(led(), "stall 1\n propose 1 a\n pass 600");
-    assert_eq!(slow, "its disk is much slower than those of the others");
     assert_eq!(
         reason(led(), "remove 1\n pass 200"),
         "it leaves the cluster"
@@ -110,9 +108,17 @@ fn a_transfer_names_its_reason() {
     let mut full = led();
     full.input(server(1), |machine, now| machine.report_room(now, false));
     assert_eq!(reason(full, ""), "its disk is full");
-    let mut stalled = led();
-    stalled.input(server(1), Consensus::report_stall);
-    assert!(reason(stalled, "").starts_with("execution has stalled"));
+    for (handicap, text) in [
+        (Handicap::Disk, "its disk is much slower"),
+        (Handicap::Execution, "execution has stalled"),
+        (Handicap::Plugin, "it cannot run a plugin"),
+    ] {
+        let mut cluster = led();
+        cluster.input(server(1), |machine, now| {
+            machine.give_way(now, server(2), handicap)
+        });
+        assert!(reason(cluster, "").starts_with(text));
+    }
 }
 
 #[test]

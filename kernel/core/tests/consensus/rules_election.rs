@@ -393,49 +393,6 @@ fn a_pre_vote_for_a_shorter_log_hastens_the_election() {
     assert!(!asks_soon(&mut machine, 601));
 }
 
-/// Lets peer 2 answer a heartbeat every 50 ms. The second round of a settled leader is due at 1050
-/// ms.
-fn lead_through(machine: &mut Consensus, rounds: core::ops::Range<u64>, matched: u64) {
-    for round in rounds {
-        let now = at(1000 + 50 * (round - 1));
-        machine.handle_timeout(now);
-        machine.handle_message(now, server(2), heartbeat_reply(4, round, matched));
-    }
-}
-
-/// R19: a leader transfers its leadership if its execution stalls, or if its disk stalls while a
-/// quorum has the entries without it.
-#[test]
-fn r19_a_stalled_leader_hands_over() {
-    let mut machine = settled_leader(3, &[3]);
-    lead_through(&mut machine, 2..42, 3);
-    drain(&mut machine);
-    machine.report_stall(at(3051));
-    assert_eq!(drain_sent(&mut machine), [(2, timeout_now(4))]);
-
-    let mut machine = settled_leader(3, &[3]);
-    lead_through(&mut machine, 2..42, 3);
-    machine.propose(at(3051), batch(4, 2, 3)).unwrap();
-    for peer in [2, 3] {
-        machine.handle_message(at(3052), server(peer), append_ok(4, 1, 4));
-    }
-    lead_through(&mut machine, 42..51, 4);
-    assert!(!drain_sent(&mut machine).contains(&(2, timeout_now(4))));
-    machine.handle_timeout(at(3551));
-    assert!(drain_sent(&mut machine).contains(&(2, timeout_now(4))));
-}
-
-/// R19: if all servers stall, leadership does not circulate: a new leader keeps it for some time.
-#[test]
-fn r19_a_new_leader_does_not_hand_over_immediately() {
-    let mut machine = settled_leader(3, &[3]);
-    for round in 2..40 {
-        lead_through(&mut machine, round..round + 1, 3);
-        machine.report_stall(at(1001 + 50 * (round - 1)));
-    }
-    assert!(!drain_sent(&mut machine).contains(&(2, timeout_now(4))));
-}
-
 /// R3: a batch that does not follow the last appended entry is refused, and so are all batches
 /// after it.
 #[test]

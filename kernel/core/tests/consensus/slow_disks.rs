@@ -194,18 +194,3 @@ fn r19_fast_and_slow_disks_elect_another_leader() {
         assert_works(loaded.pass(10_000), 10_000, &case);
     });
 }
-
-/// R19: a leader that alone has a slow disk delays all others.
-#[test]
-fn r19_a_leader_whose_disk_alone_is_slow_hands_over() {
-    for_all(|voters, seed, sync_ms| {
-        let mut loaded = Loaded::new(voters, seed, 2);
-        let former = loaded.leader();
-        loaded.sync_ms.insert(former, sync_ms);
-        let seen = loaded.pass(5_000);
-        let case = format!("{voters}, seed {seed}, {sync_ms} ms");
-        assert_works(seen, 5_000, &case);
-        // At 300 ms, most writes end within an election timeout.
-        assert!(loaded.leader() != former || sync_ms < 500, "{case}");
-    });
-}

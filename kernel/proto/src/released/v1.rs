@@ -25,6 +25,7 @@ former!(enum PeerMessage = crate::peer::PeerMessage {
     Report(report: Box<(u64, crate::client::ServerStatus, crate::health::ServerHealth)>),
     Fitness(fitness: crate::peer::Fitness),
     Keys { own: Digest, revoked: Vec<Digest>, },
+    Health(report: Box<(crate::peer::Fitness, crate::peer::Latencies)>),
 });
 
 former!(enum ConsensusMessage = crate::peer::ConsensusMessage {
@@ -93,6 +94,7 @@ former!(enum ControlReply = crate::client::ControlReply {
     Outage { is_present: bool, },
     Join(result: Box<Result<crate::join::JoinReply, crate::join::JoinRefused>>),
     ServerKeys(keys: Vec<(ServerId, Digest)>),
+    Unfit { is_present: bool, },
 });
 
 former!(struct ServerStatus = crate::client::ServerStatus {

@@ -77,12 +77,7 @@ fn golden_frames() {
             let (own, revoked) = (Digest([2; 32]), vec![Digest([3; 32])]);
             lines.extend([ControlReply::ServerKeys(vec![(ServerId(1), own)])]);
             lines.extend([PeerMessage::Keys { own, revoked }]);
-            lines.extend([PeerMessage::Fitness(folkmoot_proto::peer::Fitness {
-                commit: folkmoot_proto::LogIndex(1),
-                serves: true,
-                is_well: false,
-                is_loading: true,
-            })]);
+            lines.extend([PeerMessage::Fitness(FITNESS)]);
             lines.extend([ClientFrame::FollowMap {
                 group: text(),
                 detail: MapDetail::Full,
@@ -96,10 +91,36 @@ fn golden_frames() {
             lines.extend(
                 operations.map(|(it, _)| ClientFrame::Request(crate::released::request(it.into()))),
             );
+            add_frames_of_health(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
     }
+}
+
+const FITNESS: folkmoot_proto::peer::Fitness = folkmoot_proto::peer::Fitness {
+    commit: folkmoot_proto::LogIndex(1),
+    serves: true,
+    is_well: false,
+    is_loading: true,
+};
+
+fn add_frames_of_health(lines: &mut Lines) {
+    let latencies = folkmoot_proto::peer::Latencies {
+        delay_ms: Some(1),
+        latest_ms: 2,
+        mean_ms: 3,
+        spike_ms: 4,
+    };
+    let ceilings = LeaderMessage::Ceilings {
+        term: folkmoot_proto::Term(1),
+        sessions: vec![(folkmoot_proto::SessionId(2), 3)],
+    };
+    lines.extend([
+        PeerMessage::Health(Box::new((FITNESS, latencies))),
+        PeerMessage::Execution(ExecutionMessage::ToLeader(ceilings)),
+    ]);
+    lines.extend([ControlReply::Unfit { is_present: true }]);
 }
 
 fn requests_for_ranges() -> [ClientFrame; 3] {

@@ -108,8 +108,7 @@ impl ExecutionThread {
             }
             self.execution.observe_log_write(self.log_pace.millis());
             let service = *self.services.service.borrow();
-            self.execution
-                .set_sends_away(matches!(service, Service::SendsAway(_)));
+            self.execution.set_sends_away(Service::sends_away(service));
             let state_limit = view.state_limit();
             self.execution.set_state_limit(state_limit);
             let is_ready = |(input, _): &(_, _)| matches!(input, ExecutionInput::ComponentReady(_));

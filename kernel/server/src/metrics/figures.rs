@@ -37,6 +37,8 @@ pub(crate) struct Figures {
     pub(super) current_at: Option<Tick>,
     /// Whether the server has not had all plugins in use since its start.
     pub(crate) is_loading_plugins: bool,
+    /// The staleness that the disks of the majority explain.
+    pub(crate) tolerance_ms: u64,
     pub(super) counters: Option<Counters>,
     pub(super) turns: Histogram,
     pub(super) commits: Histogram,

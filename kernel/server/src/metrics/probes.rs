@@ -87,8 +87,9 @@ pub(super) fn readiness(sample: &Sample) -> Vec<Check> {
 }
 
 fn staleness_failure(sample: &Sample) -> Option<String> {
+    let limit = STALENESS_MAX.max(Duration::from_millis(sample.figures.tolerance_ms));
     let what = match sample.staleness() {
-        Some(staleness) if staleness < STALENESS_MAX => return None,
+        Some(staleness) if staleness < limit => return None,
         Some(staleness) => format!("the state was last current {} s ago", staleness.as_secs()),
         None => "the state has not been current since the start".to_owned(),
     };
@@ -143,6 +144,9 @@ mod tests {
         assert_eq!(failed(readiness(&sample)), ["role"]);
         (sample.now, sample.is_stopping) = (Tick::ZERO.plus_millis(5_000), true);
         assert_eq!(failed(readiness(&sample)), ["current", "role", "running"]);
+        sample.figures.tolerance_ms = 5_001;
+        assert_eq!(failed(readiness(&sample)), ["role", "running"]);
+        sample.figures.tolerance_ms = 0;
         sample.service = crate::views::Service::SendsAway(crate::views::Fault::Disk);
         sample.figures.is_loading_plugins = true;
         assert_eq!(failed(readiness(&sample))[2..4], ["serving", "plugins"]);

@@ -10,7 +10,7 @@ use super::figures::{Histogram, between};
 use super::sample::Sample;
 use crate::problems::ProblemKind;
 
-/// The time from which a write of the log or a commit is slow.
+/// The time from which a commit is slow.
 const SLOW: Duration = Duration::from_millis(100);
 /// The least number of slow ones that counts. One in a hundred must be slow as well.
 const SLOW_MIN: u64 = 10;
@@ -24,7 +24,6 @@ const KEPT: Duration = Duration::from_mins(10);
 /// The counters at one time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
-    syncs: Histogram,
     commits: Histogram,
     leader_changes: u64,
     expiries: u64,
@@ -45,7 +44,6 @@ impl Trends {
     pub(super) fn review(&mut self, sample: &Sample) -> Vec<(ProblemKind, Option<String>)> {
         let (now, figures) = (sample.now, &sample.figures);
         let counts = Counts {
-            syncs: figures.log_syncs,
             commits: figures.commits,
             leader_changes: figures.leader_changes,
             expiries: figures.expiries,
@@ -71,18 +69,12 @@ impl Trends {
     }
 
     /// Returns each kind, the minutes for which it must last, and its message if it holds now.
-    fn conditions(&self, sample: &Sample, now: &Counts) -> [(ProblemKind, u64, Option<String>); 7] {
+    fn conditions(&self, sample: &Sample, now: &Counts) -> [(ProblemKind, u64, Option<String>); 6] {
         let before = |minutes| {
             let is_within = |at: &Tick| between(*at, sample.now) <= Duration::from_mins(minutes);
             let first = self.counts.iter().find(|(at, _)| is_within(at));
             first.map_or(*now, |(_, counts)| *counts)
         };
-        let slow_disk = slow(&before(5).syncs, &now.syncs, SLOW).map(|slow| {
-            format!(
-                "{slow} writes of the log in 5 min have taken over 100 ms: measure with `folkmoot \
-                 bench disk`, and give the server a disk of its own"
-            )
-        });
         // No commit between distant servers is quick.
         let limit = SLOW.max(2 * now.commits.shortest());
         let slow_commits = slow(&before(3).commits, &now.commits, limit).map(|slow| {
@@ -126,7 +118,6 @@ impl Trends {
                 .to_owned()
         });
         [
-            (ProblemKind::SlowDisk, 1, slow_disk),
             (ProblemKind::SlowCommits, 1, slow_commits),
             (ProblemKind::Elections, 0, elections),
             (ProblemKind::Expiries, 0, expiries),
@@ -170,23 +161,6 @@ mod tests {
 
     fn observe(histogram: &mut Histogram, count: u64, millis: u64) {
         (0..count).for_each(|_| histogram.observe(Duration::from_millis(millis)));
-    }
-
-    #[test]
-    fn slowness_counts_if_it_lasts_and_concerns_one_in_a_hundred() {
-        let syncs = |quick, slow| {
-            minutes_with(ProblemKind::SlowDisk, |minute, figures| {
-                observe(&mut figures.log_syncs, quick, 100);
-                observe(
-                    &mut figures.log_syncs,
-                    if minute == 20 { slow } else { 0 },
-                    101,
-                );
-            })
-        };
-        assert_eq!(syncs(100, 10), [21, 22, 23, 24]);
-        assert_eq!(syncs(0, 9), [0; 0]);
-        assert_eq!(syncs(1000, 10), [0; 0]);
     }
 
     #[test]

@@ -5,13 +5,10 @@
 
 mod certificates;
 mod ensemble;
-mod fitness;
-mod handover;
 mod metrics;
 mod operator;
 mod reports;
 mod revocations;
-mod stall;
 mod standing;
 mod start;
 
@@ -20,7 +17,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{Action, Consensus, Role};
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
+use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn, drain};
+use folkmoot_core::health::REVIEW_EVERY_MS;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
@@ -55,7 +53,7 @@ const TURN_EVENTS_MAX: usize = 4096;
 /// The time in which a leader that is stopping tries to transfer its leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
 /// The maximum time between two turns of the loop.
-const IDLE: Duration = Duration::from_millis(100);
+const IDLE: Duration = Duration::from_millis(REVIEW_EVERY_MS.1);
 /// The time for which the only founder of a cluster waits with a new data directory. If the cluster
 /// has grown and this machine was set up again, the others dial it at least twice meanwhile.
 const FOUNDER_WAIT: Duration = Duration::from_secs(2);
@@ -149,7 +147,6 @@ impl NetworkThread {
                 self.services.elections.clone(),
                 self.election_timeout_ms,
             ),
-            stalls: stall::Stalls::new(self.election_timeout_ms),
             inbox: Vec::new(),
             execution: Vec::new(),
             has_room: true,
@@ -249,7 +246,7 @@ impl NetworkThread {
         match event {
             PeerEvent::Refused(address) => {
                 if let Some(peer) = state.peers.last_at(address) {
-                    state.standing.assessment.ended(peer, clock::now().tick);
+                    state.standing.health.peers.ended(peer, clock::now().tick);
                 }
                 if let Some(peer) = state.peers.at(address) {
                     tracing::info!(%peer, %address, "a peer's process has ended");
@@ -282,8 +279,8 @@ impl NetworkThread {
             }
             PeerEvent::Messages(from, incarnation, messages) => {
                 let now = clock::now().tick;
-                state.standing.assessment.heard(from, now);
                 for message in messages {
+                    state.standing.health.peers.received(from, &message, now);
                     match message {
                         PeerMessage::Consensus(message) => {
                             let input = ConsensusInput::Message(from, incarnation, message);
@@ -294,9 +291,7 @@ impl NetworkThread {
                         PeerMessage::Room { state_bytes_max } => {
                             state.standing.room.reported(from, state_bytes_max, now);
                         }
-                        PeerMessage::Fitness(report) => {
-                            state.standing.assessment.reported(from, report, now);
-                        }
+                        PeerMessage::Fitness(_) | PeerMessage::Health(_) => {}
                         PeerMessage::Keys { own, revoked } => {
                             self.services.keys.set_peer(from, own);
                             self.services.keys.revoke(revoked);
@@ -356,20 +351,16 @@ impl NetworkThread {
                 .send(std::mem::take(&mut state.execution));
         }
         let now = clock::now().tick;
-        (state.standing).hand_over(now, &mut self.consensus, &state.peers);
         let has_room = self.space.has_room();
         if std::mem::replace(&mut state.has_room, has_room) != has_room {
             log_disk_room(has_room);
             state.inbox.push(ConsensusInput::Room(has_room));
         }
-        state
-            .stalls
-            .check(now, self.services.view.stalled_since(now), &mut state.inbox);
-        let actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
-        let disk = (has_room, state.stalls.writing_since());
+        let mut actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
         // The turn of consensus can have taken long.
         let now = clock::now().tick;
-        (state.standing).review(now, &self.consensus, &state.peers, state.role, disk);
+        (state.standing).review(now, &mut self.consensus, &state.peers, state.role);
+        actions.extend(drain(&mut self.consensus));
         state.ensemble.update(&self.consensus, now);
         for change in self.consensus.take_role_changes() {
             tracing::info!("{change}");
@@ -377,7 +368,6 @@ impl NetworkThread {
         for action in actions {
             match action {
                 Action::Persist { id, records } => {
-                    state.stalls.persisting(id, now);
                     self.links.log.send(LogCommand::Append { id, records });
                 }
                 Action::ReadLog(read) => self.links.log.send(LogCommand::Read(read)),
@@ -473,7 +463,6 @@ struct Loop {
     standing: standing::Standing,
     round: reports::Round,
     ensemble: ensemble::Publisher,
-    stalls: stall::Stalls,
     inbox: Vec<ConsensusInput>,
     /// Inputs that are sent to execution at the end of the turn.
     execution: Vec<ToExecution>,

@@ -1,16 +1,15 @@
-//! Compares this server with its peers, and acts if it is the one that holds the cluster back: it gives
-//! up its clients, its leadership, or its process.
+//! Passes this server's symptoms to the judgement of its health, and publishes the verdict. Stops a server
+//! that lacks memory.
 
 use std::sync::atomic::Ordering;
 
 use folkmoot_core::consensus::Consensus;
+use folkmoot_core::health::{Health, Symptoms, Verdict};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{Fitness, PeerMessage};
 use folkmoot_proto::servers::ServerRole;
 use folkmoot_proto::{ServerId, Tick};
 
-use super::fitness::{Assessment, Symptoms};
-use super::handover::Handover;
 use crate::error::RunError;
 use crate::peers::dial::Peers;
 use crate::peers::room::{REPORT_EVERY_MS, Room};
@@ -18,24 +17,18 @@ use crate::problems::ProblemKind;
 use crate::services::Services;
 use crate::views::{Fault, Service, StateLimit};
 
-/// The time between two reviews. Consensus takes thousands of turns in a second.
-const REVIEW_EVERY_MS: u64 = 25;
-/// The time for which a leader loads plugins before it gives way. Code from the disk takes less.
-const LOADING_MS: u64 = 1000;
 /// The snapshots in a row that lack memory before the server stops.
 const SNAPSHOTS_MAX: u32 = 2;
 
 pub(super) struct Standing {
-    pub(super) assessment: Assessment,
+    pub(super) health: Health,
     pub(super) room: Room,
     own: ServerId,
     /// The voters at the start. Consensus knows none while a server has no data.
     first_voters: Vec<ServerId>,
     own_limit: StateLimit,
-    handover: Handover,
     /// The last verdict. The watchdog can have given listeners another one since.
-    published: Service,
-    review_due: Tick,
+    published: Verdict,
     room_due: Tick,
     /// Set once this process has applied all that it knows to be committed.
     has_state: bool,
@@ -43,8 +36,6 @@ pub(super) struct Standing {
     is_level: bool,
     /// The same once it has also had all plugins that are in use.
     has_loaded: bool,
-    /// The last time at which this server did not lead while it loaded plugins.
-    could_lead_at: Tick,
     services: Services,
 }
 
@@ -57,42 +48,36 @@ impl Standing {
     ) -> Self {
         let now = crate::clock::now().tick;
         Self {
-            assessment: Assessment::new(own, now),
+            health: Health::new(own, now),
             room: Room::new(own),
             own,
             first_voters,
             own_limit,
-            handover: Handover::default(),
-            published: Service::default(),
-            review_due: now,
+            published: Verdict::default(),
             room_due: now,
             has_state: false,
             is_level: false,
             has_loaded: false,
-            could_lead_at: now,
             services,
         }
     }
 
-    /// The last argument says whether the disk has room, and since when it writes.
     pub(super) fn review(
         &mut self,
         now: Tick,
-        consensus: &Consensus,
+        consensus: &mut Consensus,
         peers: &Peers,
         role: Option<ServerRole>,
-        (has_room, writing_since): (bool, Option<Tick>),
     ) {
-        if now < self.review_due {
+        if !self.health.is_due(now) {
             return;
         }
-        self.review_due = now.plus_millis(REVIEW_EVERY_MS);
-        let has_hung = (self.services.watchdog).review(self.assessment.has_serving_peer(now));
+        let has_hung = (self.services.watchdog).review(self.health.peers.any_serves(now));
         let (status, view) = (consensus.status(), &self.services.view);
         let executed = view.status();
         let is_following = status.leader.is_some() && status.commit_index.0 > 0;
         self.has_state |= is_following && executed.applied_index >= status.commit_index;
-        let has_reached = |leader| match self.assessment.report_of(leader, now) {
+        let has_reached = |leader| match self.health.peers.fitness(leader, now) {
             Some(report) => executed.applied_index >= report.commit,
             None => {
                 leader == self.own || peers.version(leader).is_some_and(|its| its < Version::V4)
@@ -101,7 +86,7 @@ impl Standing {
         self.is_level |= self.has_state && status.leader.is_some_and(has_reached);
         let of_leader = status
             .leader
-            .and_then(|leader| self.assessment.report_of(leader, now));
+            .and_then(|leader| self.health.peers.fitness(leader, now));
         let is_current = |report: Fitness| report.serves && executed.applied_index >= report.commit;
         if status.leader == Some(self.own) || of_leader.is_some_and(is_current) {
             // It may have caught up from the log of another leader.
@@ -109,38 +94,51 @@ impl Standing {
         }
         let is_loading = view.is_loading();
         let symptoms = Symptoms {
-            has_leader: status.leader.is_some(),
             is_listed: self.is_level
                 && role.is_some_and(|role| role.is_voter() || role == ServerRole::Observer),
-            commit: status.commit_index,
             applied: executed.applied_index,
-            awaits_commit: status.last_index > status.commit_index,
-            is_disk_full: !has_room,
             has_hung,
-            writing_since,
             executing_since: view.stalled_since(now),
-            is_loading: is_loading || view.lacks_plugin(),
+            is_loading,
+            lacks_plugin: view.lacks_plugin(),
         };
         // Later installations must not take all servers out of a load balancer.
         self.has_loaded |= self.is_level && !is_loading;
+        let verdict = self.health.review(now, consensus, symptoms);
         if let Some(metrics) = &self.services.metrics {
-            metrics.figures().is_loading_plugins = is_loading && !self.has_loaded;
+            let mut figures = metrics.figures();
+            figures.is_loading_plugins = is_loading && !self.has_loaded;
+            figures.tolerance_ms = verdict.tolerance_ms;
         }
-        let voters = || consensus.servers().voters();
-        let (service, report) = self.assessment.look(now, symptoms, voters);
-        if let Some(report) = report {
-            peers.broadcast(Version::V4, &PeerMessage::Fitness(report));
+        if let Some(report) = verdict.report {
+            peers.report(report);
         }
-        self.publish(service);
-        self.review_room(now, &voters(), peers, executed.state_bytes);
+        self.publish(verdict);
+        self.review_room(
+            now,
+            &consensus.servers().voters(),
+            peers,
+            executed.state_bytes,
+        );
     }
 
-    fn publish(&mut self, service: Service) {
-        // The status shows the lack of a leader anyway.
-        let fault = self
-            .assessment
-            .fault()
-            .filter(|fault| *fault != Fault::NoLeader);
+    fn publish(&mut self, verdict: Verdict) {
+        let (before, service) = (
+            std::mem::replace(&mut self.published, verdict),
+            verdict.service,
+        );
+        if verdict.slow_disk != before.slow_disk {
+            let message = verdict.slow_disk.map(|it| it.to_string());
+            self.services
+                .problems
+                .update(ProblemKind::SlowDisk, message);
+        }
+        // The status and the log show the lack of a leader anyway.
+        let [former, fault] =
+            [before, verdict].map(|it| it.fault.filter(|it| *it != Fault::NoLeader));
+        if let (None, Some(fault), true) = (former, fault, self.has_state) {
+            tracing::warn!("this server is slow, because {fault}");
+        }
         let pending = &self.services.pending;
         match fault.filter(|_| service.reason().is_none()) {
             Some(fault) => {
@@ -153,7 +151,7 @@ impl Standing {
         };
         let is_new = |last: &mut Service| std::mem::replace(last, service) != service;
         let has_changed = self.services.service.send_if_modified(is_new);
-        if !is_new(&mut self.published) && !has_changed {
+        if service == before.service && !has_changed {
             return;
         }
         let problems = &self.services.problems;
@@ -181,7 +179,7 @@ impl Standing {
             peers.broadcast(Version::V3, &PeerMessage::Room { state_bytes_max });
         }
         let stops_by_itself = |peer| peers.version(peer) != Some(Version::V3);
-        let serves = |server| match self.assessment.report_of(server, now) {
+        let serves = |server| match self.health.peers.fitness(server, now) {
             Some(report) => report.serves,
             None => server == self.own || !stops_by_itself(server),
         };
@@ -214,33 +212,6 @@ impl Standing {
                 "the state takes {size} MiB, and it has room for {limit} MiB, whereas a majority has enough"
             );
             self.services.fatal.ended(RunError::Memory { reason });
-        }
-    }
-
-    /// Transfers the leadership if this server cannot run a plugin that the cluster uses, or cannot do
-    /// so yet while another one can.
-    pub(super) fn hand_over(&mut self, now: Tick, consensus: &mut Consensus, peers: &Peers) {
-        let (view, leads) = (&self.services.view, consensus.leader() == Some(self.own));
-        if !(leads && view.is_loading()) {
-            self.could_lead_at = now;
-        }
-        let lacks_plugin = view.lacks_plugin();
-        let is_late = now.millis_since(self.could_lead_at) >= LOADING_MS;
-        if !self.handover.is_due(lacks_plugin || is_late, now) || !leads {
-            return;
-        }
-        let is_ready = |voter| {
-            let report = self.assessment.report_of(voter, now);
-            report.is_some_and(|report| report.is_well && !report.is_loading)
-        };
-        let mut others = consensus.servers().voters();
-        others.retain(|voter| *voter != self.own && peers.version(*voter).is_some());
-        if !lacks_plugin || others.iter().any(|voter| is_ready(*voter)) {
-            others.retain(|voter| is_ready(*voter));
-        }
-        if let Some(to) = self.handover.next(&others, now) {
-            tracing::warn!(%to, "this server cannot run a plugin, and transfers its leadership");
-            consensus.transfer_leadership(now, Some(to));
         }
     }
 }

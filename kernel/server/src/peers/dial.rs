@@ -185,6 +185,15 @@ impl Peers {
         }
     }
 
+    /// Sends each connected peer the form of a report that it can read.
+    pub(crate) fn report(&self, report: folkmoot_core::health::Report) {
+        for server in self.links.keys() {
+            if let Some(message) = self.version(*server).and_then(|it| report.to_message(it)) {
+                self.send(*server, &message);
+            }
+        }
+    }
+
     fn hang_up(&mut self, server: ServerId) {
         if let Some(dialled) = self.links.remove(&server) {
             dialled.task.abort();

@@ -2,7 +2,7 @@
 
 mod execution;
 mod keys;
-mod service;
+mod watchdog;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,8 +13,9 @@ use folkmoot_zookeeper::words::{Ensemble, Summary};
 
 pub(crate) use self::execution::ExecutionView;
 pub(crate) use self::keys::ServerKeys;
-pub(crate) use self::service::{Fault, Service, Watchdog};
+pub(crate) use self::watchdog::Watchdog;
 use crate::lock::lock;
+pub(crate) use folkmoot_core::health::{Fault, Service};
 
 /// The state of the other servers, as the network thread has published it. Cheap to clone.
 #[derive(Clone, Debug, Default)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use folkmoot_client_core::Heartbeats;
 use folkmoot_core::execution::ConnectionId;
+use folkmoot_core::health::Service;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::{ServerId, Tick};
 
@@ -34,6 +35,14 @@ pub(super) struct Links {
     /// The server that the client left last.
     left: Option<ServerId>,
     retry_at: Moment,
+    /// The time between two heartbeats, if that is long. A connection is not silent meanwhile.
+    pub(super) quiet_micros: u64,
+}
+
+/// Returns whether a server sends its clients away, and another one serves.
+fn has_better(ctx: &Ctx, server: ServerId) -> bool {
+    ctx.services.get(&server).is_some_and(|it| it.sends_away())
+        && ctx.services.values().any(|it| *it == Service::Serves)
 }
 
 impl Links {
@@ -66,6 +75,13 @@ impl Links {
         if self.left.is_some_and(|left| !is_up(&left)) && choices.iter().any(is_up) {
             choices.retain(is_up);
         }
+        if self.left.is_some_and(|left| has_better(ctx, left)) {
+            choices.retain(|server| {
+                ctx.services
+                    .get(server)
+                    .is_some_and(|it| *it == Service::Serves)
+            });
+        }
         let server = dice.pick(&choices).copied()?;
         let Some(life) = reach[server.0 as usize - 1] else {
             self.left = Some(server);
@@ -89,15 +105,17 @@ impl Links {
         link.map(|link| link.received_at = now).is_some()
     }
 
-    /// Returns the connections that are silent, and those that no session uses any more.
+    /// Returns the connections that are silent, that no session uses any more, or whose server has a better one.
     pub(super) fn useless(
         &self,
-        now: Moment,
+        ctx: &Ctx,
         is_used: impl Fn(ConnectionId) -> bool,
     ) -> Vec<ConnectionId> {
         let is_useless = |link: &&Link| {
             let is_kept = Some(link.connection) == self.current || is_used(link.connection);
-            !is_kept || now.micros_since(link.received_at) > IDLE_MICROS
+            !is_kept
+                || ctx.now.micros_since(link.received_at) > IDLE_MICROS + self.quiet_micros
+                || has_better(ctx, link.server)
         };
         let useless = self.up.iter().filter(is_useless);
         useless.map(|link| link.connection).collect()

@@ -97,6 +97,26 @@ impl Client {
         client
     }
 
+    /// Creates a client with one session, which requests only what [`Client::ask`] submits.
+    pub(crate) fn plain(seed: u64, id: ClientId, timeout_ms: u32) -> Self {
+        let mut client = Self {
+            gap: 20_000,
+            quiet: true,
+            ..Self::new(seed, id)
+        };
+        client.sessions = vec![Session::new(client.sessions[0].secret, timeout_ms, None)];
+        client.links.quiet_micros = 200 * u64::from(timeout_ms);
+        client
+    }
+
+    pub(crate) fn ask(&mut self, operation: folkmoot_proto::client::Operation) {
+        self.sessions[0].ask(operation, Vec::new(), session::Purpose::Plain);
+    }
+
+    pub(crate) fn session(&self) -> &Session {
+        &self.sessions[0]
+    }
+
     /// Schedules the first turn.
     pub(crate) fn begin(&mut self, ctx: &mut Ctx) {
         self.turn_in(ctx, 5_000);
@@ -203,7 +223,7 @@ impl Client {
                 .filter_map(|session| session.attachment);
             attachments.any(|attachment| attachment.connection == connection)
         };
-        for connection in self.links.useless(ctx.now, is_used) {
+        for connection in self.links.useless(ctx, is_used) {
             self.cut_link(ctx, connection);
         }
         for session in &mut self.sessions {

@@ -5,12 +5,12 @@ use folkmoot_client_core::{Answer, MapEvent, Output, ReadAnswer, WatchError, Wat
 use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::access::Right;
 use folkmoot_proto::client::{
-    ControlReply, Guard, NotAdmitted, Operation, Query, ReadOutcome, ReadRefusal, ServerFrame,
-    WatchEnd,
+    ControlReply, Guard, MOVING, NotAdmitted, Operation, Query, ReadOutcome, ReadRefusal,
+    ServerFrame, WatchEnd,
 };
 use folkmoot_proto::frame::to_bytes;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use folkmoot_proto::{ReadId, RequestId, WatchId, Zxid};
+use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, WatchId, Zxid};
 
 use super::Client;
 use super::session::{Hold, Purpose, Session, Wanted};
@@ -75,6 +75,12 @@ impl Client {
                 session.id == Some(id) && attachment.is_some_and(|at| at.epoch.is_some())
             };
             if let Some(place) = self.sessions.iter().position(is_attached) {
+                if self.sessions[place]
+                    .attachment
+                    .is_some_and(|it| it.epoch == Some(MOVING))
+                {
+                    ctx.seen.count(Event::RenewedWhileMoving);
+                }
                 let core = &mut self.sessions[place].core;
                 core.handle_heartbeat_ack(tick, sent, position);
                 self.carry_out(ctx, place)?;
@@ -156,19 +162,19 @@ impl Client {
                         None => Event::SessionOpened,
                     });
                     session.id = Some(id);
-                    if let Some(attachment) = &mut session.attachment {
-                        attachment.epoch = Some(epoch);
-                        if let Some(heartbeats) = self.links.heartbeats(attachment.connection) {
-                            heartbeats.attach(tick, id, epoch, timeout_ms);
-                        }
-                    }
+                    self.register(tick, place, (id, epoch), timeout_ms);
+                }
+                Output::Moving {
+                    session: id,
+                    timeout_ms,
+                } => {
+                    self.register(tick, place, (id, MOVING), timeout_ms);
                 }
                 Output::Heartbeat { timeout_ms } => {
-                    if let Some(attachment) = &session.attachment
-                        && let Some((id, epoch)) = session.id.zip(attachment.epoch)
-                        && let Some(heartbeats) = self.links.heartbeats(attachment.connection)
+                    if let Some(attached) =
+                        session.id.zip(session.attachment.and_then(|it| it.epoch))
                     {
-                        heartbeats.attach(tick, id, epoch, timeout_ms);
+                        self.register(tick, place, attached, timeout_ms);
                     }
                 }
                 Output::Lease(view) => session.lease_changed(ctx, view),
@@ -177,6 +183,22 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// Includes a session in the heartbeats of its connection.
+    fn register(
+        &mut self,
+        tick: Tick,
+        place: usize,
+        (id, epoch): (SessionId, ConnEpoch),
+        timeout_ms: u32,
+    ) {
+        if let Some(attachment) = &mut self.sessions[place].attachment {
+            attachment.epoch = Some(epoch);
+            if let Some(heartbeats) = self.links.heartbeats(attachment.connection) {
+                heartbeats.attach(tick, id, epoch, timeout_ms);
+            }
+        }
     }
 
     /// Checks the outcome of a request, and hands it to the program.

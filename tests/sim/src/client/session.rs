@@ -102,7 +102,7 @@ impl Hold {
 pub(super) struct Attachment {
     pub(super) connection: ConnectionId,
     pub(super) stream: StreamId,
-    /// The epoch that heartbeats carry. None before the session is attached.
+    /// The epoch that heartbeats carry. None until they begin.
     pub(super) epoch: Option<ConnEpoch>,
     /// Some watches were not requested again yet.
     resuming: bool,

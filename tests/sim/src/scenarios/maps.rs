@@ -50,6 +50,32 @@ pub(super) fn a_partition_lease_waits_for_map_updates() -> Result<(), String> {
     }
 }
 
+/// A moving client extends the leases of its partitions only if it has seen the last revoke (rule R35).
+pub(super) fn a_moving_owner_must_have_seen_the_last_revoke() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    create_map(&mut leader, &mut client, Layout::Ranges(1))?;
+    join(&mut leader, &mut client, "a")?;
+    join(&mut leader, &mut client, "b")?;
+    let (partition, members, before) =
+        (PartitionId(0), vec!["b".to_owned()], leader.state().zxid());
+    map(
+        &mut leader,
+        &mut client,
+        MapOperation::Move { partition, members },
+    )?;
+    leader.hold_proposals();
+    (client.stream, client.epoch) = (leader.ask_again(&client), folkmoot_proto::client::MOVING);
+    leader.heartbeat(&client, 1);
+    leader.pass(200)?;
+    match leader.position {
+        Some(position) if before < position && position <= leader.state().zxid() => Ok(()),
+        other => Err(format!(
+            "the revoke follows {before}, but the acknowledgement names {other:?}"
+        )),
+    }
+}
+
 /// An owner's release counts only for the move that it names (rule R36).
 pub(super) fn a_release_of_an_older_move_is_ignored() -> Result<(), String> {
     let mut leader = Leader::new()?;

@@ -1,13 +1,14 @@
 //! Scenarios of sessions: attachments, leases and expiry.
 
 use folkmoot_core::state::{State, View as _};
-use folkmoot_proto::client::{Operation, SEEN_ALL, SHARED, ServerFrame};
+use folkmoot_proto::client::{MOVING, Operation, SEEN_ALL, SHARED, ServerFrame};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::zookeeper::{Identities, Life, NewNode, Write, WriteOperation};
-use folkmoot_proto::{RequestId, Zxid};
+use folkmoot_proto::{RequestId, Term, Zxid};
 
-use super::leader::{Leader, create, request};
+use super::leader::{Leader, create, invoke, request};
+use crate::runtime::Known;
 use crate::server::engine::all_records;
 use crate::world::bootstrap;
 
@@ -307,5 +308,83 @@ pub(super) fn a_new_leader_waits_for_its_first_entry() -> Result<(), String> {
     match leader.reply(&second, id)? {
         Ok(_) => Err("the node is created twice".to_owned()),
         Err(_) => Ok(()),
+    }
+}
+
+/// The heartbeats of a client count while its attachment waits for a commit, but only with the session's
+/// secret, and after a quorum round (rule R15).
+pub(super) fn a_moving_client_renews_its_lease_through_a_quorum() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    let (stream, by_client) = (client.stream, true);
+    leader.client_event(folkmoot_core::execution::ClientEvent::StreamClosed { stream, by_client });
+    client.epoch = MOVING;
+    leader.heartbeat(&client, 1);
+    leader.pass(200)?;
+    leader.hold_proposals();
+    leader.hold_barriers();
+    client.stream = leader.ask_again(&client);
+    leader.heartbeat(&client, 2);
+    leader.pass(500)?;
+    let early = leader.acknowledged.clone();
+    leader.answer_barriers()?;
+    leader.pass(100)?;
+    match (early.as_slice(), leader.acknowledged.as_slice()) {
+        ([], [2]) => Ok(()),
+        other => Err(format!(
+            "the heartbeats acknowledged before and after the round are {other:?}"
+        )),
+    }
+}
+
+/// The ceiling of a former leader counts only if no later one can have extended the lease (rule R53).
+pub(super) fn no_former_silence_ends_a_later_lease() -> Result<(), String> {
+    for (terms_ago, has_contact) in [(1, false), (1, true), (2, false)] {
+        let mut leader = Leader::new()?;
+        let client = leader.open(1)?;
+        leader.elect()?;
+        leader.elect()?;
+        if has_contact {
+            leader.heartbeat(&client, 1);
+        }
+        leader.pass(200)?;
+        let term = Term(leader.state().position().term.0 - terms_ago);
+        let sessions = vec![(client.session, 100)];
+        leader.peer(
+            2,
+            ExecutionMessage::ToLeader(LeaderMessage::Ceilings { term, sessions }),
+        );
+        leader.pass(1_000)?;
+        let is_open = leader.state().session(client.session).is_some();
+        if is_open != (has_contact || terms_ago > 1) {
+            return Err(format!(
+                "open: {is_open}, {terms_ago} terms later, contact: {has_contact}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// An idle leader writes only while a deadline is pending (rule R9).
+pub(super) fn only_a_pending_deadline_records_the_clock() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    leader.mount(&mut client, Known::Queue)?;
+    leader.wait(
+        &mut client,
+        invoke(Known::Queue, "take", r#"{"name":"0","wait_ms":7000}"#),
+    )?;
+    let mut writes = Vec::new();
+    for sequence in 1..=3 {
+        let before = leader.state().zxid();
+        leader.heartbeat(&client, sequence);
+        leader.pass(6_500)?;
+        writes.push(leader.state().zxid().0 - before.0);
+    }
+    match writes[..] {
+        [3, _, 0] => Ok(()),
+        _ => Err(format!(
+            "before, around and after the deadline, there are {writes:?} writes"
+        )),
     }
 }

@@ -25,6 +25,7 @@ pub(crate) enum ToGateway {
     /// A frame of a client.
     Received(StreamId, Vec<u8>),
     Disconnected(StreamId),
+    Service(folkmoot_core::health::Service),
 }
 
 pub(super) fn new_gateway() -> Gateway {
@@ -70,6 +71,7 @@ impl Server {
                     random.copy_from_slice(&self.dice.bits().to_le_bytes());
                     gateway.received(now, stream, &frame, || password);
                 }
+                ToGateway::Service(it) => gateway.send_away(it.sends_away(), it.refuses()),
                 ToGateway::Disconnected(stream) => gateway.disconnected(stream),
             }
         }

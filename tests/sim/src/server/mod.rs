@@ -6,6 +6,7 @@ mod controls;
 pub(crate) mod engine;
 mod execution_thread;
 pub(crate) mod gateway_thread;
+mod health;
 mod log_thread;
 mod model_log;
 mod network_thread;
@@ -14,12 +15,14 @@ pub(crate) mod relay_thread;
 mod start;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::consensus::{Consensus, LogReadRequest, PersistId};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
 use folkmoot_core::execution::ExecutionConfig;
+use folkmoot_core::health::Health;
 use folkmoot_core::log::{DiskError, Log, LogOrigin, LogRecord, OpId};
 use folkmoot_core::state::Delta;
 use folkmoot_core::state::FEATURE_LEVEL;
@@ -123,6 +126,7 @@ struct Process {
     /// None until the log has started, like the engine.
     consensus: Option<Consensus>,
     engine: Option<Engine>,
+    health: Health,
     log: start::LogPort,
     starting: Option<start::Starting>,
     to_network: VecDeque<ConsensusInput>,
@@ -179,8 +183,8 @@ pub(crate) struct Server {
     /// The number of read barriers that it has requested for the checks alone.
     probes: u64,
     paused: bool,
-    /// Until then, only the execution thread stands still, as during a slow plugin call.
-    stalled_until: Moment,
+    /// In this time, only the execution thread stands still, as during a slow plugin call.
+    stalled: Range<Moment>,
     wakes: [Option<Moment>; Thread::COUNT],
     /// The size of the state for which its machine has memory.
     state_limit: u64,
@@ -276,11 +280,22 @@ impl Server {
             process: None,
             probes: 0,
             paused: false,
-            stalled_until: Moment::START,
+            stalled: Moment::START..Moment::START,
             wakes: [None; Thread::COUNT],
             state_limit: u64::MAX,
             personality,
         }
+    }
+
+    /// Gives it the queues and segments of a real server, which a light load does not fill.
+    pub(crate) fn make_roomy(&mut self) {
+        self.personality = Personality {
+            segment_bytes: 4 << 20,
+            cache_bytes: 1 << 20,
+            queue_requests: 65_536,
+            batches_in_flight: 2,
+            ..self.personality
+        };
     }
 
     /// Marks a server that is added to the cluster later. It does not create the cluster.
@@ -426,8 +441,8 @@ impl Server {
         }
         match thread {
             Thread::Network => self.network_turn(ctx),
-            Thread::Execution if self.stalled_until > ctx.now => {
-                self.wake_at(ctx, Thread::Execution, self.stalled_until);
+            Thread::Execution if self.stalled.end > ctx.now => {
+                self.wake_at(ctx, Thread::Execution, self.stalled.end);
                 Ok(())
             }
             Thread::Execution => self.execution_turn(ctx),
@@ -462,8 +477,8 @@ impl Server {
     }
 
     /// Stops the execution thread for a while, like a plugin that uses its whole time budget.
-    pub(crate) fn stall_execution(&mut self, until: Moment) {
-        self.stalled_until = until;
+    pub(crate) fn stall_execution(&mut self, time: Range<Moment>) {
+        self.stalled = time;
     }
 
     pub(crate) fn tick(&self, now: Moment) -> Tick {
@@ -480,6 +495,7 @@ impl Server {
             return;
         };
         ctx.seen.count(Event::Crash);
+        ctx.services.remove(&self.id);
         self.life += 1;
         self.paused = false;
         self.wakes = [None; Thread::COUNT];

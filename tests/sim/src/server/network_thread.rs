@@ -3,10 +3,11 @@
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::consensus::{Action, ConsensusEvent, PersistId, ProposeRefused, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
+use folkmoot_core::health::REVIEW_EVERY_MS;
 use folkmoot_core::log::LogRecord;
-use folkmoot_proto::Term;
 use folkmoot_proto::entry::EntryKind;
 use folkmoot_proto::peer::{PeerMessage, ReadContext};
+use folkmoot_proto::{ServerId, Term};
 
 use super::{Server, Thread, ToExecution, ToLog};
 use crate::ambushes::Opening;
@@ -14,12 +15,19 @@ use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
 use crate::invariants::First;
 use crate::seen::Event;
+use crate::time::Moment;
 use crate::violation::Checked;
 
 /// The run in the contexts of [`Server::probe_read`]. Those of execution begin at 1.
 const PROBES: u64 = 0;
 
 impl Server {
+    pub(crate) fn note_message(&mut self, now: Moment, from: ServerId, message: &PeerMessage) {
+        if let Some(process) = &mut self.process {
+            (process.health.peers).received(from, message, self.clock.tick(now));
+        }
+    }
+
     /// Runs one turn of consensus, and carries out its actions.
     pub(super) fn network_turn(&mut self, ctx: &mut Ctx) -> Checked {
         let Some(process) = &mut self.process else {
@@ -40,8 +48,12 @@ impl Server {
                 _ => {}
             }
         }
-        let actions = consensus_turn(consensus, self.clock.tick(ctx.now), inputs);
-        let due = consensus.poll_timeout();
+        let now = self.clock.tick(ctx.now);
+        let mut actions = consensus_turn(consensus, now, inputs);
+        let due = consensus
+            .poll_timeout()
+            .map(|due| due.min(now.plus_millis(REVIEW_EVERY_MS.1)));
+        actions.extend(super::health::review(self, ctx));
         let servers_changed = actions.contains(&Action::ServersChanged);
         for action in actions {
             self.consensus_action(ctx, action)?;

@@ -66,6 +66,7 @@ impl Server {
         self.process = Some(Process {
             consensus: None,
             engine: None,
+            health: folkmoot_core::health::Health::new(self.id, self.clock.tick(ctx.now)),
             log,
             starting: Some(starting),
             to_network: VecDeque::new(),

@@ -1,6 +1,7 @@
 //! The faults of a world: how they begin, and how they end.
 
 use super::*;
+use crate::disk::Delay;
 
 impl World {
     pub(super) fn fault(&mut self, fault: Fault) -> Checked {
@@ -68,15 +69,16 @@ impl World {
             Fault::Storm => self.ctx.network.set_storm(true),
             Fault::StormEnds => self.ctx.network.set_storm(false),
             Fault::SlowDisk(id) => self.servers[place(id)].disk.set_slow(true),
+            Fault::DelayDisk(id, delay) => self.servers[place(id)].disk.set_delay(Some(delay)),
             Fault::SlowDisks(micros) => {
                 self.ctx.seen.count(Event::AllDisksSlow);
                 for server in &mut self.servers {
-                    server.disk.set_overload(Some(micros));
+                    server.disk.set_delay(Some(Delay::lasting(micros / 1000)));
                 }
             }
             Fault::MendSlowDisks => {
                 for server in &mut self.servers {
-                    server.disk.set_overload(None);
+                    server.disk.set_delay(None);
                 }
             }
             Fault::FailSync(id) => self.servers[place(id)].disk.fail_next(),
@@ -84,7 +86,7 @@ impl World {
             Fault::MendDisk(id) => self.servers[place(id)].disk.heal(),
             Fault::StallExecution(id, micros) => {
                 let until = self.ctx.now.plus_micros(micros);
-                self.servers[place(id)].stall_execution(until);
+                self.servers[place(id)].stall_execution(self.ctx.now..until);
             }
             Fault::JumpWallClock(id, millis) => {
                 self.ctx.seen.count(Event::ClockJump);

@@ -50,6 +50,8 @@ fn whole_clusters_keep_every_promise() {
             Event::DamageFound,
             Event::MajorityDamaged,
             Event::AllDisksSlow,
+            Event::ClientsSentAway,
+            Event::RenewedWhileMoving,
             Event::SyncFailed,
             Event::DiskFull,
             Event::RequestPanicked,
@@ -216,11 +218,17 @@ fn consensus_and_log_alone_keep_the_promises_of_raft() {
 
 #[test]
 fn a_scenario_or_a_world_finds_every_mutant() {
-    let mut search = Command::new(env!("CARGO_BIN_EXE_folkmoot-sim"));
-    let output = search
-        .args(["mutants", "--check"])
-        .output()
-        .expect("the simulator");
+    run_simulator(&["mutants", "--check"]);
+}
+
+#[test]
+fn slow_disks_keep_every_bound_and_each_remedy_helps() {
+    run_simulator(&["slow-disks", "--seeds", "0..40", "--remedies"]);
+}
+
+fn run_simulator(arguments: &[&str]) {
+    let mut simulator = Command::new(env!("CARGO_BIN_EXE_folkmoot-sim"));
+    let output = simulator.args(arguments).output().expect("the simulator");
     assert!(
         output.status.success(),
         "{}",

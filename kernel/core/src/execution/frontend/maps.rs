@@ -397,7 +397,8 @@ impl MapWatches {
         // The stream is not behind, so that all of its maps were sent. Without that, there is no
         // position.
         let sent: Vec<(String, Zxid)> = sent.collect::<Option<_>>()?;
-        let position = sent.iter().map(|(_, sent)| *sent).max()?;
+        // A copy that has reached the last revoke of any map keeps its leases while its client moves.
+        let position = sent.iter().map(|(_, sent)| *sent).max()?.max(revoked);
         for (group, sent) in sent {
             if sent < position {
                 self.send_unchanged(cx, stream, group, (sent, position));

@@ -201,7 +201,7 @@ impl Frontend {
                 rtt_micros,
                 sessions,
             } => {
-                let sessions = self.streams.touched(connection, &sessions);
+                let sessions = self.streams.touched(cx.state(), connection, &sessions);
                 let source = (connection, sessions.first().map(|(session, _)| *session));
                 if let Some(leader) = self.known_leader
                     && (cx.state().access().is_none() || self.heartbeats.admits(source, cx.tick()))
@@ -386,10 +386,20 @@ impl Frontend {
             self.mark_watches_with_heartbeat(cx, session);
         }
         let with_position = |session| {
-            let position = self.streams.serving(session).and_then(|stream| {
-                let is_resuming = self.watches.holds_back(stream);
-                self.maps.position(cx, stream, is_resuming, revoked)
-            });
+            let is_own = |id: &StreamId| self.streams.is_on(connection, *id);
+            // A moving client gets no maps, but its copies may have all revokes already (rule R35).
+            if self.streams.resuming(session).iter().any(is_own) {
+                let is_ignored = mutation::is_on(Mutation::MovingWithoutPosition);
+                return (session, Some(if is_ignored { Zxid::ZERO } else { revoked }));
+            }
+            let position = self
+                .streams
+                .serving(session)
+                .filter(is_own)
+                .and_then(|stream| {
+                    let is_resuming = self.watches.holds_back(stream);
+                    self.maps.position(cx, stream, is_resuming, revoked)
+                });
             (session, position)
         };
         let sessions = sessions.into_iter().map(with_position).collect();

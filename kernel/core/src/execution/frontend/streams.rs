@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use folkmoot_proto::access::{Credential, Pool, Team};
+use folkmoot_proto::client::MOVING;
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{ConnEpoch, LogIndex, RequestId, SecretHash, SessionId, Tick, Zxid};
 
 use super::loads::LoadsReported;
 use crate::execution::{ConnectionId, StreamId};
+use crate::state::{State, View};
 
 /// The time after which the leader is asked again to attach a stream, in milliseconds. It doubles
 /// with each attempt.
@@ -270,13 +272,22 @@ impl Streams {
     }
 
     /// Returns the sessions of a heartbeat that this connection serves with the epoch that the client
-    /// named, and the epochs of their attachments in the log.
+    /// named, and the epochs of their attachments in the log. A session that is moving here counts
+    /// once its stream has shown the secret (rule R15).
     pub(super) fn touched(
         &self,
+        state: &State,
         connection: ConnectionId,
         sessions: &[(SessionId, ConnEpoch)],
     ) -> Vec<(SessionId, ConnEpoch)> {
         let served = sessions.iter().filter_map(|&(session, epoch)| {
+            if epoch == MOVING {
+                let asking = self.all_asking_for(session, state.session(session)?.secret);
+                let mut streams = asking.into_iter().chain(self.serving(session));
+                return streams
+                    .any(|id| self.is_on(connection, id))
+                    .then_some((session, MOVING));
+            }
             let stream = self.streams.get(self.serving.get(&session)?)?;
             let Phase::Attached(attachment) = &stream.phase else {
                 return None;
@@ -285,6 +296,10 @@ impl Streams {
             is_named.then_some((session, attachment.epoch))
         });
         served.collect()
+    }
+
+    pub(super) fn is_on(&self, connection: ConnectionId, id: StreamId) -> bool {
+        self.of_connection.contains(&(connection, id))
     }
 
     pub(super) fn all(&self) -> Vec<StreamId> {

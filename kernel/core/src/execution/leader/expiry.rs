@@ -3,21 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::ended::{EndCause, shortened};
+use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::session::Revocation;
-use folkmoot_proto::{ServerId, SessionId, Tick};
+use folkmoot_proto::{ServerId, SessionId, Term, Tick};
 
 use super::Leader;
 use super::queue::KEYS_PER_STEP;
 use crate::access;
+use crate::detection::CEILING_TIMEOUTS;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
-use crate::state::View;
+use crate::state::{LEVEL_OF_CEILINGS, View};
 use crate::transaction::revocations;
 use crate::transaction::sessions::expire_session;
 use crate::turn::{Turn, Work};
 
 /// Maximum number of sessions on which one step decides. Heartbeats are handled between steps.
 const DUE_PER_STEP: usize = 1024;
+const CEILINGS_PER_MESSAGE: usize = 4096;
 
 /// The earliest time at which each session can expire, on the leader's active clock.
 #[derive(Debug, Default)]
@@ -26,15 +29,73 @@ pub(super) struct Deadlines {
     by_session: BTreeMap<SessionId, Tick>,
     /// The sessions whose last expiry was the immediate repetition of a discarded one.
     repeated: BTreeSet<SessionId>,
+    ceilings: BTreeMap<SessionId, Ceiling>,
+}
+
+/// The time at which a silent session expires, whatever delays it.
+#[derive(Clone, Copy, Debug)]
+struct Ceiling {
+    at: Tick,
+    /// Whether the session has had no contact with this leader.
+    is_inherited: bool,
+}
+
+/// The ceilings of a deposed leader, on their way to its successor (rule R53).
+#[derive(Debug)]
+pub(in crate::execution) struct Bequest {
+    term: Term,
+    sessions: Vec<(SessionId, u64)>,
+}
+
+impl Bequest {
+    pub(in crate::execution) fn send(self, cx: &mut Context, leader: ServerId) {
+        for sessions in self.sessions.chunks(CEILINGS_PER_MESSAGE) {
+            let (term, sessions) = (self.term, sessions.to_vec());
+            cx.send_to_leader(leader, LeaderMessage::Ceilings { term, sessions });
+        }
+    }
 }
 
 impl Deadlines {
     /// Gives a session a timeout from `from` on.
     pub(super) fn arm(&mut self, session: SessionId, from: Tick, timeout_ms: u32) {
-        self.extend(session, from.plus_millis(u64::from(timeout_ms)));
+        self.start(session, from, timeout_ms, false);
     }
 
-    /// Extends the deadline of a session. A deadline never moves backwards.
+    fn start(&mut self, session: SessionId, from: Tick, timeout_ms: u32, is_inherited: bool) {
+        self.extend(session, from.plus_millis(u64::from(timeout_ms)));
+        let at = from.plus_millis(CEILING_TIMEOUTS * u64::from(timeout_ms));
+        let ceiling = self
+            .ceilings
+            .entry(session)
+            .or_insert(Ceiling { at, is_inherited });
+        *ceiling = Ceiling {
+            at: at.max(ceiling.at),
+            is_inherited,
+        };
+    }
+
+    /// Adopts the ceiling of the previous leader. It covers all leases, unless this leader has extended one.
+    fn lower(&mut self, session: SessionId, at: Tick) {
+        if let Some(ceiling) = self.ceilings.get_mut(&session)
+            && (ceiling.is_inherited || mutation::is_on(Mutation::SilenceOutlastsContact))
+            && let Some(deadline) = self.by_session.get_mut(&session)
+            && self.by_time.remove(&(*deadline, session))
+        {
+            (ceiling.at, *deadline) = (at.min(ceiling.at), at.min(*deadline));
+            self.by_time.insert((*deadline, session));
+        }
+    }
+
+    /// Returns the ceiling of a session that has had no contact with this leader.
+    fn inherited_ceiling(&self, session: SessionId) -> Option<Tick> {
+        self.ceilings
+            .get(&session)
+            .filter(|it| it.is_inherited)
+            .map(|it| it.at)
+    }
+
+    /// Extends the deadline of a session, unless it is later already.
     fn extend(&mut self, session: SessionId, until: Tick) {
         let deadline = self.by_session.entry(session).or_insert(until);
         self.by_time.remove(&(*deadline, session));
@@ -55,7 +116,7 @@ impl Deadlines {
     /// is discarded too, consensus refuses everything, and the session gets a full timeout.
     fn repeat(&mut self, session: SessionId, active: Tick, timeout_ms: u32) {
         if self.repeated.remove(&session) {
-            self.arm(session, active, timeout_ms);
+            self.extend(session, active.plus_millis(u64::from(timeout_ms)));
         } else {
             self.repeated.insert(session);
             self.extend(session, Tick::ZERO);
@@ -65,6 +126,7 @@ impl Deadlines {
     /// Forgets sessions that only a discarded overlay contained: their ids can be used again.
     pub(super) fn retain(&mut self, exists: impl Fn(SessionId) -> bool) {
         self.by_session.retain(|session, _| exists(*session));
+        self.ceilings.retain(|session, _| exists(*session));
         self.repeated.retain(|session| exists(*session));
         self.by_time.retain(|(_, session)| exists(*session));
     }
@@ -72,6 +134,7 @@ impl Deadlines {
     pub(super) fn remove(&mut self, session: SessionId) {
         self.end(session);
         self.by_session.remove(&session);
+        self.ceilings.remove(&session);
         self.repeated.remove(&session);
     }
 
@@ -85,7 +148,7 @@ impl Deadlines {
         self.by_session.contains_key(&session)
     }
 
-    fn is_armed(&self, session: SessionId) -> bool {
+    pub(super) fn is_armed(&self, session: SessionId) -> bool {
         let deadline = self.by_session.get(&session);
         deadline.is_some_and(|deadline| self.by_time.contains(&(*deadline, session)))
     }
@@ -124,8 +187,43 @@ impl Leader {
                 } else {
                     let at = (session.server, active);
                     self.detection.inherited(id, at, session.timeout_ms);
-                    self.deadlines.arm(id, active, session.timeout_ms);
+                    self.deadlines.start(id, active, session.timeout_ms, true);
                 }
+            }
+        }
+        self.adopt_ceilings();
+    }
+
+    /// Ends this leader. A session whose client waits for it is not silent.
+    pub(in crate::execution) fn bequeath(self, cx: &Context) -> Option<Bequest> {
+        let is_silent = |id| cx.state().session(id).is_some() && !self.is_awaiting(cx, id);
+        let silent = self
+            .deadlines
+            .ceilings
+            .iter()
+            .filter(|(id, _)| is_silent(**id));
+        let left = silent.map(|(id, it)| (*id, it.at.millis_since(self.executor.active())));
+        (cx.state().feature_level() >= LEVEL_OF_CEILINGS).then(|| Bequest {
+            term: self.term(),
+            sessions: left.collect(),
+        })
+    }
+
+    /// Handles the ceilings of the leader of `term`. Any leader between the two could have extended a lease.
+    pub(super) fn inherit(&mut self, term: Term, sessions: Vec<(SessionId, u64)>) {
+        let is_previous = term.0.checked_add(1) == Some(self.term().0)
+            || mutation::is_on(Mutation::SilenceOutlastsContact);
+        if is_previous && !mutation::is_on(Mutation::SilenceForgotten) {
+            self.inherited.extend(sessions);
+            self.adopt_ceilings();
+        }
+    }
+
+    fn adopt_ceilings(&mut self) {
+        if self.executor.has_started() {
+            for (session, left_ms) in core::mem::take(&mut self.inherited) {
+                self.deadlines
+                    .lower(session, self.executor.active().plus_millis(left_ms));
             }
         }
     }
@@ -146,6 +244,10 @@ impl Leader {
             let is_rationed =
                 mutation::is_on(Mutation::ExpireSlowly) && silent.first() != Some(&session);
             let hold = self.detection.hold(session, cx.tick(), active);
+            let hold = match self.deadlines.inherited_ceiling(session) {
+                Some(ceiling) => hold.filter(|_| active < ceiling).map(|it| it.min(ceiling)),
+                None => hold,
+            };
             if let Some(until) = hold.or(is_rationed.then(|| active.plus_millis(1))) {
                 self.deadlines.extend(session, until);
                 continue;
@@ -200,8 +302,7 @@ impl Leader {
         }
     }
 
-    /// Returns the sessions whose deadline has passed, earliest deadline first. A waiting touch or
-    /// a queued attachment delays the expiry, because it arrived earlier.
+    /// Returns the sessions whose deadline has passed, earliest deadline first.
     /// The heartbeats of other servers may still be held up in a stalled thread of this process. A
     /// session therefore expires only after a quorum round that began after its deadline: that round
     /// has passed through the same threads. The listeners have others: see rule R53.
@@ -213,15 +314,18 @@ impl Leader {
             true => self.executor.active(),
             false => self.touches.confirmed(),
         };
-        let attaches =
-            |session| self.queue.attaches(session) && !mutation::is_on(Mutation::ExpireAttaching);
-        // The client of a session that is cut off could otherwise keep a touch waiting at all times.
-        let is_touched = |session| {
-            self.touches.is_pending(session)
-                && (!self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedTouchDelays))
-        };
         let due = self.deadlines.due(confirmed).take(DUE_PER_STEP);
-        due.filter(|session| !is_touched(*session) && !attaches(*session))
+        due.filter(|session| !self.is_awaiting(cx, *session))
             .collect()
+    }
+
+    /// Returns whether the client of a session waits for this leader: for the session to open, for a
+    /// queued attachment, or for a touch.
+    fn is_awaiting(&self, cx: &Context, session: SessionId) -> bool {
+        let attaches = self.queue.attaches(session) && !mutation::is_on(Mutation::ExpireAttaching);
+        // The client of a session that is cut off could otherwise keep a touch waiting at all times.
+        let is_touched = self.touches.is_pending(session)
+            && (!self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedTouchDelays));
+        session.0 > cx.state().zxid().0 || attaches || is_touched
     }
 }

@@ -56,6 +56,7 @@ use self::endings::Endings;
 pub use self::events::FailingEvent;
 use self::examinations::Examinations;
 use self::executor::{Executor, LeaderTurn};
+pub(in crate::execution) use self::expiry::Bequest;
 use self::expiry::Deadlines;
 use self::handler_writes::HandlerWrites;
 use self::health::MountHealth;
@@ -98,6 +99,8 @@ pub(in crate::execution) struct Leader {
     touches: Touches,
     /// The earliest time at which each session can expire.
     deadlines: Deadlines,
+    /// The ceilings of the previous leader, until the clocks start.
+    inherited: Vec<(SessionId, u64)>,
     /// Observations of silent sessions, and the verdicts of failure detectors.
     detection: Detection,
     /// The circuit breakers and time shares of mounts.
@@ -156,6 +159,7 @@ impl Leader {
             rewinds_sent: BTreeMap::new(),
             touches: Touches::starting(now),
             deadlines: Deadlines::default(),
+            inherited: Vec::new(),
             detection: Detection::default(),
             health: MountHealth::default(),
             handler_writes: HandlerWrites::default(),
@@ -335,6 +339,7 @@ impl Leader {
                 self.maps
                     .samples_reported(cx.overlay(), active, session, &group, &ranges);
             }
+            LeaderMessage::Ceilings { term, sessions } => self.inherit(term, sessions),
             LeaderMessage::ReadLoads(read) => {
                 let reply = self
                     .maps
@@ -427,6 +432,13 @@ impl Leader {
         self.detection.applied(cx.state(), txns);
         for notice in txns.iter().flat_map(|txn| &txn.notices) {
             match *notice {
+                // Its client can send no heartbeat before this, however long the commit has taken.
+                Notice::SessionOpened { session, .. } if self.deadlines.is_armed(session) => {
+                    if let Some(open) = cx.state().session(session) {
+                        self.deadlines
+                            .arm(session, self.executor.active(), open.timeout_ms);
+                    }
+                }
                 Notice::SessionClosed { session, .. } => {
                     self.deadlines.remove(session);
                     self.attempts.remove(&session);

@@ -1,14 +1,16 @@
 //! One step of the leader: the order of its parts, and the time of the next step.
 
 use folkmoot_proto::Tick;
+use folkmoot_proto::session::REVOCATIONS;
 
 use super::batch::Unproposable;
 use super::executor::LeaderTurn;
 use super::{Leader, due, endings, examinations};
 use crate::detection;
-use crate::execution::clock::PULSE_MS;
+use crate::execution::clock::{PULSE_MS, RECORD_MS};
 use crate::execution::context::Context;
 use crate::inspection::Recorder;
+use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::View;
 use crate::transaction::servers;
@@ -35,6 +37,7 @@ impl Leader {
         self.executor.ask_in_turn(cx);
         self.run_calls_and_queue(cx, plugins);
         self.pace(cx, None);
+        self.record_clock(cx);
         let more_follow = self.queue.has_next_in_order() && self.executor.may_execute_requests(cx);
         if let Err(Unproposable { work, message }) = self.executor.propose(cx, more_follow) {
             self.panicked(cx, &work, message);
@@ -70,6 +73,32 @@ impl Leader {
             let mut turn = LeaderTurn::new(cx, &mut leader.executor);
             leader.lives.run(&mut turn, wall_time, check_ms);
         });
+    }
+
+    /// Logs an empty transaction, so that the next leader continues from the present time (rule R9).
+    fn record_clock(&mut self, cx: &mut Context) {
+        let is_due =
+            cx.overlay().log_time().plus_millis(RECORD_MS) <= self.executor.next_log_time(cx);
+        // On slow disks, these would otherwise fill all batches in front of other writes.
+        let is_idle = cx.overlay().zxid() == cx.state().zxid();
+        if is_due && is_idle && self.executor.may_execute(cx) && self.needs_clock(cx) {
+            let mut turn = self.turn(cx);
+            let draft = turn.begin();
+            turn.commit(draft, None);
+        }
+    }
+
+    /// Returns whether a deadline is pending. The reserve of a full disk is for other transactions.
+    fn needs_clock(&self, cx: &Context) -> bool {
+        let (view, now) = (cx.overlay(), self.executor.next_log_time(cx));
+        let has_deadline = view.next_due_from(now.plus_millis(1)).is_some()
+            || self.maps.have_deadline()
+            || view.bootstrap().grants_from > Some(view.log_time())
+            || view
+                .node(REVOCATIONS)
+                .is_some_and(|it| it.stat.num_children > 0)
+            || mutation::is_on(Mutation::ClockAlwaysLogged);
+        has_deadline && self.takes_writes && !mutation::is_on(Mutation::ClockUnlogged)
     }
 
     /// Runs the parts that look after groups, and those that compare plugins.
@@ -175,7 +204,11 @@ impl Leader {
         // A suspended timer stays due, and must not hide the later ones.
         let next = self.executor.next_log_time(cx).plus_millis(1);
         let (timed, now) = (cx.overlay().next_due_from(next), (cx.tick(), cx.now().wall));
+        let record = cx.overlay().log_time().plus_millis(RECORD_MS);
         let times = [
+            self.executor
+                .tick_of(record)
+                .filter(|_| self.needs_clock(cx)),
             timed.and_then(|due| self.executor.tick_of(due)),
             self.next_event_due(cx),
             self.maps

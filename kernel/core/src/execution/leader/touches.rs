@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use folkmoot_proto::client::MOVING;
 use folkmoot_proto::peer::{FrontendMessage, ReadContext};
 use folkmoot_proto::{ConnEpoch, SessionId, Tick, Zxid};
 
@@ -153,7 +154,10 @@ impl Leader {
             sessions,
             at: self.executor.active(),
         };
-        if mutation::is_on(Mutation::TouchWithoutQuorum) {
+        if mutation::is_on(Mutation::TouchWithoutQuorum)
+            || (mutation::is_on(Mutation::MovingWithoutQuorum)
+                && touch.sessions.iter().any(|it| it.1 == MOVING))
+        {
             return self.accept_touch(cx, touch);
         }
         self.touches.receive(touch);
@@ -214,7 +218,8 @@ impl Leader {
             let Some(session) = cx.overlay().session(id) else {
                 continue;
             };
-            if session.epoch != epoch && !mutation::is_on(Mutation::IgnoreEpoch) {
+            let is_moving = epoch == MOVING && cx.overlay().ending(id).is_none();
+            if session.epoch != epoch && !is_moving && !mutation::is_on(Mutation::IgnoreEpoch) {
                 continue;
             }
             let timeout_ms = session.timeout_ms;

@@ -88,11 +88,26 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    fn announce_outage(&self, is_present: bool) {
-        if self.is_direct && self.client.version >= Version::V4 {
-            let notice = ControlReply::Outage { is_present };
+    /// Returns whether the client looks for a better server by itself, and so can stay until it has one.
+    fn leaves_by_itself(&self) -> bool {
+        self.is_direct && self.client.version >= Version::V5
+    }
+
+    fn announce(&self, before: Service, service: Service) {
+        let send = |notice| {
             let _ = self.control.push_frame(&notice, self.client.version);
             self.control.wake();
+        };
+        let is_present = service == Service::Waits;
+        if self.is_direct
+            && self.client.version >= Version::V4
+            && is_present != (before == Service::Waits)
+        {
+            send(ControlReply::Outage { is_present });
+        }
+        let is_present = service.sends_away();
+        if self.leaves_by_itself() && is_present != before.sends_away() {
+            send(ControlReply::Unfit { is_present });
         }
     }
 
@@ -185,15 +200,15 @@ impl Clients {
                 let leader = self.leader.filter(|_| !(opened.is_direct && is_unfit));
                 let reply = ControlReply::Leader { leader };
                 let _ = opened.control.push_frame(&reply, opened.client.version);
-                if self.service == Service::Waits {
-                    opened.announce_outage(true);
-                }
+                opened.announce(Service::Serves, self.service);
                 if opened.is_direct {
                     self.share_windows(&opened.client.handle);
                 }
                 self.connections.insert(connection, opened);
             }
-            ClientsEvent::StreamOpened(stream, opened) if self.service.refuses() => {
+            ClientsEvent::StreamOpened(stream, opened)
+                if self.service.refuses() && !self.may_stay(opened.connection) =>
+            {
                 opened.end_because(stream, &self.service.reason().unwrap_or_default());
             }
             ClientsEvent::StreamOpened(stream, opened) => {
@@ -427,17 +442,27 @@ impl Clients {
         }
     }
 
+    fn may_stay(&self, connection: ConnectionId) -> bool {
+        self.connections
+            .get(&connection)
+            .is_some_and(Connection::leaves_by_itself)
+    }
+
     /// Sends the sessions to other servers, or asks them to stay. The connections remain for operators.
     pub(super) fn set_service(&mut self, service: Service, inputs: &mut Vec<ToExecution>) {
-        let is_outage = service == Service::Waits;
-        if (std::mem::replace(&mut self.service, service) == Service::Waits) != is_outage {
-            (self.connections.values()).for_each(|open| open.announce_outage(is_outage));
-        }
+        let before = std::mem::replace(&mut self.service, service);
+        (self.connections.values()).for_each(|open| open.announce(before, service));
         let Some(reason) = service.reason() else {
             return;
         };
-        self.of_connection.clear();
-        for (stream, session) in self.streams.drain() {
+        let leaving = self
+            .of_connection
+            .iter()
+            .filter(|(connection, _)| !self.may_stay(*connection));
+        for (_, stream) in Vec::from_iter(leaving.copied()) {
+            let Some(session) = self.remove(stream) else {
+                continue;
+            };
             session.end_because(stream, &reason);
             let by_client = false;
             let event = ClientEvent::StreamClosed { stream, by_client };

@@ -1,0 +1,111 @@
+//! When a leader gives way, and to which server.
+
+use folkmoot_proto::peer::Latencies;
+use folkmoot_proto::{ServerId, Tick};
+
+use super::comparison::{Comparison, is_outdone};
+use crate::consensus::Handicap;
+use crate::mutation::{self, Mutation};
+
+/// The election timeouts for which a leader keeps its place despite a delay. On a machine with too few
+/// cores, no leader would otherwise get any work done.
+const TENURE_TIMEOUTS: u64 = 4;
+/// The time for which a leader loads plugins before it gives way. Code from the disk takes less.
+const LOADING_MS: u64 = 1000;
+/// The longest wait for execution. Unlike a disk, it holds up the heartbeats of all clients.
+const EXECUTION_MS_MAX: u64 = 2000;
+/// The pause after the first transfer, and the longest one. It grows fourfold with each transfer, and
+/// begins again after twice the longest.
+const PAUSE_MS: (u64, u64) = (1000, 300_000);
+
+/// What holds a leader back.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Burden {
+    /// The age of its present write, if the others have committed without it.
+    pub(super) write_ms: u64,
+    pub(super) execution_ms: u64,
+    /// The usual time of its writes, or that of the latest if it is less.
+    pub(super) usual_ms: u64,
+    pub(super) is_loading: bool,
+    pub(super) lacks_plugin: bool,
+}
+
+/// A voter that follows this leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate {
+    pub(super) server: ServerId,
+    pub(super) latencies: Latencies,
+    pub(super) is_loading: bool,
+    /// Whether it is slow or behind.
+    pub(super) is_poor: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Lead {
+    /// The last time at which this server did not lead, and did not lead while it loaded plugins.
+    followed_at: Tick,
+    loaded_at: Tick,
+    /// The recent attempts, and the time of the last one.
+    attempts: Option<(u32, Tick)>,
+    /// The attempts since this server was elected.
+    failures: usize,
+}
+
+impl Lead {
+    pub(super) fn follows(&mut self, now: Tick) {
+        (self.followed_at, self.loaded_at, self.failures) = (now, now, 0);
+    }
+
+    pub(super) fn review(
+        &mut self,
+        (now, election_ms): (Tick, u64),
+        own: Burden,
+        comparison: Comparison,
+        candidates: &[Candidate],
+    ) -> Option<(ServerId, Handicap)> {
+        if !own.is_loading {
+            self.loaded_at = now;
+        }
+        self.attempts
+            .take_if(|(_, at)| now.millis_since(*at) > 2 * PAUSE_MS.1);
+        let (count, last) = self.attempts.unzip();
+        let has_paused = |millis| last.is_none_or(|at| now.millis_since(at) >= millis);
+        let pause_ms =
+            (PAUSE_MS.0 * 4_u64.pow(count.unwrap_or(0).saturating_sub(1).min(8))).min(PAUSE_MS.1);
+        let is_rested = has_paused(pause_ms) || mutation::is_on(Mutation::TransferWithoutPause);
+        let is_settled = now.millis_since(self.followed_at) >= TENURE_TIMEOUTS * election_ms;
+        let is_late = now.millis_since(self.loaded_at) >= LOADING_MS;
+        if !has_paused(PAUSE_MS.0) || mutation::is_on(Mutation::KeepLead) {
+            return None;
+        }
+        let mut ranked = Vec::from_iter(
+            candidates
+                .iter()
+                .filter_map(|it| Some((it, it.latencies.delay_ms?))),
+        );
+        ranked.sort_by_key(|(it, _)| (it.is_loading, it.latencies.mean_ms));
+        ranked.retain(|(it, _)| !it.is_poor || candidates.iter().all(|it| it.is_poor));
+        // A server that has not taken over may have a fault that it does not report.
+        let (next, delay_ms) = ranked[self.failures.checked_rem(ranked.len())?];
+        let patience_ms = comparison.patience_ms(next.latencies);
+        let stalls = |millis, patience_ms: u64| {
+            is_settled && millis > patience_ms.max(election_ms) && is_outdone(millis, delay_ms)
+        };
+        let is_ready = !next.is_poor && !next.is_loading;
+        // Nothing works during a stall, so its back-off is the patience, and not the pause.
+        let (reason, counts) = if stalls(own.execution_ms, patience_ms.min(EXECUTION_MS_MAX)) {
+            (Handicap::Execution, false)
+        } else if stalls(own.write_ms, patience_ms) {
+            (Handicap::Disk, false)
+        } else if is_rested && is_settled && is_ready && comparison.is_slow(own.usual_ms) {
+            (Handicap::Disk, true)
+        } else if is_rested && (own.lacks_plugin || (is_late && is_ready)) {
+            (Handicap::Plugin, true)
+        } else {
+            return None;
+        };
+        self.attempts = Some((count.unwrap_or(0).saturating_add(counts.into()), now));
+        self.failures += 1;
+        Some((next.server, reason))
+    }
+}

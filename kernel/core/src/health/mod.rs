@@ -1,0 +1,369 @@
+//! The judgement of a server's health (rule R65).
+//!
+//! A delay alone decides nothing, because all servers may have it. Each server reports its latencies, and
+//! acts only if it is far slower than a majority, and another server would do better.
+//!
+//! ```text
+//!  writes ──┐                 ┌─► lead: whether to give way, and to which server
+//!           ├─► comparison ───┤
+//!  peers ───┘                 └─► verdict: clients, readiness and status
+//! ```
+
+mod comparison;
+mod lead;
+mod peers;
+#[cfg(test)]
+mod tests;
+mod verdict;
+mod writes;
+
+use folkmoot_proto::peer::{Fitness, Latencies};
+use folkmoot_proto::{LogIndex, ServerId, Tick};
+
+use self::comparison::{Comparison, is_outdone};
+use self::lead::{Burden, Candidate, Lead};
+pub use self::peers::Peers;
+pub use self::verdict::{Fault, Report, Service, SlowDisk, Verdict};
+use self::writes::Writes;
+use crate::consensus::{Consensus, Handicap, Vitals};
+use crate::mutation::{self, Mutation};
+
+/// The shortest and the longest time between two reviews. Consensus takes thousands of turns in a second.
+pub const REVIEW_EVERY_MS: (u64, u64) = (25, 100);
+/// A longer time between two reviews is a pause of this process. It explains the delays of a fit server.
+const PAUSE_MS: u64 = 400;
+/// The time without a leader after which a server has a fault. Noticing the loss takes up to a second more.
+const LEADERLESS_MS: u64 = 900;
+/// The same for any other delay. The fault ends below half of this.
+const FAULT_MS: u64 = 1500;
+/// The delay up to which a server is well.
+const WELL_MS: u64 = 300;
+/// The time between two reports to the peers.
+const REPORT_EVERY_MS: u64 = 250;
+/// The time for which a change must last, so that the reports of all servers can show it.
+const LASTS_MS: u64 = 2 * REPORT_EVERY_MS;
+/// The turns that hang in a series before that is a fault. The first can contain a pause of the process.
+const HANGS_MAX: u32 = 3;
+
+/// The state of a server outside consensus.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Symptoms {
+    /// Whether clients can use it: it is a voter or an observer, and has caught up since its start.
+    pub is_listed: bool,
+    /// The last entry that execution has applied.
+    pub applied: LogIndex,
+    /// The last progress of execution, if it has work.
+    pub executing_since: Option<Tick>,
+    /// Whether it still compiles a plugin that is in use, and whether it has failed to.
+    pub is_loading: bool,
+    pub lacks_plugin: bool,
+    /// Whether other threads have run since the last review, for much longer than a turn takes.
+    pub has_hung: bool,
+}
+
+/// The decisions of a leader.
+#[derive(Debug, Default)]
+struct Succession {
+    transfer: Option<(ServerId, Handicap)>,
+    /// The servers that come last in any other transfer.
+    poor: Vec<ServerId>,
+}
+
+#[derive(Debug)]
+pub struct Health {
+    pub peers: Peers,
+    own: ServerId,
+    writes: Writes,
+    lead: Lead,
+    reviewed_at: Tick,
+    /// The start, or the end of the last pause without a fault.
+    resumed_at: Tick,
+    /// The end of the last pause. The messages of peers can still be unread.
+    paused_at: Option<Tick>,
+    /// The number of turns that have hung one soon after the other, and the end of the last.
+    hung: Option<(u32, Tick)>,
+    /// The length of the present stall of execution.
+    execution_ms: u64,
+    /// The last time with a leader, without one, with a delay, and without a better server.
+    led_at: Tick,
+    leaderless_at: Tick,
+    delayed_at: Tick,
+    equal_at: Tick,
+    /// The last commit, and the last time at which it advanced, or nothing waited for it.
+    committed: (LogIndex, Tick),
+    fault: Option<Fault>,
+    service: Service,
+    report_due: Tick,
+}
+
+impl Health {
+    #[must_use]
+    pub fn new(own: ServerId, now: Tick) -> Self {
+        let mut lead = Lead::default();
+        lead.follows(now);
+        Self {
+            peers: Peers::default(),
+            own,
+            writes: Writes::new(now),
+            lead,
+            reviewed_at: now,
+            resumed_at: now,
+            paused_at: None,
+            hung: None,
+            execution_ms: 0,
+            led_at: now,
+            leaderless_at: now,
+            delayed_at: now,
+            equal_at: now,
+            committed: (LogIndex::ZERO, now),
+            fault: None,
+            service: Service::Serves,
+            report_due: now,
+        }
+    }
+
+    #[must_use]
+    pub fn is_due(&self, now: Tick) -> bool {
+        now.millis_since(self.reviewed_at) >= REVIEW_EVERY_MS.0
+    }
+
+    /// Judges this server after a turn of consensus, which can have further actions afterwards.
+    pub fn review(&mut self, now: Tick, consensus: &mut Consensus, own: Symptoms) -> Verdict {
+        let (verdict, succession) = self.judge(now, &consensus.take_vitals(), own);
+        consensus.avoid_successors(succession.poor);
+        if let Some((successor, handicap)) = succession.transfer {
+            consensus.give_way(now, successor, handicap);
+        }
+        verdict
+    }
+
+    fn judge(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) -> (Verdict, Succession) {
+        self.observe(now, vitals, own);
+        let delay_ms = self.find_fault(vitals, own);
+        let is_usable =
+            own.is_listed && vitals.leader.is_some() && self.fault != Some(Fault::Network);
+        let latencies = Latencies {
+            delay_ms: is_usable.then_some(delay_ms),
+            latest_ms: self.writes.last_ms(now).max(self.age(vitals.writing_since)),
+            mean_ms: self.writes.mean_ms(),
+            spike_ms: self.writes.spike_ms(),
+        };
+        let voters = vitals.voters.iter().map(|voter| match *voter == self.own {
+            true => Some(latencies),
+            false => self.peers.latencies(*voter, now),
+        });
+        let comparison = Comparison::new(latencies, &Vec::from_iter(voters));
+        self.service = self.choose_service(vitals, delay_ms, comparison);
+        let verdict = Verdict {
+            service: self.service,
+            fault: self.fault,
+            slow_disk: self.writes.slow_disk(),
+            tolerance_ms: vitals
+                .leader
+                .map_or(0, |_| comparison.tolerance_ms(latencies)),
+            report: self.report(vitals, own, latencies),
+        };
+        (
+            verdict,
+            self.review_lead(vitals, own, latencies, comparison),
+        )
+    }
+
+    /// Returns the length of a delay, without a pause of this process.
+    fn age(&self, since: Option<Tick>) -> u64 {
+        since.map_or(0, |since| {
+            self.reviewed_at.millis_since(since.max(self.resumed_at))
+        })
+    }
+
+    fn observe(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) {
+        if now.millis_since(core::mem::replace(&mut self.reviewed_at, now)) > PAUSE_MS {
+            (self.paused_at, self.delayed_at) = (Some(now), now);
+            if self.fault.is_none() {
+                self.resumed_at = now;
+            }
+        }
+        self.hung = match own.has_hung {
+            true => Some((
+                self.hung.map_or(1, |(count, _)| count.saturating_add(1)),
+                now,
+            )),
+            false => self
+                .hung
+                .filter(|(_, end)| now.millis_since(*end) < FAULT_MS),
+        };
+        match vitals.leader {
+            Some(_) => self.led_at = now,
+            None => self.leaderless_at = now,
+        }
+        if !vitals.awaits_commit || vitals.leader.is_none() || vitals.commit != self.committed.0 {
+            self.committed = (vitals.commit, now);
+        }
+        self.writes.advance(now);
+        for (began, ended) in &vitals.written {
+            self.writes
+                .add(ended.millis_since(self.resumed_at.max(*began)), *ended);
+        }
+        let execution_ms = self.age(own.executing_since);
+        if execution_ms < self.execution_ms {
+            self.writes.add_stall(self.execution_ms);
+        }
+        self.execution_ms = execution_ms;
+    }
+
+    /// Records the fault of this server, and returns its longest delay.
+    fn find_fault(&mut self, vitals: &Vitals, own: Symptoms) -> u64 {
+        let disk = if vitals.is_disk_full {
+            Fault::DiskFull
+        } else {
+            Fault::Disk
+        };
+        let delays = [
+            (Fault::Execution, own.executing_since),
+            (disk, vitals.unwritten_since),
+            (
+                Fault::Behind,
+                self.peers.ahead_since(own.applied, self.reviewed_at),
+            ),
+            // A leader whose followers cannot write would look well, but can attach no session.
+            (Fault::NoCommit, Some(self.committed.1)),
+        ];
+        let delays = delays.map(|(fault, since)| (fault, self.age(since)));
+        let limit_ms = match self.fault {
+            None | Some(Fault::NoLeader) => FAULT_MS,
+            Some(_) => FAULT_MS / 2,
+        };
+        let hangs = self.hung.is_some_and(|(count, _)| count >= HANGS_MAX);
+        let is_leaderless = self.age(Some(self.led_at)) > LEADERLESS_MS;
+        // Without a leader, a server falls behind, but can still serve local reads.
+        let counts = |fault| fault != Fault::Behind || !is_leaderless;
+        self.fault = (hangs.then_some(Fault::Network))
+            .or(delays
+                .iter()
+                .find(|(fault, millis)| *millis > limit_ms && counts(*fault))
+                .map(|it| it.0))
+            .or(is_leaderless.then_some(Fault::NoLeader));
+        let delay_ms = delays.iter().map(|it| it.1).max().unwrap_or(0);
+        if delay_ms > WELL_MS {
+            self.delayed_at = self.reviewed_at;
+        }
+        delay_ms
+    }
+
+    fn choose_service(
+        &mut self,
+        vitals: &Vitals,
+        delay_ms: u64,
+        comparison: Comparison,
+    ) -> Service {
+        let now = self.reviewed_at;
+        // Without a leader or a network, no heartbeat passes, so any server with both is better.
+        let is_useless = vitals.leader.is_none() || self.fault == Some(Fault::Network);
+        let is_better = |other: Report| {
+            let is_quicker = |its_ms: u64| {
+                delay_ms > comparison.tolerance_ms(other.latencies) && is_outdone(delay_ms, its_ms)
+            };
+            other
+                .latencies
+                .delay_ms
+                .is_some_and(|its_ms| is_useless || is_quicker(its_ms))
+        };
+        if !self.peers.reports(now).any(is_better) {
+            self.equal_at = now;
+        }
+        let Some(fault) = self.fault else {
+            return Service::Serves;
+        };
+        // The clients of such a server look for one that serves.
+        let is_worse = |other: Report| {
+            let is_late = |its_ms| {
+                its_ms > comparison.tolerance_ms(other.latencies) && is_outdone(its_ms, delay_ms)
+            };
+            !is_useless && other.latencies.delay_ms.is_some_and(is_late)
+        };
+        let has_better = now.millis_since(self.equal_at) >= LASTS_MS;
+        if (has_better || self.may_be_cut_off(vitals)) && !mutation::is_on(Mutation::KeepClients) {
+            Service::SendsAway(fault)
+        } else if self.peers.reports(now).any(is_worse)
+            || self.peers.any_serves(now)
+            || self.peers.any_lacks_reports(now)
+        {
+            Service::Serves
+        } else {
+            Service::Waits
+        }
+    }
+
+    /// Returns whether a majority may work without this server.
+    fn may_be_cut_off(&self, vitals: &Vitals) -> bool {
+        let now = self.reviewed_at;
+        let is_silent = |it: &&ServerId| **it != self.own && self.peers.is_silent(**it, now);
+        let has_unread = |at| now.millis_since(at) < peers::REPORT_LASTS_MS;
+        vitals.leader.is_none()
+            && 2 * vitals.voters.iter().filter(is_silent).count() > vitals.voters.len()
+            && (self.service.sends_away() || !self.paused_at.is_some_and(has_unread))
+    }
+
+    fn report(&mut self, vitals: &Vitals, own: Symptoms, latencies: Latencies) -> Option<Report> {
+        let now = self.reviewed_at;
+        if now < self.report_due {
+            return None;
+        }
+        self.report_due = now.plus_millis(REPORT_EVERY_MS);
+        let has_lasted = |since| now.millis_since(since) >= LASTS_MS;
+        let serves = own.is_listed && self.fault.is_none() && has_lasted(self.leaderless_at);
+        let fitness = Fitness {
+            commit: vitals.commit,
+            serves,
+            is_well: serves && has_lasted(self.delayed_at),
+            is_loading: own.is_loading || own.lacks_plugin,
+        };
+        Some(Report { fitness, latencies })
+    }
+
+    fn review_lead(
+        &mut self,
+        vitals: &Vitals,
+        own: Symptoms,
+        latencies: Latencies,
+        comparison: Comparison,
+    ) -> Succession {
+        let now = self.reviewed_at;
+        if vitals.leader != Some(self.own) {
+            self.lead.follows(now);
+            return Succession::default();
+        }
+        let candidate = |&(server, has_room): &(ServerId, bool)| {
+            let its = self.peers.latencies(server, now)?;
+            let is_behind = |millis| millis > comparison.patience_ms(its).max(WELL_MS);
+            Some(Candidate {
+                server,
+                latencies: its,
+                is_loading: self
+                    .peers
+                    .fitness(server, now)
+                    .is_none_or(|it| it.is_loading),
+                is_poor: !has_room
+                    || its.delay_ms.is_none_or(is_behind)
+                    || comparison.is_slow(its.latest_ms),
+            })
+        };
+        let candidates = Vec::from_iter(vitals.followers.iter().filter_map(candidate));
+        let burden = Burden {
+            write_ms: self.age(vitals.writing_since.filter(|_| vitals.is_overtaken)),
+            execution_ms: self.execution_ms,
+            usual_ms: self.writes.usual_ms().min(latencies.latest_ms),
+            is_loading: own.is_loading,
+            lacks_plugin: own.lacks_plugin,
+        };
+        let times = (now, vitals.election_timeout_ms);
+        Succession {
+            transfer: self.lead.review(times, burden, comparison, &candidates),
+            poor: candidates
+                .iter()
+                .filter(|it| it.is_poor)
+                .map(|it| it.server)
+                .collect(),
+        }
+    }
+}

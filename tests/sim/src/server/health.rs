@@ -1,0 +1,52 @@
+//! The judgement of a server's health, on its network thread (rule R65).
+
+use folkmoot_core::consensus::Action;
+use folkmoot_core::driver::drain;
+use folkmoot_core::health::Symptoms;
+
+use super::gateway_thread::ToGateway;
+use super::{Process, Server};
+use crate::ctx::Ctx;
+use crate::seen::Event;
+
+/// Reviews a server if that is due, and returns the further actions of its consensus.
+pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {
+    let (own, now) = (server.id, server.clock.tick(ctx.now));
+    let process = server.process.as_mut().filter(|it| it.health.is_due(now));
+    let Some(Process {
+        consensus: Some(consensus),
+        engine: Some(engine),
+        health,
+        ..
+    }) = process
+    else {
+        return Vec::new();
+    };
+    let symptoms = Symptoms {
+        is_listed: consensus.servers().voters().contains(&own),
+        applied: engine.applied().index,
+        executing_since: (server.stalled.contains(&ctx.now))
+            .then(|| server.clock.tick(server.stalled.start)),
+        ..Symptoms::default()
+    };
+    let verdict = health.review(now, consensus, symptoms);
+    for peer in consensus.servers().servers.iter().filter(|it| it.id != own) {
+        let version = ctx.network.version(own).min(ctx.network.version(peer.id));
+        if let Some(message) = verdict.report.and_then(|it| it.to_message(version)) {
+            ctx.send((own, peer.id), message);
+        }
+    }
+    if let Some(real) = engine.real() {
+        real.execution.set_sends_away(verdict.service.sends_away());
+    }
+    let actions = drain(consensus).collect();
+    if ctx.services.insert(own, verdict.service) != Some(verdict.service) {
+        ctx.trace
+            .note(ctx.now, "health", [own.0], || format!("{own}: {verdict:?}"));
+        server.give_gateway(ctx, ToGateway::Service(verdict.service));
+        if verdict.service.refuses() {
+            ctx.seen.count(Event::ClientsSentAway);
+        }
+    }
+    actions
+}
