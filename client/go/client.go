@@ -117,7 +117,7 @@ type Client struct {
 	now    func() instant
 	after  func(time.Duration) <-chan time.Time
 
-	leastCopyPause time.Duration
+	leastCopyPause, eventQuiet time.Duration
 
 	mu       sync.Mutex
 	sessions map[*Session]struct{}
@@ -156,7 +156,8 @@ func New(config Config) (*Client, error) {
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, 10*time.Second)
 	config.RequestTimeout = cmp.Or(config.RequestTimeout, 30*time.Second)
 	return &Client{
-		config: config, now: systemClock, after: time.After, leastCopyPause: leastCopyPause, sessions: map[*Session]struct{}{},
+		config: config, now: systemClock, after: time.After, leastCopyPause: leastCopyPause, eventQuiet: eventQuiet,
+		sessions: map[*Session]struct{}{},
 	}, nil
 }
 

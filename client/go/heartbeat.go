@@ -24,8 +24,8 @@ type renewal struct {
 	Members       []holding
 }
 
-// keepAlive sends one heartbeat at a time, so that no response is older than one that was applied. It
-// alone moves the session to another server.
+// keepAlive sends one heartbeat at a time, so that no response is older than one that was applied. Only
+// it and the probes move the session to another server.
 func (s *Session) keepAlive(sent instant, every time.Duration) {
 	servers := len(s.client.config.Endpoints)
 	var pause, unlisted backoff
@@ -46,9 +46,9 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 			return
 		}
 		if link := s.currentLink(); link.isHomeReady.Load() {
-			s.moveTo(s.home)
+			s.move(link, s.home)
 		} else if servers > 1 && link.hasFailed.Load() {
-			s.moveTo(link.server + 1)
+			s.move(link, link.server+1)
 		}
 		link := s.currentLink()
 		beat, owners := s.nextHeartbeat(&named)
@@ -59,7 +59,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		slow := min(2*latency, s.client.now().until(confirmed.add(s.timeout))/2)
 		patience := min(max(least*time.Duration(1+failures/servers), slow), 3*least)
 		sent = s.client.now()
-		result := s.sendVital(s.ctx, link.server, patience, beat)
+		result := s.sendVital(link.ctx, link.server, patience, beat)
 		var renewed renewal
 		err := result.decode(&renewed)
 		if err == nil && (renewed.Next == 0 || len(renewed.Members) != len(owners)) {
@@ -76,7 +76,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 			} else {
 				askAgain, unlisted = nil, backoff{}
 			}
-		} else if s.ctx.Err() == nil {
+		} else if link.ctx.Err() == nil {
 			failures++
 			s.client.warn("a heartbeat has failed", "session", s.id, "error", err)
 			s.notRenewed(sent, link, result)
@@ -167,7 +167,7 @@ func (s *Session) notRenewed(sent instant, link *link, result response) {
 		s.end(ended)
 	case result.status == 0:
 		// The other connections to this server are probably dead too.
-		s.moveTo(link.server + 1)
+		s.move(link, link.server+1)
 		s.requests.CloseIdleConnections()
 	case result.status != 429:
 		link.hasFailed.Store(true)

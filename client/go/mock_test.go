@@ -99,6 +99,7 @@ type mock struct {
 	t                       *testing.T
 	monotonic, wall         atomic.Int64
 	others, beats, watching chan *exchange
+	probes                  chan *exchange
 	// answersBeats lets heartbeats succeed without the test.
 	answersBeats atomic.Bool
 	// isClosed is true once a close has arrived.
@@ -136,12 +137,14 @@ type exchange struct {
 	server       int
 	line, body   string
 	number, peer string
+	header       http.Header
 	answer       chan func(http.ResponseWriter)
 }
 
-func newMock(t *testing.T, servers int) *mock {
+func newMock(t *testing.T, servers int, changes ...func(*Client)) *mock {
 	m := &mock{t: t, others: make(chan *exchange), beats: make(chan *exchange), watching: make(chan *exchange)}
 	m.pauses, m.longPauses = make(chan *pause, 100), make(chan *pause, 100)
+	m.probes = make(chan *exchange)
 	var config Config
 	for server := range servers {
 		listener := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.serve(server, w, r) }))
@@ -151,7 +154,10 @@ func newMock(t *testing.T, servers int) *mock {
 	config.RequestTimeout, config.ConnectTimeout = Patience, Patience
 	client := Must(New(config))
 	client.now = func() instant { return instant{time.Duration(m.monotonic.Load()), time.Duration(m.wall.Load())} }
-	client.after, client.leastCopyPause = m.after, time.Hour
+	client.after, client.leastCopyPause, client.eventQuiet = m.after, time.Hour, time.Hour
+	for _, change := range changes {
+		change(client)
+	}
 	m.Session = Must(client.NewSession(background))
 	t.Cleanup(func() { m.CloseNow() })
 	return m
@@ -172,12 +178,14 @@ func (m *mock) serve(server int, w http.ResponseWriter, r *http.Request) {
 		return
 	case path == "/v1/session/heartbeat":
 		queue = m.beats
+	case r.Method == "HEAD":
+		queue = m.probes
 	case strings.HasPrefix(path, "/v1/watch") || strings.HasSuffix(path, "/events"):
 		queue = m.watching
 	}
 	e := &exchange{
 		server, r.Method + " " + r.URL.RequestURI(), string(body), r.Header.Get("Folkmoot-Request"), r.RemoteAddr,
-		make(chan func(http.ResponseWriter), 1),
+		r.Header, make(chan func(http.ResponseWriter), 1),
 	}
 	if deliver(r.Context(), queue, e) {
 		select {

@@ -61,6 +61,8 @@ type Session struct {
 	readers chan struct{}
 	waits   waitList
 	pace    pace
+	// listeners counts the streams and the waits.
+	listeners atomic.Int64
 	// copiedPolls has a value for each poll that can have copies.
 	copiedPolls chan struct{}
 
@@ -183,8 +185,9 @@ func (s *Session) open(caller context.Context) *Error {
 			s.until = opened.from(sent)
 			s.pace.record(result)
 			s.number <- opened.Number
-			s.moveTo(server)
-			if !s.spawn(func() { s.keepAlive(sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) || !s.spawn(s.returnHome) {
+			s.move(nil, server)
+			if !s.spawn(func() { s.keepAlive(sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) ||
+				!s.spawn(s.returnHome) || !s.spawn(s.probeWhileListening) {
 				return s.ended()
 			}
 			return nil
@@ -340,12 +343,16 @@ func (s *Session) currentLink() *link {
 	return s.link
 }
 
-// moveTo aborts the requests at the former server, which their callers then repeat.
-func (s *Session) moveTo(server int) {
+// move replaces a link, unless the session has left it already. It aborts the link's requests, which their
+// callers then repeat.
+func (s *Session) move(from *link, server int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.link != nil {
-		s.link.cancel()
+	if s.link != from {
+		return
+	}
+	if from != nil {
+		from.cancel()
 	}
 	s.link = &link{server: server % len(s.client.config.Endpoints)}
 	s.link.ctx, s.link.cancel = context.WithCancel(s.ctx)

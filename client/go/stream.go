@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"time"
 )
 
@@ -30,10 +31,14 @@ type stream struct {
 
 // follow returns the error that has ended the stream, or nil if the context has.
 func (s *Session) follow(ctx context.Context, events stream) *Error {
+	s.listeners.Add(1)
+	defer s.listeners.Add(-1)
 	servers := len(s.client.config.Endpoints)
 	var pause backoff
 	var compacted *Error
-	histories, patience := servers, s.patience(streamSilence)
+	initial := s.patience(streamSilence)
+	initial.next = min(initial.next, s.client.eventQuiet)
+	histories, patience := servers, initial
 	if s.client.mayBeBalanced() {
 		histories = balancedAttempts
 	}
@@ -51,7 +56,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 			s.requests.CloseIdleConnections()
 		}
 		if patience.record(err); hasEvents {
-			compacted, tried, patience = nil, 0, s.patience(streamSilence)
+			compacted, tried, patience = nil, 0, initial
 			if began.until(s.client.now()) >= streamSteady {
 				pause = backoff{}
 			}
@@ -106,34 +111,34 @@ func (s *Session) accompany(ctx context.Context, server int) (context.Context, c
 	return ctx, func() { cancel(nil) }
 }
 
-// listen reads the events of one connection until it fails. patience limits the wait for its beginning.
+// listen reads the events of one connection until it fails. patience limits the wait for its beginning,
+// except at the server of the session.
 func (s *Session) listen(ctx context.Context, server int, events stream, patience time.Duration) (hasEvents bool, _ *Error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	fresh := s.freshnessIn(ctx)
+	r, longest := request{method: "GET", path: events.path()}, streamSilence
+	if s.client.mayBeBalanced() || server != s.currentLink().server {
+		// Heartbeats and probes do not show whether this server hangs.
+		r.commentAfter = min(s.timeout/5, s.client.eventQuiet)
+	} else {
+		patience = streamSilence
+	}
 	silence := time.AfterFunc(patience, func() { cancel(errSilence) })
 	defer silence.Stop()
-	r, longest := request{method: "GET", path: events.path()}, streamSilence
-	if s.client.mayBeBalanced() {
-		// The heartbeats can reach other servers, so they say nothing about this one.
-		r.commentAfter = s.timeout / 5
-	}
 	result, body := s.client.begin(ctx, s.requests, server, r)
 	if body == nil {
 		return false, result.err
 	}
 	defer body.Close()
 	if r.commentAfter != 0 && result.header.Get(commentHeader) != "" {
-		longest = min(longest, max(s.timeout*2/3, time.Second))
+		longest = min(longest, max(s.timeout*2/3, time.Second), s.client.eventQuiet*3/2)
 	}
-	lines := bufio.NewReader(body)
+	lines := bufio.NewReader(timedReader{body, silence, longest})
 	var name string
 	var data []byte
 	for {
-		silence.Reset(longest)
 		line, err := lines.ReadBytes('\n')
-		// A slow consumer is no failure of the server.
-		silence.Stop()
 		if err != nil {
 			if context.Cause(ctx) == errSilence {
 				s.pace.suspect()
@@ -162,6 +167,19 @@ func (s *Session) listen(ctx context.Context, server int, events stream, patienc
 			hasEvents, name, data = true, "", nil
 		}
 	}
+}
+
+// timedReader runs a timer during each read. Neither a slow consumer nor a long line is a failure of the server.
+type timedReader struct {
+	from    io.Reader
+	silence *time.Timer
+	longest time.Duration
+}
+
+func (r timedReader) Read(into []byte) (int, error) {
+	r.silence.Reset(r.longest)
+	defer r.silence.Stop()
+	return r.from.Read(into)
 }
 
 // feed is the lifetime of a task that follows the cluster in the background.

@@ -35,7 +35,7 @@ use crate::session::clock::{self, Alarm};
 use crate::session::pending::{FollowUp, PendingRequest};
 use crate::transport::link::{Link, Notice};
 use crate::transport::links::Links;
-use crate::transport::silence::Waiting;
+use crate::transport::silence::{Awaited, Waiting};
 use crate::transport::stream::{FrameStream, StreamLost};
 
 /// The maximum number of requests and reads without a reply. Handles hold back further ones.
@@ -262,7 +262,7 @@ impl Driver {
         }
     }
 
-    /// Encodes the frames that can be sent now, and records whether the session waits for a reply.
+    /// Encodes the frames that can be sent now, and records what the session waits for.
     fn fill_write_buffer(&mut self) -> Result<(), StreamLost> {
         let Some(attachment) = &mut self.attachment else {
             return Ok(());
@@ -280,10 +280,15 @@ impl Driver {
         }
         // A call that waits in the cluster has had its first reply.
         let is_attached = attachment.is_attached();
-        if is_attached && self.core.backlog() == 0 && !attachment.awaits_watch {
-            attachment.waiting = None;
-        } else if attachment.waiting.is_none() {
-            attachment.waiting = Some(attachment.link.expect_reply());
+        let awaited = if !is_attached || self.core.backlog() > 0 || attachment.awaits_watch {
+            Some(Awaited::Reply)
+        } else if self.pending.is_empty() && self.watches.is_empty() && self.maps.is_empty() {
+            None
+        } else {
+            Some(Awaited::Event)
+        };
+        if attachment.waiting.as_ref().map(Waiting::awaited) != awaited {
+            attachment.waiting = awaited.map(|awaited| attachment.link.expect(awaited));
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use crate::error::{AttemptError, BackupError};
 use crate::session::clock;
 use crate::transport::patience::Patience;
-use crate::transport::silence::{Expectations, Silence, Waiting};
+use crate::transport::silence::{Awaited, Expectations, Silence, Waiting};
 use crate::transport::stream::{FrameStream, StreamLost};
 use crate::transport::wire::{CLOSED, NOT_FOR_CLIENTS, Transport, Wire, failed};
 
@@ -198,9 +198,9 @@ impl Link {
         self.wire.transport()
     }
 
-    /// Records that a session waits for a reply, until the result is dropped.
-    pub(crate) fn expect_reply(&self) -> Waiting {
-        Waiting::new(self.expectations.clone())
+    /// Records that a session waits for the server, until the result is dropped.
+    pub(crate) fn expect(&self, awaited: Awaited) -> Waiting {
+        Waiting::new(self.expectations.clone(), awaited)
     }
 
     /// Returns the servers of the cluster, as last reported.

@@ -5,7 +5,8 @@
 //! QUIC acknowledges within milliseconds, however busy its execution is. Over TCP, the probe is a ping
 //! of HTTP/2, and each read counts as a packet.
 //!
-//! An idle client waits only for the replies to its heartbeats, and gives them much more time.
+//! An idle client waits only for the replies to its heartbeats, and gives them much more time. If these
+//! are rare, a client that waits for an event sends probes between them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,12 +28,19 @@ const PATIENCE: Duration = Duration::from_millis(90);
 /// The session timeout is divided by this number for the time after a heartbeat until a probe, and again
 /// for the answer to that.
 const HEARTBEAT_DIVISOR: u32 = 16;
+/// The longest session timeout whose heartbeats show a dead server within about 3 s.
+const SHORT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// With a longer one, the pause between the probes of a client that waits for an event, and the time for
+/// their answers.
+const EVENT_PAUSE: Duration = Duration::from_secs(2);
+const EVENT_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The replies that the sessions of a connection wait for.
+/// The replies and events that the sessions of a connection wait for.
 #[derive(Default)]
 pub(crate) struct Expectations {
     waiting: AtomicUsize,
-    /// A session has begun to wait.
+    listening: AtomicUsize,
+    /// A session has begun to wait for a reply.
     asked: Notify,
     /// The count of packets before the last heartbeat was sent.
     pub(super) heartbeat: watch::Sender<u64>,
@@ -40,20 +48,43 @@ pub(crate) struct Expectations {
     pub(super) probe: Notify,
 }
 
-/// Exists while a session waits for a reply.
-pub(crate) struct Waiting(Arc<Expectations>);
+impl Expectations {
+    fn count(&self, awaited: Awaited) -> &AtomicUsize {
+        match awaited {
+            Awaited::Reply => &self.waiting,
+            Awaited::Event => &self.listening,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// A frame that is due now.
+    Reply,
+    /// A change of a watched node or map, or the end of a wait. These can take any time.
+    Event,
+}
+
+/// Exists while a session waits for its server.
+pub(crate) struct Waiting(Arc<Expectations>, Awaited);
 
 impl Waiting {
-    pub(super) fn new(expectations: Arc<Expectations>) -> Self {
-        expectations.waiting.fetch_add(1, Ordering::Relaxed);
-        expectations.asked.notify_one();
-        Self(expectations)
+    pub(super) fn new(expectations: Arc<Expectations>, awaited: Awaited) -> Self {
+        expectations.count(awaited).fetch_add(1, Ordering::Relaxed);
+        if awaited == Awaited::Reply {
+            expectations.asked.notify_one();
+        }
+        Self(expectations, awaited)
+    }
+
+    pub(crate) fn awaited(&self) -> Awaited {
+        self.1
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.0.count(self.1).fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -78,6 +109,7 @@ impl Silence {
         tokio::select! {
             probe = self.after_request() => probe,
             Some(probe) = self.after_heartbeat() => probe,
+            probe = self.before_event(), if self.session_timeout > SHORT_TIMEOUT_MAX => probe,
         }
     }
 
@@ -121,6 +153,17 @@ impl Silence {
                 && let Some(probe) = self.probe(packets, usual).await
             {
                 return Some(probe);
+            }
+        }
+    }
+
+    async fn before_event(&self) -> Unanswered {
+        loop {
+            sleep(EVENT_PAUSE).await;
+            if self.expectations.listening.load(Ordering::Relaxed) > 0
+                && let Some(probe) = self.probe(self.wire.packets(), EVENT_PATIENCE).await
+            {
+                return probe;
             }
         }
     }

@@ -3,7 +3,9 @@
 use std::net::{TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
 
-use folkmoot_client::{Client, Lock, NodeKind, SessionState, Transport};
+use folkmoot_client::{
+    Client, Lock, NodeKind, PartitionMap, SessionState, Transport, WatchOptions,
+};
 use folkmoot_e2e::{Cluster, PATIENCE, free_ports, wait_until};
 use serde_json::Value;
 
@@ -230,4 +232,59 @@ fn an_idle_connection_carries_only_its_heartbeats() {
         );
     };
     runtime.block_on(async { tokio::join!(count(&idle[0]), count(&idle[1])) });
+}
+
+/// Without probes, the idle timeout or the next heartbeat would show the silence, both after this test's limit.
+#[test]
+fn watchers_and_waiters_leave_a_silent_connection_whatever_their_timeout() {
+    let (cluster, runtime) = (cluster_with(&[("lock", "/locks")]), runtime());
+    cluster.cli().run_ok(&words("lock /locks/a -- true"));
+    cluster
+        .cli()
+        .run_ok(&words("partition create g --ranges 1"));
+    for transport in [Transport::Quic, Transport::Tcp] {
+        let forwarders = [(); 4].map(|()| Forwarder::new(&cluster.endpoint(1)));
+        let [(_a, writer), (_b, node), (_c, map), (_d, waiter)] =
+            forwarders.each_ref().map(|forwarder| {
+                forwarder.pass_udp(transport == Transport::Quic);
+                let config = config(&cluster, forwarder).session_timeout(Duration::from_mins(5));
+                let client = connect(&runtime, &config, transport, PATIENCE);
+                let session = runtime.block_on(client.open_session()).unwrap();
+                (client, session)
+            });
+        runtime.block_on(async {
+            let held = Lock::new(&writer, "/locks", "a").acquire().await.unwrap();
+            let mut node = node.watch(WatchOptions::children("/")).await.unwrap();
+            let mut map = PartitionMap::new(&map, "g").watch().await.unwrap();
+            let mut queue = writer
+                .watch(WatchOptions::recursive("/locks"))
+                .await
+                .unwrap();
+            let lock = Lock::new(&waiter, "/locks", "a");
+            let waiting = tokio::spawn(async move { lock.acquire().await });
+            queue.next().await.unwrap().unwrap();
+            // This reply follows the confirmation of the wait.
+            waiter.exists("/").await.unwrap();
+            for forwarder in &forwarders[1..] {
+                forwarder.pass_udp(false);
+                forwarder.stall();
+            }
+            writer
+                .create("/n", "", NodeKind::PERSISTENT_SEQUENTIAL)
+                .await
+                .unwrap();
+            PartitionMap::new(&writer, "g")
+                .freeze(transport == Transport::Quic)
+                .await
+                .unwrap();
+            held.release().await.unwrap();
+            let events = async {
+                node.next().await.unwrap().unwrap();
+                map.changed().await.unwrap();
+                waiting.await.unwrap().unwrap()
+            };
+            let granted = tokio::time::timeout(Duration::from_secs(25), events).await;
+            granted.expect("all events").release().await.unwrap();
+        });
+    }
 }

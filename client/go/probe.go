@@ -1,0 +1,75 @@
+package folkmoot
+
+import (
+	"context"
+	"time"
+)
+
+// eventQuiet is the silence after which a session that watches or waits wants a sign of life from its server.
+// The server has half as long to give it.
+const eventQuiet = 2 * time.Second
+
+// probeWhileListening moves a session that watches or waits away from a silent server. With a long session
+// timeout, the heartbeats are too rare for that.
+func (s *Session) probeWhileListening() {
+	if s.client.mayBeBalanced() {
+		return
+	}
+	quiet := s.client.eventQuiet
+	for latency := time.Duration(0); ; {
+		s.mu.Lock()
+		renewed := s.renewed
+		s.mu.Unlock()
+		select {
+		case <-s.ctx.Done():
+			return
+		case <-renewed:
+		// With the default timeout, the next renewal comes first.
+		case <-time.After(quiet + quiet/8):
+			if s.listeners.Load() > 0 {
+				latency = s.probe(s.currentLink(), max(quiet/2, 2*latency))
+			}
+		}
+	}
+}
+
+// probe asks the link's server for a sign of life, and one more server after each headStart. The session
+// continues at the first that answers, so it stays if all are slow. probe returns the time of that answer.
+func (s *Session) probe(link *link, headStart time.Duration) (latency time.Duration) {
+	ctx, cancel := context.WithCancel(link.ctx)
+	defer cancel()
+	type answer struct {
+		server  int
+		took    time.Duration
+		isAlive bool
+	}
+	servers := len(s.client.config.Endpoints)
+	answers := make(chan answer, servers)
+	ask := func(server int) {
+		began := time.Now()
+		// This request needs no leader, and counts for no rate limit.
+		result := s.client.send(ctx, s.heartbeats, server, request{method: "HEAD", path: "/v1/openapi.json"}, writePatience)
+		answers <- answer{server, time.Since(began), !result.isServerFailure()}
+	}
+	for asked, failed := 0, 0; failed < servers; {
+		if asked < servers {
+			go ask((link.server + asked) % servers)
+			asked++
+		}
+		select {
+		case <-time.After(headStart):
+		case first := <-answers:
+			if !first.isAlive {
+				failed++
+				continue
+			}
+			if first.server != link.server {
+				s.requests.CloseIdleConnections()
+				s.move(link, first.server)
+				s.beatNow.raise()
+			}
+			return first.took
+		}
+	}
+	return 0
+}
