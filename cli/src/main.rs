@@ -26,9 +26,13 @@ use crate::ui::log;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Returns unused memory to the system after a second. By default, an idle server would keep it.
+///
+/// All threads take large buffers from one arena. Otherwise each arena keeps the addresses of its own peak,
+/// which resource limits count as used, and which other threads cannot use.
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 43] = b"background_thread:true,dirty_decay_ms:1000\0";
+static ALLOCATOR_OPTIONS: &[u8; 68] =
+    b"background_thread:true,dirty_decay_ms:1000,oversize_threshold:65536\0";
 
 fn main() -> ExitCode {
     if supervise::is_helper() {

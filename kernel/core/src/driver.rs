@@ -28,6 +28,8 @@ pub enum ConsensusInput {
     ConfirmLeadership(ReadContext),
     /// Execution has applied the entries up to this one.
     Applied(LogIndex),
+    /// The host has memory for this number of bytes in each cache and queue.
+    Allowance(usize),
     /// A snapshot from the leader of this term is complete and durable.
     SnapshotPrepared(Term, StateMeta),
     /// A snapshot that ends with this entry is being sent to a peer.
@@ -111,6 +113,7 @@ pub fn consensus_turn(
                 consensus.confirm_leadership(now, context)
             }
             ConsensusInput::Applied(index) => consensus.handle_applied(now, index),
+            ConsensusInput::Allowance(bytes) => consensus.set_allowance(bytes),
             ConsensusInput::SnapshotPrepared(term, meta) => {
                 consensus.snapshot_installed(now, term, meta);
             }

@@ -264,6 +264,20 @@ impl Process {
             .unwrap_or_else(|error| panic!("cannot limit `{}`: {error}", self.what));
     }
 
+    /// Lets the process allocate only this number of further bytes, as `ulimit -d` does.
+    pub fn limit_memory(&self, bytes: u64) {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
+        let status = status.expect("the status of a process");
+        let mut words = status
+            .split_whitespace()
+            .skip_while(|word| *word != "VmData:");
+        let kib = words.nth(1).and_then(|word| word.parse::<u64>().ok());
+        let mut limit = getrlimit(Resource::Data);
+        limit.current = Some(kib.expect("the size of its data") * 1024 + bytes);
+        prlimit(Some(Pid::from_child(&self.child)), Resource::Data, limit)
+            .unwrap_or_else(|error| panic!("cannot limit `{}`: {error}", self.what));
+    }
+
     pub fn has_ended(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(Some(_)))
     }

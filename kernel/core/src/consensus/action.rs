@@ -36,6 +36,8 @@ pub struct ConsensusConfig {
     /// Maximum bytes of entries that were passed to execution and are not applied yet. A single
     /// entry may exceed it.
     pub unapplied_bytes_max: usize,
+    /// A further limit for the recent and for the unapplied entries, from the host's memory (rule R51).
+    pub allowance_bytes: usize,
     /// The highest feature level that this server supports (rule R5).
     pub feature_level: u32,
 }
@@ -54,6 +56,7 @@ impl ConsensusConfig {
             cache_bytes_max: 16 * 1024 * 1024,
             append_bytes_max: 1024 * 1024,
             unapplied_bytes_max: 16 * 1024 * 1024,
+            allowance_bytes: usize::MAX,
             feature_level: FEATURE_LEVEL,
         }
     }

@@ -33,10 +33,10 @@ impl Consensus {
         if from > up_to || awaits_snapshot {
             return;
         }
-        let bytes_max = self.config.unapplied_bytes_max;
+        let bytes_max = (self.config.unapplied_bytes_max).min(self.config.allowance_bytes);
         let room = bytes_max.saturating_sub(self.unapplied.bytes());
         if room == 0 && !self.unapplied.is_empty() {
-            return self.log.evict(up_to, self.config.cache_bytes_max);
+            return self.evict(up_to);
         }
         match self.log.cached(from, up_to, room) {
             Some(entries) => self.deliver_entries(entries),
@@ -81,7 +81,18 @@ impl Consensus {
         if let RoleState::Leader(leader) = &mut self.role {
             leader.delivered(self.delivered);
         }
-        self.log.evict(self.delivered, self.config.cache_bytes_max);
+        self.evict(self.delivered);
+    }
+
+    fn evict(&mut self, up_to: LogIndex) {
+        let bytes_max = self.config.cache_bytes_max.min(self.config.allowance_bytes);
+        self.log.evict(up_to, bytes_max);
+    }
+
+    /// Limits the recent entries in memory, and the unapplied ones, to `bytes` each (rule R51).
+    pub fn set_allowance(&mut self, bytes: usize) {
+        self.config.allowance_bytes = bytes;
+        self.evict(self.delivered);
     }
 
     /// Handles the result of a `ReadLog` action.

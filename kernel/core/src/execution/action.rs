@@ -48,6 +48,8 @@ pub struct ExecutionConfig {
     /// The machine requests no further entries while more bytes of changes than this wait for a
     /// checkpoint (rule R26).
     pub dirty_bytes_max: usize,
+    /// A further limit for those changes and for the leader's queue, from the host's memory (rule R51).
+    pub allowance_bytes: usize,
     /// Inputs after which a turn ends.
     pub turn_inputs_max: usize,
     /// Bytes of committed entries, or of work for reads, after which the rest waits. This keeps
@@ -85,6 +87,7 @@ impl ExecutionConfig {
             hash_interval: 1024,
             // Far above the size at which a checkpoint begins.
             dirty_bytes_max: 256 * 1024 * 1024,
+            allowance_bytes: usize::MAX,
             turn_inputs_max: 4096,
             turn_bytes_max: 1024 * 1024,
             read_bytes_max: 64 * 1024 * 1024,

@@ -232,6 +232,13 @@ impl Execution {
         self.cx.room.set_limit(bytes, size);
     }
 
+    /// Limits the leader's queue, the history for watches, and the changes that wait for a checkpoint
+    /// to `bytes` each (rule R51). A checkpoint must begin before the changes reach this size.
+    pub fn set_allowance(&mut self, bytes: usize) {
+        self.cx.config.allowance_bytes = bytes;
+        self.frontend.set_allowance(bytes);
+    }
+
     /// Returns whether this server executes the requests of the cluster.
     #[must_use]
     pub fn leads(&self) -> bool {
@@ -399,7 +406,9 @@ impl Execution {
     /// the next checkpoint has too many changes to write (rule R26): committed entries then wait in
     /// the log.
     pub(crate) fn newly_applied(&mut self) -> Option<LogIndex> {
-        let has_room = self.state().dirty_bytes() < self.cx.config.dirty_bytes_max;
+        let config = &self.cx.config;
+        let bytes_max = config.dirty_bytes_max.min(config.allowance_bytes);
+        let has_room = self.state().dirty_bytes() < bytes_max;
         let applied = self.cx.applied();
         let is_new = has_room && core::mem::replace(&mut self.reported, applied) != applied;
         is_new.then_some(applied)

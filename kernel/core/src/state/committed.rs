@@ -327,6 +327,9 @@ impl State {
         }
         let hash = self.hash_node(path, id);
         self.records_hash = self.records_hash.wrapping_sub(hash);
+        if self.tree.is_dirty(id) {
+            self.dirty_bytes -= self.buffer.len();
+        }
         if let Some(copying) = &mut self.copying {
             copying.keep_node(&mut self.tree, id);
         }
@@ -341,9 +344,8 @@ impl State {
     fn after_node(&mut self, path: &str, id: NodeId) {
         let hash = self.hash_node(path, id);
         self.records_hash = self.records_hash.wrapping_add(hash);
-        if self.tree.mark_dirty(id) {
-            self.dirty_bytes += self.buffer.len();
-        }
+        self.tree.mark_dirty(id);
+        self.dirty_bytes += self.buffer.len();
     }
 
     /// Adds the parents to the hash whose large values were left out while their children changed.

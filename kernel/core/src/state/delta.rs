@@ -141,9 +141,11 @@ impl State {
     fn begin_delta(&mut self) -> Copying {
         let (nodes, keys) = (self.tree.begin_delta(), core::mem::take(&mut self.dirty));
         let replies = self.replies.take_unwritten();
+        let bytes = core::mem::take(&mut self.dirty_bytes);
         let mut delta = UnsortedDelta {
             meta: self.meta(),
-            bytes: Vec::with_capacity(core::mem::take(&mut self.dirty_bytes)),
+            // The count lacks the keys of deleted records, and one byte too many would double the buffer.
+            bytes: Vec::with_capacity(bytes + bytes / 8),
             records: Vec::with_capacity(nodes.len() + keys.len() + replies.len()),
         };
         for key in replies {

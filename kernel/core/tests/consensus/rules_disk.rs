@@ -103,7 +103,17 @@ fn committed_entries_follow_what_is_applied() {
 fn r07_slow_execution_delays_nothing_else() {
     let mut config = config(1);
     (config.unapplied_bytes_max, config.cache_bytes_max) = (200, 150);
-    let mut machine = Consensus::recover(config, log(3, 3, &[]), 1, at(0)).unwrap();
+    feed_slow_execution(Consensus::recover(config, log(3, 3, &[]), 1, at(0)).unwrap());
+}
+
+#[test]
+fn r51_the_entries_in_memory_stay_within_the_allowance() {
+    let mut machine = Consensus::recover(config(1), log(3, 3, &[]), 1, at(0)).unwrap();
+    machine.set_allowance(200);
+    feed_slow_execution(machine);
+}
+
+fn feed_slow_execution(mut machine: Consensus) {
     let mut handed = Vec::new();
     for last in 2..=40 {
         let new = append(

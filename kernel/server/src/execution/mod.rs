@@ -77,6 +77,7 @@ impl ExecutionThread {
         let mut conditions = conditions::Conditions::default();
         let (mut progress, mut suspended) = (Progress::Idle, 0);
         let (mut reviewed, mut reported) = (None::<Instant>, Instant::now());
+        let (mut allowed, mut needed_checkpoint) = (usize::MAX, false);
         let view = self.services.view.clone();
         let turning = view.clone();
         folkmoot_core::state::progress::observe(move || turning.begin_turn(clock::now().tick));
@@ -108,9 +109,11 @@ impl ExecutionThread {
             }
             self.execution.observe_log_write(self.log_pace.millis());
             let service = *self.services.service.borrow();
-            self.execution.set_sends_away(Service::sends_away(service));
-            let state_limit = view.state_limit();
-            self.execution.set_state_limit(state_limit);
+            self.execution
+                .set_sends_away(matches!(service, Service::SendsAway(_)));
+            let allowance = view.allowance();
+            self.execution.set_allowance(allowance);
+            self.execution.set_state_limit(view.state_limit());
             let is_ready = |(input, _): &(_, _)| matches!(input, ExecutionInput::ComponentReady(_));
             let has_loaded = view.is_loading() && inbox.iter().any(is_ready);
             let inputs = std::iter::from_fn(|| inbox.pop_front());
@@ -135,6 +138,11 @@ impl ExecutionThread {
             conditions.review(&self.execution, &self.services, began);
             view.set_turn_due(clock::now().tick.plus_millis(IDLE.as_millis() as u64));
             view.end_turn(&self.execution);
+            if !std::mem::replace(&mut needed_checkpoint, view.needs_checkpoint())
+                && needed_checkpoint
+            {
+                self.checkpoints.wake();
+            }
             let count = view.suspended();
             if std::mem::replace(&mut suspended, count) != count {
                 bugs::report_suspended(&self.services.problems, count);
@@ -142,6 +150,9 @@ impl ExecutionThread {
             let Some(mut output) = output else {
                 return;
             };
+            if std::mem::replace(&mut allowed, allowance) != allowance {
+                output.consensus.push(ConsensusInput::Allowance(allowance));
+            }
             announcements.end_turn(&mut self.execution);
             if !output.is_empty() || reported.elapsed() >= REPORT_DELAY {
                 let applied = self.applied.take().map(ConsensusInput::Applied);

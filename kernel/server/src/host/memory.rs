@@ -8,6 +8,9 @@ use rustix::process::{Resource, getrlimit};
 /// The memory that is kept free for everything but the state, unless an eighth of all is more, or
 /// half of it less. It holds buffers, recent entries, checkpoints and compilations.
 const RESERVE_BYTES: u64 = 192 << 20;
+/// The reserve is divided by this number for the allowance. Seven allowances can be in use at once: recent
+/// entries, the history for watches, the leader's queue, and two copies of a checkpoint of two allowances.
+const ALLOWANCE_DIVISOR: u64 = 12;
 /// The memory that a further connection is expected to take, with its session.
 pub(super) const CONNECTION_BYTES: u64 = 64 << 10;
 /// The connections that a server takes without any free memory.
@@ -70,6 +73,13 @@ impl Memory {
         let more = self.free.saturating_sub(reserve / 2) / CONNECTION_BYTES;
         let more = usize::try_from(more).unwrap_or(usize::MAX);
         open.saturating_add(more).max(CONNECTIONS_MIN)
+    }
+
+    /// Returns the bytes for each cache and queue that a write passes through. They are whole MiB, so
+    /// that they seldom change.
+    pub(super) fn allowance(self, size: u64) -> usize {
+        let mib = (self.reserve(size) / ALLOWANCE_DIVISOR) >> 20;
+        usize::try_from(mib.max(1) << 20).unwrap_or(usize::MAX)
     }
 
     /// Returns whether work that can be given up must end, before the system kills the process.

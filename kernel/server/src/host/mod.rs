@@ -114,7 +114,7 @@ impl HostThread {
         }
     }
 
-    /// Sets the limits of the state and of the connections.
+    /// Sets the limits of the state, the connections, and the caches and queues.
     fn set_limits(&mut self) {
         let size = self.services.view.status().state_bytes;
         let connections = self.services.buffers.connections();
@@ -127,6 +127,7 @@ impl HostThread {
         };
         let buffers = &self.services.buffers;
         buffers.set_connections_max(memory.connections_max(size, connections));
+        self.services.view.set_allowance(memory.allowance(size));
         let of_host = memory.state_bytes_max(size);
         let (limit, remedy) = match self.configured {
             Some(limit) if limit <= of_host => (limit, "memory.state_bytes_max in server.toml"),

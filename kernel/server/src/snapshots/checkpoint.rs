@@ -36,6 +36,8 @@ enum Job {
     Install(StateMeta),
     /// Discard the prepared snapshot, because the log does not need it.
     Discard(StateMeta),
+    /// Check now whether a checkpoint is due.
+    Wake,
 }
 
 /// The queue of the checkpoint thread. Cheap to clone.
@@ -80,6 +82,11 @@ impl CheckpointQueue {
     /// Discards the prepared snapshot, because the log does not need it.
     pub(crate) fn discard(&self, meta: StateMeta) {
         let _ = self.jobs.send(Job::Discard(meta));
+    }
+
+    /// Makes the thread check now whether a checkpoint is due.
+    pub(crate) fn wake(&self) {
+        let _ = self.jobs.send(Job::Wake);
     }
 
     async fn ask(&self, job: impl FnOnce(Done) -> Job) -> Result<(), SnapshotRefused> {
@@ -203,7 +210,8 @@ impl CheckpointThread {
 
     fn is_due(&self, last: Instant, covered: LogIndex) -> bool {
         let grown = self.growth.bytes() >= self.policy.log_bytes
-            || self.services.view.dirty_bytes() >= self.policy.dirty_bytes;
+            || self.services.view.dirty_bytes() >= self.policy.dirty_bytes
+            || self.services.view.needs_checkpoint();
         let changed = self.services.view.status().applied_index > covered;
         if self.unwritten.is_some() || (changed && self.space.is_wanted()) {
             return last.elapsed() >= SPACE_PAUSE;
@@ -330,7 +338,7 @@ impl CheckpointThread {
                 drop(receiving);
                 self.discard_prepared()?
             }
-            (Job::Abandon(_), snapshot) => snapshot,
+            (Job::Abandon(_) | Job::Wake, snapshot) => snapshot,
             (Job::Install(meta), Snapshot::Prepared(prepared, state)) if prepared == meta => {
                 self.write(|store| store.install_prepared()).map_err(disk)?;
                 self.unwritten = None;

@@ -1,7 +1,7 @@
 //! The values that the execution thread publishes after each turn.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use folkmoot_core::access::control::Gate;
@@ -32,6 +32,8 @@ pub(crate) struct ExecutionView {
     is_loading: AtomicBool,
     /// The size beyond which the state must not grow (rule R51).
     state_limit: AtomicU64,
+    /// The bytes for each cache and queue that a write passes through (rule R51).
+    allowance: AtomicUsize,
 }
 
 impl ExecutionView {
@@ -46,6 +48,7 @@ impl ExecutionView {
             lacks_plugin: AtomicBool::new(false),
             is_loading: AtomicBool::new(true),
             state_limit: AtomicU64::new(u64::MAX),
+            allowance: AtomicUsize::new(usize::MAX),
         }
     }
 
@@ -116,6 +119,19 @@ impl ExecutionView {
 
     pub(crate) fn set_state_limit(&self, bytes: u64) {
         self.state_limit.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn allowance(&self) -> usize {
+        self.allowance.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_allowance(&self, bytes: usize) {
+        self.allowance.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns whether execution must soon wait for a checkpoint.
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.dirty_bytes() >= self.allowance() as u64 / 2
     }
 
     pub(crate) fn suspended(&self) -> u64 {

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use fjall::config::{CompressionPolicy, FilterPolicy};
@@ -20,6 +21,8 @@ use crate::files::{lacks_files, patiently_while};
 /// memory. The data is read only once, from beginning to end.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 const MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
+/// The pause between two looks at a flush. fjall has no event for its end.
+const FLUSH_PAUSE: Duration = Duration::from_millis(5);
 /// fjall would keep 900 files open, of the 1,024 that a process usually has. This is its minimum.
 const CACHED_FILES: usize = 10;
 /// The minimum that fjall accepts, because every start replays the journals.
@@ -89,6 +92,7 @@ impl StateDatabase {
         meta: &StateMeta,
         changes: &[RecordChange],
     ) -> Result<(), CheckpointError> {
+        self.make_room().map_err(fjall_error)?;
         let mut batch = self.database.batch().durability(Some(PersistMode::SyncAll));
         for RecordChange { key, value } in changes {
             match value {
@@ -98,6 +102,20 @@ impl StateDatabase {
         }
         batch.insert(&self.keyspace, POSITION_KEY, position(meta));
         batch.commit().map_err(fjall_error)
+    }
+
+    /// Waits until a full memtable is on disk. While its thread compacts or waits for the disk, fjall
+    /// would keep all further changes in memory.
+    fn make_room(&self) -> fjall::Result<()> {
+        if self.database.write_buffer_size() > MEMTABLE_BYTES {
+            self.keyspace.rotate_memtable()?;
+        }
+        while self.keyspace.sealed_memtable_count() > 0 {
+            // This returns an error if the flush has failed.
+            self.database.persist(PersistMode::Buffer)?;
+            std::thread::sleep(FLUSH_PAUSE);
+        }
+        Ok(())
     }
 
     /// Returns the records in the order of their keys.

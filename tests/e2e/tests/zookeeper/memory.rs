@@ -72,6 +72,36 @@ async fn r51_nodes_are_refused_before_the_memory_ends() {
     assert!(!cluster.process(1).has_ended());
 }
 
+/// The usual caches and the copies of a checkpoint would take more than this server has.
+#[tokio::test]
+async fn r51_the_caches_of_a_server_shrink_with_its_memory() {
+    let mut cluster = Cluster::start(1);
+    let config = client_config(&cluster).session_timeout(5 * PATIENCE);
+    let client = Client::connect(config).await.unwrap();
+    let session = client.open_session().await.unwrap();
+    cluster.process(1).limit_memory(100 << 20);
+    let mut paths = Vec::new();
+    let refused = loop {
+        let path = format!("/n{}", paths.len());
+        match session
+            .create(&path, vec![1; VALUE], NodeKind::PERSISTENT)
+            .await
+        {
+            Ok(_) => paths.push(path),
+            Err(error) => break error,
+        }
+    };
+    assert!(
+        refused.refusal().is_some_and(|why| why.is_memory_full()),
+        "{refused}"
+    );
+    assert!(!paths.is_empty());
+    for path in paths.iter().cycle().take(60) {
+        session.set(path, vec![2; VALUE], None).await.unwrap();
+    }
+    assert!(!cluster.process(1).has_ended());
+}
+
 #[tokio::test]
 async fn r51_a_queue_that_has_filled_the_memory_drains() {
     let (cluster, _, _client, session) = small_server().await;

@@ -503,6 +503,10 @@ impl Frontend {
         self.reads.looked_at()
     }
 
+    pub(super) fn set_allowance(&mut self, bytes: usize) {
+        self.watches.set_allowance(bytes);
+    }
+
     /// Returns the number of watches.
     pub(super) fn watches(&self) -> u64 {
         u64::try_from(self.watches.len()).unwrap_or(u64::MAX)

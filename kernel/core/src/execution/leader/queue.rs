@@ -165,16 +165,17 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Returns whether a client's command may be pushed. At most `commands_max` fit. The sessions of
-    /// one team get only a quarter of the second half (rule R55).
+    /// Returns whether a client's command may be pushed. At most `commands_max` and `bytes_max` fit. The
+    /// sessions of one team get only a quarter of the second half (rule R55).
     pub(super) fn admits(
         &mut self,
         command: &QueuedCommand,
-        commands_max: usize,
+        (commands_max, bytes_max): (usize, usize),
         team: impl FnOnce() -> Option<Team>,
     ) -> bool {
+        let bytes_max = bytes_max.min(QUEUE_BYTES_MAX);
         let is_below = |(commands, bytes): (usize, usize), divisor: usize| {
-            commands < commands_max.div_ceil(divisor) && bytes < QUEUE_BYTES_MAX / divisor
+            commands < commands_max.div_ceil(divisor) && bytes < bytes_max / divisor
         };
         let queued = (self.len(), self.bytes);
         if is_below(queued, 2) {
@@ -519,7 +520,7 @@ mod tests {
             let commands = (0..100).map(|_| request(session, Operation::Sync));
             let mut count = 0;
             for command in commands {
-                if queue.admits(&command, 80, || party.map(Team::from)) {
+                if queue.admits(&command, (80, usize::MAX), || party.map(Team::from)) {
                     queue.push(command);
                     count += 1;
                 }
@@ -530,6 +531,14 @@ mod tests {
         assert_eq!(admitted(2, Some("pay")), 0);
         assert_eq!(admitted(3, Some("shop")), 10);
         assert_eq!(admitted(4, None), 20);
+    }
+
+    #[test]
+    fn r51_the_queue_stays_within_its_allowance() {
+        let (queue, next) = (&mut queue([call(1, "/a")]), call(2, "/a"));
+        let bytes = queue.bytes;
+        assert!(queue.admits(&next, (80, bytes + 1), || None));
+        assert!(!queue.admits(&next, (80, bytes), || None));
     }
 
     #[test]

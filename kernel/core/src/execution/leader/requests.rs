@@ -51,7 +51,8 @@ impl Leader {
     /// Queues a client's command.
     pub(super) fn enqueue(&mut self, cx: &mut Context, command: QueuedCommand) {
         let team = || command.team(cx.overlay());
-        if (self.queue).admits(&command, cx.config.queue_requests_max, team) {
+        let most = (cx.config.queue_requests_max, cx.config.allowance_bytes);
+        if self.queue.admits(&command, most, team) {
             self.queue.push(command);
         } else if let QueuedCommand::Request { sender, request } = command {
             refuse(cx, sender, request.id, NotAdmitted::Overloaded);

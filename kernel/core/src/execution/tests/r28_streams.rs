@@ -423,3 +423,17 @@ fn r28_pages_of_listings_and_recordings_do_not_overtake_a_watch() {
     let expected = [repeat(1), repeat(2)];
     assert_eq!(cluster.frames(&client), expected);
 }
+
+#[test]
+fn r51_a_small_allowance_shortens_the_history() {
+    for (allowance, is_compacted) in [(30_000, false), (15_000, true)] {
+        let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+        cluster.server(server(1)).execution.set_allowance(allowance);
+        let from = cluster.last_zxid();
+        cluster.call_ok(&mut client, create_sized("/a", 10_000));
+        cluster.call_ok(&mut client, create_sized("/b", 10_000));
+        cluster.tell(&client, ClientFrame::Watch(children("/", Some(from))));
+        let frames = format!("{:?}", cluster.frames(&client));
+        assert_eq!(frames.contains("Compacted"), is_compacted);
+    }
+}

@@ -122,3 +122,16 @@ fn r51_a_burst_of_large_reads_is_refused_in_part() {
     let expected = [None, None, None, refused(), refused()];
     assert_eq!(refusals.collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn r51_a_changed_node_counts_against_the_allowance_with_its_latest_size() {
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    cluster.server(server(1)).execution.set_allowance(50_000);
+    cluster.call_ok(&mut client, create("/a"));
+    for (bytes, has_room) in [(40_000, true), (40_000, true), (50_000, false), (0, true)] {
+        let set = TreeOperation::set("/a", vec![1; bytes], None);
+        cluster.call_ok(&mut client, set.into());
+        let applied = cluster.server(server(1)).execution.newly_applied();
+        assert_eq!(applied.is_some(), has_room, "{bytes}");
+    }
+}

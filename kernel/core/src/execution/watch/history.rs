@@ -26,6 +26,8 @@ pub(super) struct History {
     txns: VecDeque<Recent>,
     bytes: usize,
     bytes_max: usize,
+    /// The cluster's limit, which `bytes_max` never exceeds.
+    configured_bytes: usize,
     floor: Zxid,
     /// The bytes that were added since [`History::take_advance`] returned true.
     advance_bytes: usize,
@@ -49,11 +51,17 @@ impl History {
             txns: VecDeque::new(),
             bytes: 0,
             bytes_max,
+            configured_bytes: bytes_max,
             floor,
             advance_bytes: 0,
             block: BytesMut::new(),
             buffer: Vec::new(),
         }
+    }
+
+    /// Sets a further limit, which applies from the next transaction on.
+    pub(super) fn limit(&mut self, bytes: usize) {
+        self.bytes_max = self.configured_bytes.min(bytes);
     }
 
     /// Returns the oldest zxid after which the history is complete.

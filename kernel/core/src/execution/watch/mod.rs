@@ -353,6 +353,14 @@ impl Watches {
         });
     }
 
+    /// Shortens the history to `bytes`, if the host lacks the memory for one of the default size. A larger
+    /// history is the operator's choice.
+    pub(super) fn set_allowance(&mut self, bytes: usize) {
+        let is_scarce = bytes < Limits::default().watch_history_bytes_max as usize;
+        self.history
+            .limit(if is_scarce { bytes } else { usize::MAX });
+    }
+
     /// Sends an applied transaction to the live watches, and keeps it for others.
     pub fn on_txn(&mut self, state: &mut State, txn: &AppliedTxn) {
         self.history.push(txn);

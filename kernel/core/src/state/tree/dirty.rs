@@ -8,15 +8,19 @@ use super::{NodeId, Tree};
 pub(super) struct Mark(bool);
 
 impl Tree {
-    /// Marks a node for the next delta. Returns false if it was already marked.
-    pub(in crate::state) fn mark_dirty(&mut self, id: NodeId) -> bool {
+    /// Marks a node for the next delta.
+    pub(in crate::state) fn mark_dirty(&mut self, id: NodeId) {
         let mark = self.mark;
         let former = self.slot_mut(id).dirty.replace(mark);
         match former {
             None => self.dirty.push(id),
             Some(former) => assert!(former == mark, "a node changed before its delta copied it"),
         }
-        former.is_none()
+    }
+
+    /// Returns whether a node is marked for the next delta.
+    pub(in crate::state) fn is_dirty(&self, id: NodeId) -> bool {
+        self.slot(id).dirty == Some(self.mark)
     }
 
     /// Begins a delta, and returns its nodes. These include freed slots, and reused ones twice.
