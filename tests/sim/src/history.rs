@@ -4,13 +4,20 @@ use crate::invariants::linearizable;
 use crate::time::Moment;
 use crate::violation::Violation;
 
-/// An access to a register.
+/// An access to a register, or to a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     /// Wrote a value. Every value is written only once.
     Write(u64),
     /// Read a value, or 0 if there was none.
     Read(u64),
+    /// Replaced one value by another in one step: a compare-and-set, or an addition. If its outcome
+    /// is unknown, the history must have a read of `from`.
+    Swap { from: u64, to: u64 },
+    /// Took a free lock, with a fencing token above all earlier ones.
+    Acquire(u64),
+    /// Stopped relying on the lock with this token.
+    Release(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

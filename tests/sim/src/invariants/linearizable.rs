@@ -1,32 +1,100 @@
-//! Reads and writes of a register are linearizable: there is an order that respects real time, in
-//! which each read returns the value of the last write (Wing and Gong 1993, with Lowe's
-//! memoisation, 2017). This check does not rely on zxids.
+//! The operations on a register are linearizable: there is an order that respects real time, in which
+//! each read returns the value of the last write. This check does not rely on zxids.
+//!
+//! The published checker `todc-utils` searches for that order (Wing and Gong 1993, with Lowe's
+//! memoisation, 2017). This module only specifies a register, and prepares the history.
 //!
 //! An operation with an unknown outcome may take effect at any time after it was sent, or never.
 //! Every value is written only once. A write whose value was never read can therefore be left out,
 //! and one whose value was read took effect before that read was answered.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use todc_utils::{Action, History, Specification, WGLChecker};
 
 use crate::history::{Act, Operation};
 use crate::time::Moment;
 use crate::violation::{Checked, violation};
 
 /// Checks the history of one register. The value before the first write is 0.
+///
+/// The checker's cost grows with the square of the length, so it gets the history in parts. A part ends
+/// with an operation that overlaps no other, because all orders have the same state there.
 pub(crate) fn check(register: usize, history: &[Operation]) -> Checked {
-    let operations = prepared(history);
-    let mut search = Search {
-        operations: &operations,
-        tried: BTreeSet::new(),
-    };
-    if search.finds_order() {
-        return Ok(());
+    let mut operations = prepared(history).into_iter().peekable();
+    let (mut part, mut last_answer) = (Vec::new(), None);
+    while let Some(operation) = operations.next() {
+        part.push(operation);
+        let next = operations.peek();
+        let is_alone = last_answer < Some(operation.asked)
+            && next.is_some_and(|next| operation.answered < next.asked);
+        last_answer = last_answer.max(Some(operation.answered));
+        let state = Register::after(operation.act);
+        if next.is_none() || (is_alone && !state.is_held) {
+            if !is_linearizable(&part) {
+                return Err(violation!(
+                    "linearizable",
+                    "register {register}: its {} operations from {} to {} have no linearizable order",
+                    part.len(),
+                    part[0].asked,
+                    operation.asked
+                ));
+            }
+            let act = Act::Write(state.value);
+            part = vec![Timed { act, ..operation }];
+        }
     }
-    Err(violation!(
-        "linearizable",
-        "register {register}: its {} operations have no linearizable order",
-        operations.len()
-    ))
+    Ok(())
+}
+
+/// The state of a register. The value of a lock is its last token.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Register {
+    value: u64,
+    is_held: bool,
+}
+
+impl Register {
+    fn after(act: Act) -> Self {
+        let (Act::Write(value)
+        | Act::Read(value)
+        | Act::Swap { to: value, .. }
+        | Act::Acquire(value)
+        | Act::Release(value)) = act;
+        let is_held = matches!(act, Act::Acquire(_));
+        Self { value, is_held }
+    }
+}
+
+impl Specification for Register {
+    type State = Self;
+    type Operation = Act;
+
+    fn init() -> Self {
+        Self::default()
+    }
+
+    fn apply(act: &Act, state: &Self) -> (bool, Self) {
+        let is_possible = match *act {
+            Act::Write(_) => true,
+            Act::Read(value) | Act::Swap { from: value, .. } => state.value == value,
+            Act::Acquire(token) => !state.is_held && state.value < token,
+            Act::Release(token) => state.is_held && state.value == token,
+        };
+        (is_possible, Self::after(*act))
+    }
+}
+
+fn is_linearizable(operations: &[Timed]) -> bool {
+    let mut events = Vec::new();
+    for (place, operation) in operations.iter().enumerate() {
+        events.push((operation.asked, place, Action::Call(operation.act)));
+        events.push((operation.answered, place, Action::Response(operation.act)));
+    }
+    // Operations overlap if one begins at the moment at which the other ends.
+    events.sort_by_key(|(at, _, action)| (*at, matches!(action, Action::Response(_))));
+    let actions = events.into_iter().map(|(_, place, action)| (place, action));
+    WGLChecker::<Register>::is_linearizable(History::from_actions(actions.collect()))
 }
 
 /// An operation with an end, which may be inferred.
@@ -50,8 +118,8 @@ fn prepared(history: &[Operation]) -> Vec<Timed> {
     let timed = history.iter().filter_map(|operation| {
         let answered = match (operation.act, operation.answered) {
             (_, Some(answered)) => answered,
-            (Act::Write(value), None) => *first_read.get(&value)?,
-            (Act::Read(_), None) => return None,
+            (Act::Write(value) | Act::Swap { to: value, .. }, None) => *first_read.get(&value)?,
+            (Act::Read(_) | Act::Acquire(_) | Act::Release(_), None) => return None,
         };
         Some(Timed {
             act: operation.act,
@@ -62,83 +130,6 @@ fn prepared(history: &[Operation]) -> Vec<Timed> {
     let mut timed: Vec<_> = timed.collect();
     timed.sort_by_key(|operation| operation.asked);
     timed
-}
-
-struct Search<'a> {
-    operations: &'a [Timed],
-    /// The states that were tried: how many of the first operations are done, which later ones are
-    /// done too, and the register's value.
-    tried: BTreeSet<(usize, Vec<usize>, u64)>,
-}
-
-/// A state of the search.
-struct Step {
-    /// All operations before this one are done.
-    front: usize,
-    /// Later ones that are done, sorted.
-    ahead: Vec<usize>,
-    value: u64,
-}
-
-impl Search<'_> {
-    fn finds_order(&mut self) -> bool {
-        let mut stack = vec![Step {
-            front: 0,
-            ahead: Vec::new(),
-            value: 0,
-        }];
-        while let Some(step) = stack.pop() {
-            if step.front == self.operations.len() {
-                return true;
-            }
-            if !self
-                .tried
-                .insert((step.front, step.ahead.clone(), step.value))
-            {
-                continue;
-            }
-            self.continue_from(&step, &mut stack);
-        }
-        false
-    }
-
-    /// Adds a step for every operation that can come next: it was sent before any other pending
-    /// operation was answered.
-    fn continue_from(&self, step: &Step, stack: &mut Vec<Step>) {
-        let mut first_answered = Moment(u64::MAX);
-        for place in step.front..self.operations.len() {
-            let operation = self.operations[place];
-            if operation.asked > first_answered {
-                break;
-            }
-            if step.ahead.binary_search(&place).is_ok() {
-                continue;
-            }
-            first_answered = first_answered.min(operation.answered);
-            let value = match operation.act {
-                Act::Write(value) => value,
-                Act::Read(value) if value == step.value => value,
-                Act::Read(_) => continue,
-            };
-            stack.push(after(step, place, value));
-        }
-    }
-}
-
-fn after(step: &Step, place: usize, value: u64) -> Step {
-    let mut ahead = step.ahead.clone();
-    let slot = ahead.binary_search(&place).unwrap_or_else(|slot| slot);
-    ahead.insert(slot, place);
-    let mut front = step.front;
-    while ahead.first() == Some(&front) {
-        ahead.remove(0);
-        front += 1;
-    }
-    Step {
-        front,
-        ahead,
-        value,
-    }
 }
 
 #[cfg(test)]
