@@ -15,7 +15,7 @@ use folkmoot_sim::Dice;
 
 use crate::CLIENTS;
 use crate::clients::{Clients, Load};
-use crate::faults::{ALL, Fault, Servers};
+use crate::faults::{ALERTED, Fault, Servers};
 use crate::prometheus::{Prometheus, shipped};
 
 const MANUAL: &str = "docs/operate/alerts.md";
@@ -59,7 +59,7 @@ impl Case {
             IsolatedClients,
             PausedClient,
         ];
-        let mut faults = ALL;
+        let mut faults = ALERTED;
         faults.sort_by_key(|fault| !long.contains(fault));
         [Self::Quiet]
             .into_iter()
@@ -233,7 +233,7 @@ mod tests {
     fn the_manual_names_shipped_alerts_for_each_fault() {
         let manual = shipped(MANUAL).unwrap();
         let rules = shipped("deploy/monitoring/rules.yml").unwrap();
-        for fault in ALL {
+        for fault in ALERTED {
             for name in alerts_of(&manual, fault).unwrap() {
                 let is_code = !name.starts_with("Folkmoot");
                 assert!(

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use folkmoot_client::{
-    Client, ClientConfig, Counter, Lock, Session, SessionState, Watch, WatchError, WatchOptions,
-    Zxid,
+    Client, ClientConfig, Counter, Lock, Refusal, Session, SessionState, Watch, WatchError,
+    WatchOptions, WriteError, Zxid,
 };
 use folkmoot_e2e::network::{Host, enter};
 use folkmoot_e2e::wait_until;
@@ -336,38 +336,58 @@ impl Worker {
         let session = session.linearizable();
         while self.continues(&session, Phase::OnlyWatch) {
             let number = usize::try_from(dice.below(REGISTERS as u64)).expect("a small number");
-            let path = register(number);
-            let begin = |act| {
-                let mut record = self.shared.record();
-                let now = record.now();
-                record.registers.asked(number, act, now)
-            };
-            if dice.chance(500) {
-                let value = self.shared.value.fetch_add(1, Ordering::Relaxed) + 1;
-                let place = begin(Act::Write(value));
-                let written = session.set(&path, value.to_string(), None).await;
-                if let Ok(set) = self.noted(written) {
-                    let mut record = self.shared.record();
-                    let now = record.replied();
-                    let value = value.to_string().into_bytes();
-                    record.changed(path, set.version, (set.zxid, value));
-                    record.registers.done(number, place, now);
-                    self.replied();
-                }
-            } else {
-                let place = begin(Act::Read(0));
-                if let Ok(node) = self.noted(session.get(&path).await) {
-                    let value = value(&node.data);
-                    let mut record = self.shared.record();
-                    let now = record.replied();
-                    record
-                        .registers
-                        .answered(number, place, Act::Read(value), now);
-                    self.replied();
-                }
+            if dice.chance(333) {
+                self.write(&session, number, None).await;
+            } else if let Some(read) = self.read(&session, number).await
+                && dice.chance(500)
+            {
+                self.write(&session, number, Some(read)).await;
             }
             tokio::time::sleep(self.load.pause).await;
         }
+    }
+
+    /// Records the beginning of an operation on a register, and returns its position.
+    fn begin(&self, number: usize, act: Act) -> usize {
+        let mut record = self.shared.record();
+        let now = record.now();
+        record.registers.asked(number, act, now)
+    }
+
+    /// Returns the value of a register, and its version.
+    async fn read(&self, session: &Session, number: usize) -> Option<(u64, u64)> {
+        let place = self.begin(number, Act::Read(0));
+        let node = self.noted(session.get(&register(number)).await).ok()?;
+        let value = value(&node.data);
+        let mut record = self.shared.record();
+        let now = record.replied();
+        record
+            .registers
+            .answered(number, place, Act::Read(value), now);
+        self.replied();
+        Some((value, node.stat.version))
+    }
+
+    /// Writes a new value. With the result of a read, this is a compare-and-set.
+    async fn write(&self, session: &Session, number: usize, read: Option<(u64, u64)>) {
+        let (path, (from, expected)) = (register(number), read.unzip());
+        let to = self.shared.value.fetch_add(1, Ordering::Relaxed) + 1;
+        let act = from.map_or(Act::Write(to), |from| Act::Swap { from, to });
+        let place = self.begin(number, act);
+        match (session.set(&path, to.to_string(), expected).await, expected) {
+            (Ok(set), _) => {
+                let mut record = self.shared.record();
+                let now = record.replied();
+                record.changed(path, set.version, (set.zxid, to.to_string().into_bytes()));
+                record.registers.done(number, place, now);
+            }
+            (Err(WriteError::Refused(Refusal::BadVersion { actual, .. })), Some(expected)) => {
+                let mut record = self.shared.record();
+                record.conflicted(number, place, expected, actual);
+            }
+            (Err(error), _) => return self.failed(error),
+        }
+        self.replied();
     }
 
     async fn count(&self, session: &Session) {

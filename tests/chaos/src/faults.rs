@@ -1,4 +1,7 @@
 //! The faults, one at a time, each for a few seconds or until a condition holds.
+//!
+//! Among five servers, a kill, a pause or a partition hits a second server too. The others are then the
+//! smallest majority, as they are among three.
 
 use std::collections::BTreeMap;
 use std::fs::{File, create_dir_all, remove_file};
@@ -8,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use folkmoot_client::{Client, ClientConfig, ContextChoice, NodeKind, Refusal};
+use folkmoot_e2e::disks::{Delay, Disks};
 use folkmoot_e2e::network::{Host, Network, run};
-use folkmoot_e2e::{Address, Cluster, Signal};
+use folkmoot_e2e::{Address, Cluster, Signal, wait_until};
 use folkmoot_sim::Dice;
 
 use crate::clients::{Clients, SESSION_TIMEOUT};
@@ -22,6 +26,8 @@ const LARGE_VALUE: usize = 500_000;
 /// The disk on which all servers keep their backups.
 const BACKUPS: &str = "/run/backups";
 const STATE_BYTES_MAX: usize = 8 << 20;
+/// The times that a slow disk adds to a write, in milliseconds.
+const DELAYS: [u64; 9] = [10, 30, 120, 300, 700, 1000, 2000, 3000, 5000];
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 const PEER_PORT: u16 = 7100;
 const CLIENT_PORT: u16 = 7200;
@@ -48,9 +54,13 @@ pub(crate) enum Fault {
     FullBackupStore,
     SilentNameServer,
     FullMemory,
+    SlowDisks,
+    DiskSpikes,
+    SlowDisksBesideKilled,
 }
 
-pub(crate) const ALL: [Fault; 16] = [
+/// The faults that always raise the same alerts. Those of slow disks depend on the delays.
+pub(crate) const ALERTED: [Fault; 16] = [
     Fault::KilledLeader,
     Fault::KilledFollower,
     Fault::KilledCluster,
@@ -88,6 +98,9 @@ impl Fault {
             Self::FullBackupStore => "the backup disk of all servers is full",
             Self::SilentNameServer => "the name server is silent, and the leader is killed",
             Self::FullMemory => "a client fills the memory",
+            Self::SlowDisks => "some disks are slow",
+            Self::DiskSpikes => "some disks delay a part of their writes",
+            Self::SlowDisksBesideKilled => "some disks are slow, and a server is killed",
         }
     }
 }
@@ -97,6 +110,7 @@ pub(crate) struct Servers {
     pub(crate) cluster: Cluster,
     pub(crate) network: Network,
     names: NameServer,
+    disks: Disks,
     /// The host of each server.
     hosts: BTreeMap<u64, Host>,
     clients: Vec<Host>,
@@ -121,8 +135,9 @@ impl Servers {
         clients: &[Host],
     ) -> Result<Self> {
         mount_disk(Path::new(BACKUPS))?;
+        let disks = Disks::create_in(Path::new("/run"))?;
         for (id, host) in (1..).zip(hosts) {
-            prepare(&cluster, id)?;
+            prepare(&mut cluster, &disks, id)?;
             Network::on(*host, || cluster.start_server(id));
         }
         cluster.leader_of(hosts.len());
@@ -130,6 +145,7 @@ impl Servers {
             cluster,
             network,
             names,
+            disks,
             hosts: (1..).zip(hosts.iter().copied()).collect(),
             clients: clients.to_vec(),
         })
@@ -188,29 +204,20 @@ impl Servers {
         let mut followers: Vec<_> = self.hosts.keys().copied().collect();
         followers.retain(|id| *id != leader);
         dice.shuffle(&mut followers);
-        let [follower, other] = followers[..] else {
-            panic!("three servers");
-        };
+        let follower = followers[0];
+        let (majority, further) = followers.split_at(self.hosts.len() / 2 + 1);
+        let minority = |id: u64| [&[id], further].concat();
         if until.is_none() && dice.chance(250) {
             self.network.lose(u8::try_from(dice.between(1, 5))?);
         }
         match fault {
-            Fault::KilledLeader => self.kill_for(leader, wait),
-            Fault::KilledFollower => self.kill_for(follower, wait),
-            Fault::KilledCluster => {
-                let all: Vec<_> = self.hosts.keys().copied().collect();
-                for id in &all {
-                    let _ = self.cluster.kill(*id);
-                }
-                prolong();
-                for id in all {
-                    self.start_server(id);
-                }
-            }
+            Fault::KilledLeader => self.kill_for(&minority(leader), |_| wait()),
+            Fault::KilledFollower => self.kill_for(&minority(follower), |_| wait()),
+            Fault::KilledCluster => self.kill_for(&self.cluster.running(), |_| prolong()),
             Fault::PausedLeader => {
-                self.cluster.process(leader).signal(Signal::STOP);
+                self.signal(&minority(leader), Signal::STOP);
                 wait();
-                self.cluster.process(leader).signal(Signal::CONT);
+                self.signal(&minority(leader), Signal::CONT);
             }
             Fault::PausedClient => {
                 let client = usize::try_from(dice.below(self.clients.len() as u64))?;
@@ -247,8 +254,9 @@ impl Servers {
             }
             Fault::Partition => {
                 let (some, rest) = self.clients.split_at(self.clients.len() / 2);
-                let one = [&[self.hosts[&leader]], some].concat();
-                let other = [&[self.hosts[&follower], self.hosts[&other]], rest].concat();
+                let hosts = |ids: &[u64]| Vec::from_iter(ids.iter().map(|id| self.hosts[id]));
+                let one = [&hosts(&minority(leader)), some].concat();
+                let other = [&hosts(majority), rest].concat();
                 self.network.split(&one, &other);
                 wait();
             }
@@ -265,15 +273,16 @@ impl Servers {
             }
             Fault::Replaced => self.replace(follower, prolong)?,
             Fault::BlockedLogs => {
-                let _blocked = [follower, other].map(|id| self.cluster.process(id).block_stderr());
-                self.kill_for(leader, || clients.wait_for_progress());
+                let block = |id: &u64| self.cluster.process(*id).block_stderr();
+                let _blocked: Vec<_> = followers.iter().map(block).collect();
+                self.kill_for(&[leader], |_| clients.wait_for_progress());
                 self.cluster.wait_for_problem(follower, "log-output", true);
                 prolong();
             }
             Fault::FullBackupStore => keep_full(&self.fill_backup_store(clients)?)?,
             Fault::SilentNameServer => {
                 self.names.set_silent(true);
-                self.kill_for(leader, || clients.wait_for_progress());
+                self.kill_for(&[leader], |_| clients.wait_for_progress());
                 // The command line cannot ask for the status without the names.
                 let server = self.cluster.process(follower);
                 server.note("a failed look-up", |line| line.contains("cannot resolve"));
@@ -283,15 +292,54 @@ impl Servers {
                     .wait_for_problem(follower, "name-server", false);
             }
             Fault::FullMemory => fill_memory(self.config()?, time, goes_on)?,
+            Fault::SlowDisks => self.slow_down(1, dice, wait)?,
+            Fault::DiskSpikes => self.slow_down(dice.between(10, 100), dice, wait)?,
+            Fault::SlowDisksBesideKilled => {
+                let id = if dice.chance(500) { leader } else { follower };
+                self.kill_for(&minority(id), |rest| rest.slow_down(1, dice, wait))?;
+            }
         }
         self.network.heal();
         Ok(())
     }
 
-    fn kill_for(&mut self, id: u64, wait: impl Fn()) {
-        let _ = self.cluster.kill(id);
+    fn kill_for<T>(&mut self, ids: &[u64], wait: impl FnOnce(&mut Self) -> T) -> T {
+        for id in ids {
+            let _ = self.cluster.kill(*id);
+        }
+        let result = wait(self);
+        for id in ids {
+            self.start_server(*id);
+        }
+        result
+    }
+
+    fn signal(&mut self, ids: &[u64], signal: Signal) {
+        for id in ids {
+            self.cluster.process(*id).signal(signal);
+        }
+    }
+
+    /// Delays one write in `one_in` on a random set of the running servers, each by a time of its own.
+    fn slow_down(&mut self, one_in: u64, dice: &mut Dice, wait: impl Fn()) -> Result<()> {
+        let mut slow = self.cluster.running();
+        dice.shuffle(&mut slow);
+        slow.truncate(usize::try_from(dice.below(slow.len() as u64))? + 1);
+        let mut longest = 0;
+        for id in slow {
+            let millis = DELAYS[usize::try_from(dice.below(DELAYS.len() as u64))?];
+            println!("  server {id}: {millis} ms for one write in {one_in}");
+            self.disks.slow_down(id, Delay::spikes(millis, one_in))?;
+            longest = longest.max(millis);
+        }
+        let is_used = || self.disks.are_used().then_some(());
+        wait_until("a write to a slow disk", is_used, || {
+            "the servers must link the C library dynamically".to_owned()
+        });
+        // A fault that ends during the first slow write would only be a hanging disk.
+        std::thread::sleep(Duration::from_millis(2 * longest));
         wait();
-        self.start_server(id);
+        self.disks.heal()
     }
 
     /// Returns the file that fills it.
@@ -328,7 +376,7 @@ impl Servers {
             .join_server(&command, address(host, generation));
         self.hosts.remove(&id);
         self.hosts.insert(new, host);
-        prepare(&self.cluster, new)?;
+        prepare(&mut self.cluster, &self.disks, new)?;
         self.start_server(new);
         let voters: Vec<_> = self.hosts.keys().copied().collect();
         self.cluster.wait_for_voters(&voters);
@@ -349,7 +397,8 @@ impl Servers {
 }
 
 /// Gives a server its disk, a place for backups, and a limit for the state.
-fn prepare(cluster: &Cluster, id: u64) -> Result<()> {
+fn prepare(cluster: &mut Cluster, disks: &Disks, id: u64) -> Result<()> {
+    cluster.set_environment(id, disks.environment(id));
     let mut config = File::options().append(true).open(cluster.config(id))?;
     writeln!(config, "[backups]\ndirectory = {BACKUPS:?}")?;
     writeln!(config, "[memory]\nstate_bytes_max = {STATE_BYTES_MAX}")?;

@@ -34,6 +34,7 @@ fn words(fault: Fault) -> &'static [&'static str] {
         }
         Fault::PacketLoss => &["commits in 3 min"],
         Fault::FullDisk => &["is full"],
+        Fault::SlowDisks | Fault::DiskSpikes | Fault::SlowDisksBesideKilled => &["slow"],
         Fault::BlockedLogs => &["stderr"],
         Fault::FullBackupStore => &["backups"],
         Fault::FullMemory => &["no room to grow"],

@@ -1,7 +1,6 @@
 //! `cargo xtask chaos`: real servers and clients, each on a host of its own, while servers are
-//! killed, paused and replaced, packets are lost, disks and memory are full, and logs and name
-//! servers hang. Afterwards, the histories of
-//! all clients are checked.
+//! killed, paused and replaced, packets are lost, disks are slow or full, the memory is full, and
+//! logs and name servers hang. Afterwards, the histories of all clients are checked.
 //!
 //! The hosts are network namespaces within one namespace of this program, so they need no rights on
 //! the machine, and end with the program.
@@ -14,6 +13,7 @@
 
 mod alerts;
 mod clients;
+mod counter;
 mod failover;
 mod faults;
 mod headlines;
@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use folkmoot_client::{Client, ClientConfig, Counter, NodeKind, Zxid};
@@ -37,11 +37,12 @@ use folkmoot_sim::Dice;
 
 use alerts::Case;
 use clients::{COUNTER, Clients, Load, REGISTERS, ROOT, nodes, value};
-use faults::{ALL, Servers, address};
+use faults::{Fault, Servers, address};
 use names::NameServer;
 use record::{Record, Violations};
 
 const SERVERS: [Host; 3] = [Host(1), Host(2), Host(3)];
+const FIVE_SERVERS: [Host; 5] = [Host(1), Host(2), Host(3), Host(4), Host(5)];
 const CLIENTS: [Host; 6] = [Host(11), Host(12), Host(13), Host(14), Host(15), Host(16)];
 
 /// Run real servers under faults of processes, disks and the network, and check the histories of
@@ -58,6 +59,12 @@ struct Arguments {
     /// Number that determines the faults of the first run. [default: the current time]
     #[arg(long)]
     seed: Option<u64>,
+    /// Number of servers. [default: 3 for an even seed, and 5 for an odd one]
+    #[arg(long, conflicts_with_all = ["failover", "alerts", "headlines"])]
+    voters: Option<Voters>,
+    /// Cause only these faults. [default: all]
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["failover", "alerts", "headlines"])]
+    faults: Vec<Fault>,
     /// Measure instead how long the slowest client waits when a server fails, for this number of
     /// faults of each kind.
     #[arg(long, value_name = "FAULTS", num_args = 0..=1, default_missing_value = "20")]
@@ -83,6 +90,33 @@ struct Arguments {
     /// Run in the namespaces of this process.
     #[arg(long, hide = true)]
     isolated: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Voters {
+    #[value(name = "3")]
+    Three,
+    #[value(name = "5")]
+    Five,
+}
+
+impl Arguments {
+    /// Returns the hosts of the servers in the run with this seed.
+    fn hosts(&self, seed: u64) -> &'static [Host] {
+        let needs_three =
+            self.failover.is_some() || self.alerts.is_some() || self.headlines.is_some();
+        match self.voters {
+            Some(Voters::Five) => &FIVE_SERVERS,
+            None if seed % 2 == 1 && !needs_three => &FIVE_SERVERS,
+            _ => &SERVERS,
+        }
+    }
+}
+
+/// Returns an option with its value, for the command line of a run.
+fn option(name: &str, value: &impl ValueEnum) -> String {
+    let value = value.to_possible_value().expect("a name");
+    format!("--{name}={}", value.get_name())
 }
 
 fn main() -> Result<()> {
@@ -143,6 +177,8 @@ fn main() -> Result<()> {
     for seed in seed..seed + arguments.runs {
         let status = again(seed)?
             .args(["--seconds", &arguments.seconds.to_string()])
+            .args(arguments.voters.map(|voters| option("voters", &voters)))
+            .args(arguments.faults.iter().map(|fault| option("faults", fault)))
             .args(
                 arguments
                     .failover
@@ -159,9 +195,10 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     let resolver = NameServer::configuration()?;
     // The files of `ip netns` and of the servers are in memory.
     run("mount -t tmpfs run /run", "")?;
-    let network = Network::create(&[&SERVERS[..], &CLIENTS].concat())?;
+    let hosts = arguments.hosts(seed);
+    let network = Network::create(&[hosts, &CLIENTS].concat())?;
     let names = NameServer::start(&resolver)?;
-    let addresses = SERVERS.map(|host| address(host, 0));
+    let addresses: Vec<_> = hosts.iter().map(|host| address(*host, 0)).collect();
     let folder = tempfile::tempdir_in("/run")?;
     let mut cluster = Cluster::init_at(folder, &addresses, &["--segment-bytes", "8388608"]);
     let cases = arguments.alerts.iter().chain(&arguments.headlines);
@@ -169,7 +206,7 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     if case.is_some() {
         let _ = cluster.serve_monitor();
     }
-    let mut servers = Servers::start(cluster, (network, names), &SERVERS, &CLIENTS)?;
+    let mut servers = Servers::start(cluster, (network, names), hosts, &CLIENTS)?;
     if case.is_none_or(|case| case.load().with_recipes) {
         servers.cluster.cli().install_standard_plugins();
     }
@@ -192,10 +229,18 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     }
 
     let time = Duration::from_secs(arguments.seconds);
-    println!("seed {seed}: {} s with faults", time.as_secs());
+    println!(
+        "seed {seed}: {} voters, {} s with faults",
+        hosts.len(),
+        time.as_secs()
+    );
     let clients = Clients::start(&config, &CLIENTS, created, seed, Load::FULL);
     clients.wait_for_progress();
-    let pauses = cause_faults(&mut servers, &clients, seed, time)?;
+    let kinds = match &arguments.faults[..] {
+        [] => Fault::value_variants(),
+        chosen => chosen,
+    };
+    let pauses = cause_faults(&mut servers, &clients, kinds, seed, time)?;
     let (record, violations) = judge(clients, servers.config()?)?;
     let (zxid, _) = servers.cluster.wait_for_agreement();
     servers.check_processes();
@@ -211,6 +256,11 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
         "seed {seed} violates guarantees:\n{}",
         violations.join("\n")
     );
+    match record.with_stale_read().map(|history| history.check()) {
+        Some(Err(found)) => println!("the checker finds a planted stale read: {}", found.facts),
+        Some(Ok(())) => anyhow::bail!("the checker misses a planted stale read"),
+        None => println!("the history is too short for a planted stale read"),
+    }
     println!("seed {seed}: no violation");
     Ok(())
 }
@@ -223,7 +273,10 @@ fn judge(clients: Clients, config: ClientConfig) -> Result<(Record, Violations)>
     clients.wait_for_watches(&last.versions);
     let mut record = clients.end()?;
     record.read_finally(&last.registers);
+    println!("checking the histories");
+    let began = Instant::now();
     let violations = record.check(last.counter);
+    println!("checked in {:.1} s", began.elapsed().as_secs_f64());
     Ok((record, violations))
 }
 
@@ -231,6 +284,7 @@ fn judge(clients: Clients, config: ClientConfig) -> Result<(Record, Violations)>
 fn cause_faults(
     servers: &mut Servers,
     clients: &Clients,
+    kinds: &[Fault],
     seed: u64,
     time: Duration,
 ) -> Result<Table> {
@@ -246,7 +300,7 @@ fn cause_faults(
     let mut faults = Vec::new();
     while Instant::now() < end {
         if faults.is_empty() {
-            faults = ALL.to_vec();
+            faults = kinds.to_vec();
             dice.shuffle(&mut faults);
         }
         let fault = faults.pop().expect("it is not empty");
@@ -256,7 +310,7 @@ fn cause_faults(
         };
         println!("{begin} s: {}", fault.describe());
         servers.cause(fault, clients, &mut dice, None)?;
-        servers.cluster.leader_of(SERVERS.len());
+        servers.cluster.leader_of(servers.cluster.running().len());
         servers.check_processes();
         let record = clients.record();
         let now = record.now();

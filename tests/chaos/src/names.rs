@@ -9,8 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Result;
 use folkmoot_e2e::network::{Host, OPERATOR, run};
 
-/// The names of the hosts 1, 2 and 3.
-const NAMES: [&str; 3] = ["1.hosts.test", "2.hosts.test", "3.hosts.test"];
+/// The names of the hosts 1 to 5.
+const NAMES: [&str; 5] = [
+    "1.hosts.test",
+    "2.hosts.test",
+    "3.hosts.test",
+    "4.hosts.test",
+    "5.hosts.test",
+];
 const HEADER_BYTES: usize = 12;
 
 pub(crate) fn name_of(host: Host) -> &'static str {

@@ -9,14 +9,18 @@ use std::time::Instant;
 use folkmoot_client::{Change, Zxid};
 use folkmoot_sim::{Act, History, Moment};
 
+use crate::clients::{register, value};
+use crate::counter::{self, Addition};
+
 /// Violations of the guarantees, one sentence each.
 pub(crate) type Violations = Vec<String>;
 
 #[derive(Debug)]
 pub(crate) struct Record {
     began: Instant,
-    /// The reads and writes of registers.
+    /// The reads, writes and compare-and-sets of registers.
     pub(crate) registers: History,
+    conflicts: Vec<Conflict>,
     additions: Vec<Addition>,
     /// For each lock, its holders by fencing token.
     locks: BTreeMap<String, BTreeMap<Zxid, Held>>,
@@ -27,12 +31,14 @@ pub(crate) struct Record {
     violations: Violations,
 }
 
-/// An addition of 1 to the counter.
+/// A compare-and-set that was refused, because the register had another version.
 #[derive(Clone, Copy, Debug)]
-struct Addition {
-    sent: Moment,
-    /// The time of the reply, and the sum in it. None if the outcome is unknown.
-    added: Option<(Moment, i64)>,
+struct Conflict {
+    register: usize,
+    /// Its position in the register's history.
+    place: usize,
+    actual: u64,
+    received: Moment,
 }
 
 /// The time for which a client relied on a lock.
@@ -63,6 +69,7 @@ impl Record {
         Self {
             began: Instant::now(),
             registers: History::new(registers),
+            conflicts: Vec::new(),
             additions: Vec::new(),
             locks: BTreeMap::new(),
             changes: BTreeMap::new(),
@@ -98,6 +105,23 @@ impl Record {
             last = time;
         }
         longest
+    }
+
+    /// Records that a compare-and-set was refused, because it found the version `actual`.
+    pub(crate) fn conflicted(&mut self, register: usize, place: usize, expected: u64, actual: u64) {
+        if actual <= expected {
+            self.violations.push(format!(
+                "register {register}: a write was refused at version {actual}, after a read of \
+                 version {expected}"
+            ));
+        }
+        let received = self.replied();
+        self.conflicts.push(Conflict {
+            register,
+            place,
+            actual,
+            received,
+        });
     }
 
     /// Records an addition to the counter that was sent at `sent`.
@@ -171,10 +195,11 @@ impl Record {
         let locks: usize = self.locks.values().map(BTreeMap::len).sum();
         let seconds = self.replies.last().copied().unwrap_or_default().0 / 1_000_000;
         format!(
-            "{} replies in {seconds} s ({} per second): {registers} operations on registers, {} \
-             additions, {locks} grants of locks, {} changes",
+            "{} replies in {seconds} s ({} per second): {registers} operations on registers with {} \
+             conflicts, {} additions, {locks} grants of locks, {} changes",
             self.replies.len(),
             self.replies.len() as u64 / seconds.max(1),
+            self.conflicts.len(),
             self.additions.len(),
             self.changes.len()
         )
@@ -183,61 +208,70 @@ impl Record {
     /// Checks everything, when all clients have finished. `counter` is the final value.
     pub(crate) fn check(&self, counter: i64) -> Violations {
         let mut violations = self.violations.clone();
-        if let Err(violation) = self.registers.check() {
-            violations.push(violation.to_string());
+        for (name, history) in [
+            ("registers", self.register_history()),
+            ("counter", counter::history(&self.additions, counter)),
+            ("locks", self.lock_history()),
+        ] {
+            if let Err(violation) = history.check() {
+                violations.push(format!("{name}: {}", violation.facts));
+            }
         }
-        for (lock, holders) in &self.locks {
-            violations.extend(overlaps(lock, holders));
-        }
-        violations.extend(self.miscounted(counter));
         violations.extend(self.writes_without_lock());
         violations.extend(self.repeated_writes());
         violations
     }
 
-    /// Each addition counts once: the sums are unique, they follow the order in real time, and the
-    /// final value contains every addition that has a reply.
-    fn miscounted(&self, counter: i64) -> Violations {
-        let mut violations = Vec::new();
-        let mut added: Vec<_> = self
-            .additions
-            .iter()
-            .filter_map(|of| of.added.map(|(received, sum)| (sum, of.sent, received)))
-            .collect();
-        added.sort_unstable();
-        let unknown = self.additions.iter().filter(|of| of.added.is_none());
-        let mut unknown: Vec<_> = unknown.map(|of| of.sent).collect();
-        unknown.sort_unstable();
-        let mut latest_sent = Moment::START;
-        let mut last_sum = 0;
-        for (rank, (sum, sent, received)) in (1..).zip(&added) {
-            let possible = unknown.partition_point(|sent| sent < received);
-            if *sum > rank + i64::try_from(possible).expect("a short run") {
-                violations.push(format!(
-                    "counter: an addition returned {sum} after {rank} additions and {possible} \
-                     with an unknown outcome"
-                ));
+    /// A conflict counts as a read of the version that it has found. Its outcome stays unknown if no
+    /// reply and no watch has reported the value of that version.
+    fn register_history(&self) -> History {
+        let registers = self.registers.registers.clone();
+        let mut history = History { registers };
+        for conflict in &self.conflicts {
+            let version = (register(conflict.register), conflict.actual);
+            if let Some((_, data)) = self.changes.get(&version) {
+                let read = Act::Read(value(data));
+                history.answered(conflict.register, conflict.place, read, conflict.received);
             }
-            if *sum <= last_sum {
-                violations.push(format!("counter: two additions returned {sum}"));
-            }
-            if *received < latest_sent {
-                violations.push(format!(
-                    "counter: an addition that was sent after the reply {sum} returned less"
-                ));
-            }
-            last_sum = *sum;
-            latest_sent = latest_sent.max(*sent);
         }
-        let known = i64::try_from(added.len()).expect("a short run");
-        let unknown = i64::try_from(unknown.len()).expect("a short run");
-        if !(known..=known + unknown).contains(&counter) || counter < last_sum {
-            violations.push(format!(
-                "counter: its value is {counter} after {known} additions, the last of which \
-                 returned {last_sum}, and {unknown} with an unknown outcome"
-            ));
+        history
+    }
+
+    /// Returns the history of the registers with one wrong read near its middle, to test the checker.
+    /// That read returns a value that was overwritten before the read began.
+    pub(crate) fn with_stale_read(&self) -> Option<History> {
+        let mut history = self.register_history();
+        let operations = history.registers.first_mut()?;
+        let write_before = |at: Moment| {
+            operations.iter().rev().find_map(|one| match one.act {
+                Act::Write(value) if one.answered? < at => Some((value, one.asked)),
+                _ => None,
+            })
+        };
+        let mut later = operations.iter().enumerate().skip(operations.len() / 2);
+        let (place, read) =
+            later.find(|(_, one)| matches!(one.act, Act::Read(_)) && one.answered.is_some())?;
+        let (_, overwritten) = write_before(read.asked)?;
+        let (stale, _) = write_before(overwritten)?;
+        operations[place].act = Act::Read(stale);
+        Some(history)
+    }
+
+    /// A client holds a lock for exactly as long as it relies on it, also if its session expires.
+    fn lock_history(&self) -> History {
+        let mut history = History::new(self.locks.len());
+        for (lock, holders) in self.locks.values().enumerate() {
+            for (&Zxid(token), held) in holders {
+                for (act, at) in [
+                    (Act::Acquire(token), held.from),
+                    (Act::Release(token), held.until),
+                ] {
+                    let place = history.asked(lock, act, at);
+                    history.done(lock, place, at);
+                }
+            }
         }
-        violations
+        history
     }
 
     /// The value of a guarded node is the token of the lock with which it was written. No later
@@ -286,34 +320,15 @@ impl Record {
 /// The names of nodes that are written only with a lock contain this.
 pub(crate) const GUARDED: &str = "guarded";
 
-/// A lock has one holder at a time: once a client has received the grant, no client with an older
-/// token relies on it.
-fn overlaps(lock: &str, holders: &BTreeMap<Zxid, Held>) -> Violations {
-    let mut violations = Vec::new();
-    let mut last = Moment::START;
-    for (token, held) in holders {
-        if last > held.from {
-            violations.push(format!(
-                "{lock}: a client relied on it for {} µs after token {token} was granted",
-                last.micros_since(held.from)
-            ));
-        }
-        last = last.max(held.until);
-    }
-    violations
-}
-
 #[cfg(test)]
 mod tests {
     use folkmoot_client::ChangeKind;
 
     use super::*;
 
-    fn addition(sent: u64, received: u64, sum: i64) -> Addition {
-        Addition {
-            sent: Moment(sent),
-            added: Some((Moment(received), sum)),
-        }
+    fn act(record: &mut Record, act: Act, sent: u64, received: u64) {
+        let place = record.registers.asked(0, act, Moment(sent));
+        record.registers.done(0, place, Moment(received));
     }
 
     fn change(path: &str, version: u64, value: &str) -> Vec<Change> {
@@ -333,27 +348,55 @@ mod tests {
         record.held("a", Zxid(3), Moment(20), Moment(30));
         assert_eq!(record.check(0), [""; 0]);
         record.held("a", Zxid(4), Moment(29), Moment(40));
-        assert_eq!(
-            record.check(0),
-            ["a: a client relied on it for 1 µs after token 4 was granted"]
-        );
+        assert_eq!(record.check(0).len(), 1);
     }
 
     #[test]
-    fn an_addition_counts_once() {
+    fn the_tokens_of_a_lock_grow() {
         let mut record = Record::new(0);
-        record.additions = vec![addition(1, 5, 1), addition(2, 4, 2)];
-        record.added(Moment(6), None);
-        assert_eq!(record.check(2), [""; 0]);
-        assert_eq!(record.check(3), [""; 0]);
-        for wrong in [1, 4] {
-            assert_eq!(record.check(wrong).len(), 1);
+        record.held("a", Zxid(2), Moment(10), Moment(20));
+        record.held("a", Zxid(1), Moment(30), Moment(40));
+        assert_eq!(record.check(0).len(), 1);
+    }
+
+    #[test]
+    fn a_planted_stale_read_is_found_at_each_place() {
+        for planted in 0..=50 {
+            let mut record = Record::new(1);
+            for value in 1..=50 {
+                let (at, read) = (10 * value, value - u64::from(value == planted));
+                act(&mut record, Act::Write(value), at, at + 2);
+                // Some reads overlap later writes, and others overlap nothing.
+                act(&mut record, Act::Read(read), at + 3, at + 4 + value % 7 * 4);
+            }
+            assert_eq!(record.check(0).len(), usize::from(planted > 0), "{planted}");
         }
-        // The second one began after the third one had ended.
-        record.additions = vec![addition(1, 2, 1), addition(5, 6, 2), addition(3, 4, 3)];
-        assert_eq!(record.check(3).len(), 1);
-        record.additions = vec![addition(1, 2, 1), addition(3, 4, 1)];
-        assert_eq!(record.check(2).len(), 1);
+    }
+
+    #[test]
+    fn only_one_compare_and_set_replaces_a_value() {
+        let mut record = Record::new(1);
+        act(&mut record, Act::Swap { from: 0, to: 1 }, 1, 5);
+        act(&mut record, Act::Swap { from: 1, to: 2 }, 1, 5);
+        assert_eq!(record.check(0), [""; 0]);
+        act(&mut record, Act::Swap { from: 1, to: 3 }, 1, 5);
+        assert_eq!(record.check(0).len(), 1);
+    }
+
+    #[test]
+    fn a_conflict_finds_the_current_version() {
+        for (actual, violations) in [(0, 1), (1, 1), (2, 0)] {
+            let mut record = Record::new(1);
+            for value in [1, 2] {
+                act(&mut record, Act::Write(value), 2 * value, 2 * value + 1);
+                record.changed(register(0), value, (Zxid(value), value.to_string().into()));
+            }
+            let swap = Act::Swap { from: 0, to: 3 };
+            let place = record.registers.asked(0, swap, Moment(6));
+            record.conflicted(0, place, 0, actual);
+            record.conflicts[0].received = Moment(7);
+            assert_eq!(record.check(0).len(), violations, "{actual}");
+        }
     }
 
     #[test]

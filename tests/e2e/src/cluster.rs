@@ -31,6 +31,7 @@ pub struct Cluster {
 struct Server {
     id: u64,
     address: Address,
+    environment: Vec<(&'static str, PathBuf)>,
     process: Option<Process>,
 }
 
@@ -137,6 +138,7 @@ impl Cluster {
         let servers = servers.map(|(id, address)| Server {
             id,
             address,
+            environment: Vec::new(),
             process: None,
         });
         Self {
@@ -281,7 +283,13 @@ impl Cluster {
 
     /// Like [`Cluster::start_server`], with further options.
     pub fn start_server_with(&mut self, id: u64, options: &[&str]) {
-        self.adopt(id, server_with(&self.config(id), options));
+        let process = server_with(&self.config(id), options, &self.server_mut(id).environment);
+        self.adopt(id, process);
+    }
+
+    /// Sets the environment variables that [`Cluster::start_server`] gives a server.
+    pub fn set_environment(&mut self, id: u64, variables: Vec<(&'static str, PathBuf)>) {
+        self.server_mut(id).environment = variables;
     }
 
     /// Waits until a process serves clients, and makes it the process of this server.
@@ -349,6 +357,7 @@ impl Cluster {
         self.servers.push(Server {
             id,
             address,
+            environment: Vec::new(),
             process: None,
         });
         if self.has_monitors {
@@ -533,13 +542,18 @@ impl Drop for Cluster {
 /// Runs `folkmoot server` with the given configuration.
 #[must_use]
 pub fn server(config: &Path) -> Process {
-    server_with(config, &[])
+    server_with(config, &[], &[])
 }
 
-fn server_with(config: &Path, options: &[&str]) -> Process {
+fn server_with(config: &Path, options: &[&str], variables: &[(&'static str, PathBuf)]) -> Process {
     let home = config.parent().expect("the configuration is a file");
     let config = config.to_string_lossy();
-    Cli::at_home(home).start(&[&["server", "--config", &config], options].concat())
+    let cli = variables
+        .iter()
+        .fold(Cli::at_home(home), |cli, (name, value)| {
+            cli.with(name, value)
+        });
+    cli.start(&[&["server", "--config", &config], options].concat())
 }
 
 /// Under `cargo test`, all tests share one process, and the usual soft limit of 1024 descriptors.

@@ -13,6 +13,7 @@
 
 mod cli;
 mod cluster;
+pub mod disks;
 pub mod http;
 pub mod monitor;
 pub mod network;
