@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Parser, ValueEnum};
 use folkmoot_bench::Workload;
 
+use crate::disks;
 use crate::load::{LOADS, Load};
 use crate::situation::Situation;
 use crate::storm;
@@ -16,6 +17,8 @@ pub(crate) const SECONDS_MIN: u64 = 3;
 pub(crate) const STORM: &str = "storm";
 /// The name for `--only` of the simulation of skewed loads.
 pub(crate) const SKEW: &str = "skew";
+/// The name for `--only` of the table of slow disks.
+pub(crate) const DISKS: &str = "disks";
 const FLEETS: &str = "current:4500,current:10000,released:4500,gateway:4500,zookeeper:4500";
 
 /// Measure Folkmoot, ZooKeeper and etcd beside each other, and update all figures in
@@ -86,6 +89,12 @@ pub(crate) struct Arguments {
     /// Events of a storm. [default: all]
     #[arg(long, value_delimiter = ',')]
     pub(crate) events: Vec<storm::Event>,
+    /// Rows for `--only disks`. [default: all]
+    #[arg(long, value_delimiter = ',', requires = "only")]
+    pub(crate) rows: Vec<disks::Row>,
+    /// Systems for `--only disks`. [default: both]
+    #[arg(long, value_delimiter = ',', requires = "only")]
+    pub(crate) systems: Vec<disks::Contender>,
     /// Number of partitions in the map. Each client keeps a copy.
     #[arg(long, default_value_t = 256)]
     pub(crate) partitions: u32,
@@ -122,7 +131,7 @@ fn names() -> Vec<String> {
     let workloads = Workload::value_variants().iter().map(name);
     workloads
         .chain(Situation::value_variants().iter().map(name))
-        .chain([STORM, SKEW].map(String::from))
+        .chain([STORM, SKEW, DISKS].map(String::from))
         .chain(LOADS.map(Load::id))
         .collect()
 }

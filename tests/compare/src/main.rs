@@ -10,6 +10,7 @@ mod access;
 mod answers;
 mod arguments;
 mod clients;
+mod disks;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod large_maps;
@@ -39,7 +40,7 @@ use folkmoot_e2e::use_folkmoot;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-use arguments::{Arguments, SECONDS_MIN, SKEW, STORM, name};
+use arguments::{Arguments, DISKS, SECONDS_MIN, SKEW, STORM, name};
 use other::Program;
 
 fn main() -> Result<()> {
@@ -99,6 +100,13 @@ async fn compare(arguments: &Arguments) -> Result<()> {
             "the simulation runs alone: pass only {SKEW} to --only"
         );
         return skew::simulate(arguments);
+    }
+    if arguments.only.iter().any(|name| name == DISKS) {
+        ensure!(
+            arguments.only.len() == 1,
+            "slow disks run alone: pass only {DISKS} to --only"
+        );
+        return disks::compare(arguments, disk).await;
     }
     // Each of thousands of clients needs a socket, also in the servers.
     let mut files = getrlimit(Resource::Nofile);

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use folkmoot_e2e::disks::Disks;
 use folkmoot_e2e::{Process, Signal, free_ports, wait_until};
 use tempfile::TempDir;
 
@@ -197,7 +198,16 @@ impl Server {
 
 impl Other {
     /// Starts a cluster, and waits until all servers follow a leader.
-    pub(crate) fn start_all(program: Program, (disk, layout): (&Path, Layout)) -> Result<Self> {
+    pub(crate) fn start_all(program: Program, place: (&Path, Layout)) -> Result<Self> {
+        Self::start_on(program, place, None)
+    }
+
+    /// Like [`Other::start_all`], on disks that can become slow.
+    pub(crate) fn start_on(
+        program: Program,
+        (disk, layout): (&Path, Layout),
+        disks: Option<&Disks>,
+    ) -> Result<Self> {
         let directory = directory(disk)?;
         let ports = free_ports(4 * SERVERS);
         let places: [Addresses; SERVERS] =
@@ -206,6 +216,9 @@ impl Other {
         for (server, place) in places.into_iter().enumerate() {
             let home = directory.path().join(server.to_string());
             let mut command = program.command(server, &places, &home)?;
+            if let Some(disks) = disks {
+                command.envs(disks.environment(server as u64 + 1));
+            }
             servers.push(Server {
                 place,
                 process: Some(layout.on(server, || Process::start(&mut command))),

@@ -16,7 +16,7 @@ use crate::zookeeper::tls;
 /// The number of servers of each cluster.
 pub(crate) const SERVERS: usize = 3;
 /// The ids of Folkmoot's servers.
-const IDS: RangeInclusive<u64> = 1..=SERVERS as u64;
+pub(crate) const IDS: RangeInclusive<u64> = 1..=SERVERS as u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum System {

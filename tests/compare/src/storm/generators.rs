@@ -12,13 +12,13 @@ use crate::servers::SERVERS;
 
 /// The counts of one process.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     /// The Unix time of the report.
     pub(super) at_ms: u64,
     /// The sessions that were opened, those that are usable now, and those that have expired.
     pub(super) opened: u64,
-    pub(super) active: u64,
-    pub(super) lost: u64,
+    pub(crate) active: u64,
+    pub(crate) lost: u64,
     /// The sessions that have left each server.
     pub(super) left: [u64; SERVERS],
     /// The Unix time of the last connection.
@@ -27,7 +27,7 @@ pub(super) struct Counts {
     pub(super) lag_ms: u64,
 }
 
-pub(super) struct Generators(Vec<Generator>);
+pub(crate) struct Generators(Vec<Generator>);
 
 struct Generator {
     process: Process,
@@ -37,7 +37,7 @@ struct Generator {
 
 impl Generators {
     /// Starts all clients. `folder` has the certificates.
-    pub(super) fn start(
+    pub(crate) fn start(
         fleet: Fleet,
         endpoints: &[String],
         folder: &Path,
@@ -69,7 +69,7 @@ impl Generators {
     }
 
     /// Returns the latest counts, by the server at which the clients began.
-    pub(super) fn counts(&mut self) -> Result<Vec<Counts>> {
+    pub(crate) fn counts(&mut self) -> Result<Vec<Counts>> {
         self.0.iter_mut().map(Generator::read).collect()
     }
 

@@ -1,6 +1,6 @@
 //! `--only storm`: thousands of idle clients, one that writes, and servers that fail.
 
-mod generators;
+pub(crate) mod generators;
 mod writer;
 
 use std::collections::BTreeMap;
