@@ -6,7 +6,8 @@ use std::time::Duration;
 
 pub(crate) use folkmoot_admin::retry::retry_transient;
 use folkmoot_client::{
-    Client, ClientConfig, ConnectError, ContextChoice, Session, cluster_report, default_context,
+    Client, ClientConfig, ConnectError, ContextChoice, Session, SessionId, cluster_report,
+    default_context,
 };
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::AttachRefused;
@@ -15,9 +16,14 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::args::Global;
 use crate::failure::{Code, Failure, INTERRUPTED};
+use crate::ui::{Output, log};
 
 /// The time limit for closing a session at the end. After that, the session is left to expire.
 pub(crate) const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+/// The time for which a local read waits for a session. An election takes less.
+const ELECTION: Duration = Duration::from_secs(3);
+/// The pause between two searches for a server without a leader.
+const SEARCH_EVERY: Duration = Duration::from_millis(500);
 
 /// Returns the client configuration given by options, environment and context file.
 pub(crate) fn config(global: &Global) -> Result<ClientConfig, Failure> {
@@ -138,11 +144,67 @@ pub(crate) async fn with_session_of<T>(
     interrupts: Interrupts,
     body: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    run_and_close(open(global, config), interrupts, body).await
+}
+
+/// Does the same as [`with_session`]. But if the command `is_local_read` and gets no session, it reads at a
+/// server without a leader, and its output is marked as stale.
+pub(crate) async fn with_session_or_stale<T>(
+    global: &Global,
+    interrupts: Interrupts,
+    is_local_read: bool,
+    body: impl AsyncFnOnce(&Session, Output) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let config = config(global)?;
+    let explain = |failure: Failure| match is_local_read && failure.code == Code::NoLeader {
+        true => {
+            failure.and("A restarted server answers local reads only after it has had a leader")
+        }
+        false => failure,
+    };
+    let opening = async {
+        tokio::select! {
+            biased;
+            opened = open(global, config.clone()) => opened.map_err(explain),
+            reader = Box::pin(find_leaderless(&config)), if is_local_read => Ok(reader),
+        }
+    };
+    let marked = async |session: &Session| {
+        let (format, is_stale) = (global.output, session.id() == SessionId::ZERO);
+        if is_stale {
+            let text = "warning: the server has no leader, so this answer can be stale: see `folkmoot cluster status`";
+            log::line(tracing::Level::WARN, text);
+        }
+        body(session, Output { format, is_stale }).await
+    };
+    run_and_close(opening, interrupts, marked).await
+}
+
+/// Waits until a server accepts reads without a session. [`open`] has the time limit and the errors.
+async fn find_leaderless(config: &ClientConfig) -> (Client, Session) {
+    tokio::time::sleep(ELECTION.min(config.connect_timeout / 2)).await;
+    loop {
+        // With the client of the session, each would move the other to another server.
+        if let Ok(client) = Client::connect(config.clone()).await {
+            match client.read_without_leader().await {
+                Ok(reader) => return (client, reader),
+                Err(_) => client.close().await,
+            }
+        }
+        tokio::time::sleep(SEARCH_EVERY).await;
+    }
+}
+
+async fn run_and_close<T>(
+    opening: impl Future<Output = Result<(Client, Session), Failure>>,
+    interrupts: Interrupts,
+    body: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     if interrupts == Interrupts::End {
         tokio::spawn(force_exit_after_interrupt());
     }
     let (client, session) = tokio::select! {
-        opened = open(global, config) => opened?,
+        opened = opening => opened?,
         () = interrupt() => return Err(Failure::interrupted()),
     };
     let result = tokio::select! {

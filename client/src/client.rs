@@ -92,10 +92,25 @@ impl Client {
     /// the cluster refused the session: because the timeout is outside the cluster's limits, or
     /// because too many sessions are open.
     pub async fn open_session(&self) -> Result<Session, ConnectError> {
-        let config = self.links.config();
-        let requested = config.session_timeout.as_millis();
+        let requested = self.links.config().session_timeout.as_millis();
         let timeout_ms = u32::try_from(requested).unwrap_or(u32::MAX);
-        let core = SessionCore::new(SessionSecret(secure_bytes()), timeout_ms);
+        self.start(SessionCore::new(SessionSecret(secure_bytes()), timeout_ms))
+            .await
+    }
+
+    /// Returns a handle that reads and watches the state of a server without a leader, which can be
+    /// stale. It has the id 0 and no lease, and it cannot write.
+    ///
+    /// # Errors
+    ///
+    /// The server has a leader or an earlier release, or no server has caught up since its start.
+    #[doc(hidden)]
+    pub async fn read_without_leader(&self) -> Result<Session, ConnectError> {
+        self.start(SessionCore::without_session()).await
+    }
+
+    async fn start(&self, core: SessionCore) -> Result<Session, ConnectError> {
+        let config = self.links.config();
         let (commands, inbox) = mpsc::unbounded_channel();
         let (lease, lease_view) = watch::channel(LeaseView {
             state: SessionState::Active,

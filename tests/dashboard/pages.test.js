@@ -495,6 +495,16 @@ test('the cluster is shown without a leader, and its data marked as old without 
   await shows(heading(page), 'Server 1 cannot reach a leader');
   await page.reload();
   await shows(page.locator('.lead'), 'Servers 2 and 3 cannot be reached');
+  for (const [fragment, text] of [
+    ['#/nodes/pay', 'locks'],
+    ['#/recipes', '/pay/locks'],
+    ['#/cluster', 'Server 1'],
+  ]) {
+    await visit(page, fragment);
+    await shows(page.locator('main'), text);
+    await shows(page.getByRole('status'), /no leader.*can be stale/);
+    await shows(page.locator('.pulse'), 'Stale');
+  }
   await cluster.kill(1);
   await shows(page.getByRole('status'), /does not answer.*old data/);
   await shows(region(page, 'Servers'), 'Server 1');

@@ -164,8 +164,7 @@ pub(crate) enum Command {
 impl Command {
     /// Runs the command, and returns its exit code.
     pub(crate) async fn run(self, global: &Global) -> Result<u8, Failure> {
-        let format = global.output;
-        let out = Output { format };
+        let out = Output::new(global.output);
         match self {
             Self::Init(arguments) => init::run(&arguments, out)?,
             Self::Server {
@@ -179,13 +178,13 @@ impl Command {
             Self::Dev(arguments) => dev::run(arguments).await?,
             Self::Node(command) => node::run(global, command, out).await?,
             Self::Job(command) => return job::run(global, command, out).await,
-            Self::Session(command) => session::run(global, command, out).await?,
+            Self::Session(command) => session::run(global, command).await?,
             Self::Auth(arguments) => return auth::run(global, &arguments, out).await,
             Self::Quota(command) => quota::run(global, command, out).await?,
             Self::Plugin(command) => plugin::run(global, command, out).await?,
-            Self::Mount(command) => mount::run(global, command, out).await?,
-            Self::Group(command) => group::run(global, command, out).await?,
-            Self::Member(command) => return member::run(global, command, out).await,
+            Self::Mount(command) => mount::run(global, command).await?,
+            Self::Group(command) => group::run(global, command).await?,
+            Self::Member(command) => return member::run(global, command).await,
             Self::Backup(command) => backup::run(global, command, out).await?,
             Self::Audit(command) => audit::run(command, out).await?,
             Self::Restore(options) => restore::run(&options, out).await?,

@@ -13,6 +13,7 @@ pub(crate) use folkmoot_admin::nodes::{At, Changed};
 use folkmoot_client::Zxid;
 use folkmoot_io::escape;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::args::Format;
 use crate::failure::{BROKEN_PIPE, Code, Failure};
@@ -23,9 +24,30 @@ const CHUNK_BYTES: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     pub(crate) format: Format,
+    /// Whether the results come from a server without a leader.
+    pub(crate) is_stale: bool,
 }
 
 impl Output {
+    pub(crate) fn new(format: Format) -> Self {
+        let is_stale = false;
+        Self { format, is_stale }
+    }
+
+    /// Returns a line of JSON. A stale list has the mark in each element.
+    fn json(self, document: &impl Serialize) -> String {
+        let mut value = to_value(document);
+        let marked: &mut [Value] = match &mut value {
+            _ if !self.is_stale => &mut [],
+            Value::Array(elements) => elements,
+            other => std::slice::from_mut(other),
+        };
+        for object in marked.iter_mut().filter_map(Value::as_object_mut) {
+            object.insert("stale".to_owned(), true.into());
+        }
+        escape::json(&value.to_string())
+    }
+
     /// Prints one line or the JSON document, depending on the format.
     pub(crate) fn print(self, line: &str, document: &impl Serialize) -> Result<(), Failure> {
         self.print_lines([line], document)
@@ -44,7 +66,7 @@ impl Output {
                     .map(|line| format!("{}\n", escape::line(line.as_ref())))
                     .collect()
             }
-            Format::Json => escape::json(&json(document)) + "\n",
+            Format::Json => self.json(document) + "\n",
         };
         self.bytes(text.as_bytes())
     }
@@ -58,7 +80,7 @@ impl Output {
     ) -> Result<(), Failure> {
         self.escaped_lines(items.iter().map(|item| match self.format {
             Format::Text => escape::line(&line(item)).into_owned(),
-            Format::Json => escape::json(&json(&document(item))),
+            Format::Json => self.json(&document(item)),
         }))
     }
 
@@ -173,7 +195,7 @@ pub(crate) fn json(document: &impl Serialize) -> String {
     to_value(document).to_string()
 }
 
-pub(crate) fn to_value(document: &impl Serialize) -> serde_json::Value {
+pub(crate) fn to_value(document: &impl Serialize) -> Value {
     // Only a path that is not UTF-8, or a key that is neither text nor a number, can fail.
     serde_json::to_value(document).unwrap_or_else(|error| panic!("invalid document: {error}"))
 }

@@ -59,7 +59,9 @@ impl SessionCore {
         else {
             return None;
         };
-        let may_beat = self.session.is_some() && !mutation::is_on(Mutation::NoRenewalWhileMoving);
+        let may_beat = self.session.is_some()
+            && !self.only_reads
+            && !mutation::is_on(Mutation::NoRenewalWhileMoving);
         may_beat.then(|| since.plus_millis(QUICK_MS))
     }
 
@@ -72,6 +74,7 @@ impl SessionCore {
     pub(crate) fn overdue_at(&self) -> Option<Tick> {
         let part = u64::from(self.timeout_ms) / ATTACH_TIMEOUT_DIVISOR;
         match self.phase {
+            _ if self.only_reads => None,
             Phase::Attaching { since, .. } => {
                 let least_ms = part.max(1000);
                 // Each further server would need another commit.

@@ -33,7 +33,8 @@ use std::collections::VecDeque;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Closure, Guard, NotAdmitted, Operation, Query, ServerFrame, Watch,
+    AttachRefused, ClientFrame, Closure, Guard, NO_SESSION, NotAdmitted, Operation, Query,
+    ServerFrame, Watch,
 };
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::{
@@ -91,6 +92,8 @@ pub struct SessionCore {
     /// The requested timeout, then the one that the cluster granted.
     timeout_ms: u32,
     session: Option<SessionId>,
+    /// The cluster has no such session, so no heartbeat is overdue.
+    only_reads: bool,
     phase: Phase,
     /// The latest transaction that the client has received completely.
     last_seen: Zxid,
@@ -123,6 +126,7 @@ impl SessionCore {
             secret,
             timeout_ms,
             session: None,
+            only_reads: false,
             phase: Phase::Detached,
             last_seen: Zxid::ZERO,
             opened_at: None,
@@ -140,6 +144,14 @@ impl SessionCore {
             late_opens: 0,
             resuming: false,
             checked: Checked::default(),
+        }
+    }
+
+    /// Creates the state of a client that only reads, at a server without a leader. See [`NO_SESSION`].
+    pub fn without_session() -> Self {
+        Self {
+            only_reads: true,
+            ..Self::new(NO_SESSION.1, 0)
         }
     }
 
@@ -263,7 +275,8 @@ impl SessionCore {
             since: now,
             beats: false,
         };
-        self.greeting = Some(match self.session {
+        let session = self.session.or(self.only_reads.then_some(NO_SESSION.0));
+        self.greeting = Some(match session {
             None => {
                 let first = self.opened_at.get_or_insert(now);
                 if mutation::is_on(Mutation::LeaseFromLastOpen) {

@@ -434,6 +434,7 @@ impl Driver {
     fn register(&self, timeout_ms: u32) {
         if let Some(attachment) = &self.attachment
             && let Some((session, epoch)) = attachment.registered
+            && session != SessionId::ZERO
         {
             attachment
                 .link

@@ -395,6 +395,9 @@ impl Session {
     }
 
     async fn send_close(&self) -> Result<(), WriteError> {
+        if self.id() == SessionId::ZERO {
+            return Ok(self.command(Command::Abandon)?);
+        }
         // It needs no permit, so that unanswered requests cannot keep a session open.
         let mut handle = self.submit(Operation::CloseSession, Vec::new())?;
         match handle.reply(self.request_timeout()).await {

@@ -14,6 +14,9 @@ import { use } from './store.js';
  */
 const get = (parts, query) => /** @type {Resource<T>} */ (use(api(parts, query)));
 
+/** Returns the parameter with which nodes are read linearizably, unless the server has no leader. */
+const recency = () => (get(['whoami']).isLeaderless ? { stale: true } : {});
+
 export const read = {
   /** @type {() => Resource<Api.Whoami>} */
   whoami: () => get(['whoami']),
@@ -44,7 +47,7 @@ export const read = {
   /** @type {(group: string, partition: string) => Resource<Api.Explanation>} */
   explanation: (group, partition) => get(['groups', group, 'explain'], { partition }),
   /** @type {(parts: string[]) => Resource<Api.Node>} */
-  node: (parts) => get(['nodes', ...parts]),
+  node: (parts) => get(['nodes', ...parts], recency()),
   /** @type {(parts: string[], query: Query) => Resource<Api.Children>} */
-  children: (parts, query) => get(['children', ...parts], query),
+  children: (parts, query) => get(['children', ...parts], { ...query, ...recency() }),
 };

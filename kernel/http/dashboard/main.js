@@ -91,8 +91,10 @@ function updates(isStale) {
 }
 
 /** @param {NonNullable<ReturnType<typeof staleness>>} stale */
-function alarm({ failure, ageMs }) {
-  const [reason, advice] = outage(failure);
+function alarm({ failure, ageMs, isLeaderless }) {
+  const [reason, advice] = isLeaderless
+    ? ['This server has no leader.', 'Its nodes, locks, sessions and groups can be stale.']
+    : outage(failure);
   // A screen reader would repeat the message with each second of the age.
   const old = ageMs !== undefined && [
     'This is old data',

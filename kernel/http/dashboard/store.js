@@ -9,6 +9,7 @@
  * @property {T} [data] The latest document. It survives failures that can pass.
  * @property {number} at The time at which it was requested, by `performance.now`.
  * @property {{data: T, at: number}} [before] The document before that one.
+ * @property {boolean} [isLeaderless] Whether the latest answer came from a server without a leader.
  * @property {Failure} [failure] The failure of the latest request.
  */
 /** @typedef {Resource<unknown> & {due: number, drawn: number, asked?: number, request?: AbortController}} Entry */
@@ -97,7 +98,7 @@ export function tracking(draw) {
   for (const [url, entry] of entries) {
     if (!wanted.has(entry)) {
       entry.request?.abort();
-      entry.failure = undefined;
+      Object.assign(entry, { failure: undefined, isLeaderless: undefined });
       if (time - entry.drawn > KEEP_MS) entries.delete(url);
     } else if (!entry.request && time >= entry.due && !(store.paused && entry.due > 0)) {
       void load(url, entry);
@@ -113,10 +114,11 @@ export function tracking(draw) {
 async function load(url, entry) {
   const [asked, request] = [performance.now(), new AbortController()];
   Object.assign(entry, { asked, request });
-  const { data, failure } = await get(url, AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]));
+  const signal = AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]);
+  const { data, failure, isLeaderless } = await get(url, signal);
   Object.assign(entry, { asked: undefined, request: undefined });
   if (!request.signal.aborted) {
-    entry.failure = failure;
+    Object.assign(entry, { failure, isLeaderless });
     // A document that is expensive for the server is requested less often.
     entry.due = asked + Math.max(POLL_MS - 100, failure ? 0 : 2 * (performance.now() - asked));
     if (!failure || !canPass(failure)) {
@@ -149,7 +151,7 @@ function exact(key, value) {
 /**
  * @param {string} url
  * @param {AbortSignal} signal
- * @returns {Promise<{data?: unknown, failure?: Failure}>}
+ * @returns {Promise<{data?: unknown, failure?: Failure, isLeaderless?: boolean}>}
  */
 async function get(url, signal) {
   const token = sessionStorage.getItem(TOKEN);
@@ -159,7 +161,8 @@ async function get(url, signal) {
     // The header has whole seconds, so a small difference says nothing.
     const ahead = Date.parse(response.headers.get('date') ?? '') + 500 - Date.now();
     if (Math.abs(ahead - aheadMs) > 2000) aheadMs = ahead;
-    if (response.ok) return { data: JSON.parse(await response.text(), exact) };
+    const isLeaderless = response.headers.has('folkmoot-stale');
+    if (response.ok) return { data: JSON.parse(await response.text(), exact), isLeaderless };
     const { error } = await response.json().catch(() => ({}));
     if (error?.code) return { failure: { status: response.status, code: error.code, message: error.message } };
     return { failure: { status: 0, code: 'proxy', message: `a proxy answered with status ${response.status}` } };
@@ -170,15 +173,17 @@ async function get(url, signal) {
 
 /**
  * Returns why the page is not current, and the age of its oldest such document.
- * @returns {{failure?: Failure, ageMs?: number} | undefined}
+ * @returns {{failure?: Failure, ageMs?: number, isLeaderless?: boolean} | undefined}
  */
 export function staleness() {
   const time = performance.now();
   const isLate = (/** @type {Entry} */ entry) => time - (entry.asked ?? time) > LATE_MS;
   const isStale = (/** @type {Entry} */ entry) =>
-    entry.failure?.status === 0 || (entry.data !== undefined && (entry.failure !== undefined || isLate(entry)));
+    entry.failure?.status === 0 ||
+    entry.failure?.code === 'no-leader' ||
+    (entry.data !== undefined && (entry.failure !== undefined || isLate(entry)));
   const stale = [...wanted].filter(isStale);
-  if (stale.length === 0) return undefined;
+  if (stale.length === 0) return [...wanted].some((entry) => entry.isLeaderless) ? { isLeaderless: true } : undefined;
   const ages = stale.filter((entry) => entry.data !== undefined).map((entry) => time - entry.at);
   return { failure: stale.find((entry) => entry.failure)?.failure, ageMs: ages.length ? Math.max(...ages) : undefined };
 }

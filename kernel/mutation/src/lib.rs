@@ -466,6 +466,10 @@ mutations! {
     HiddenEventStalls = "R54",
     /// A session that ends in the entry of a document is checked with the rights of `client`.
     EndedCountsAsClient = "R54",
+    /// A stream without a session reads with the rights of `client`.
+    ReaderCountsAsClient = "R54",
+    /// A restarted server serves streams without a session from its checkpoint, with an old document.
+    ReadFromCheckpoint = "R54",
     /// The state grows beyond the room that the servers have reported.
     StateOutgrowsRoom = "R51",
     /// A transaction grows a usage beyond its quota.

@@ -134,6 +134,13 @@ pub const SEEN_ALL: Zxid = Zxid(u64::MAX);
 /// its session can send such a `Resume` too. Since version 4.
 pub const SHARED: Zxid = Zxid(u64::MAX - 1);
 
+/// The session and the secret of a `Resume` that asks for local reads and watches without a session.
+///
+/// Only a server without a leader accepts it. Its `Attached` has the timeout 0, because there is no lease.
+/// A server with a leader answers `UnknownSession`, and so do releases below version 5. One that is behind
+/// `last_seen`, or has not caught up since its start, answers `NoLeader`.
+pub const NO_SESSION: (SessionId, SessionSecret) = (SessionId::ZERO, SessionSecret([0; 32]));
+
 /// A frame from the client on a session's stream. The first is `Open`, `OpenFor` or `Resume`.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ClientFrame {

@@ -25,6 +25,7 @@ mod map_copies;
 mod maps;
 mod outages;
 mod plugins;
+mod readers;
 mod relay;
 mod revocations;
 mod servers;
@@ -275,6 +276,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R54" => access::a_cut_session_ends_after_its_lease,
     "R54" => access::another_identity_cannot_resume_a_session,
     "R54" => access::the_end_of_a_session_is_no_denial,
+    "R54" => readers::a_reader_without_a_session_has_its_own_rights,
+    "R54" => readers::a_restarted_server_serves_no_reader,
     "R54" => joins::only_the_first_claim_gets_a_certificate,
     "R54" => joins::a_released_token_reads_its_secret_and_nothing_else_until_its_use,
     "R54" => identities::each_connection_of_a_sasl_user_logs_in,

@@ -119,10 +119,10 @@ pub(super) async fn run(
         }
         read += 1;
         if read.is_multiple_of(LINES_AT_ONCE) {
-            Output { format }.text(waiting.drain(..))?;
+            Output::new(format).text(waiting.drain(..))?;
         }
     }
-    Output { format }.text(waiting)?;
+    Output::new(format).text(waiting)?;
     for flaw in files.finish(reader).await?.flaws {
         note(format!("warning: {}", flaw.message));
     }

@@ -6,7 +6,7 @@ use folkmoot_client::{ErrorKind, Session};
 use futures_util::future::try_join_all;
 
 use crate::args::Global;
-use crate::connect::{Interrupts, with_session};
+use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::Failure;
 use crate::ui::{Changed, Output};
 
@@ -24,12 +24,13 @@ pub(crate) enum Group {
     },
 }
 
-pub(crate) async fn run(global: &Global, command: Group, out: Output) -> Result<(), Failure> {
-    let body = async |session: &Session| match &command {
+pub(crate) async fn run(global: &Global, command: Group) -> Result<(), Failure> {
+    let is_local_read = matches!(command, Group::List);
+    let body = async |session: &Session, out: Output| match &command {
         Group::List => list(session, out).await,
         Group::Remove { group } => remove(session, group, out).await,
     };
-    with_session(global, Interrupts::End, body).await
+    with_session_or_stale(global, Interrupts::End, is_local_read, body).await
 }
 
 async fn remove(session: &Session, group: &str, out: Output) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ use folkmoot_proto::group::group_path;
 use serde::Serialize;
 
 use crate::args::Global;
-use crate::connect::{Interrupts, with_session};
+use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
 use crate::supervise::with_supervisor;
 use crate::ui::{Changed, Output, note};
@@ -40,18 +40,15 @@ enum Event<'a> {
 }
 
 /// Runs a subcommand, and returns its exit code.
-pub(crate) async fn run(
-    global: &Global,
-    command: args::Member,
-    out: Output,
-) -> Result<u8, Failure> {
+pub(crate) async fn run(global: &Global, command: args::Member) -> Result<u8, Failure> {
     if let args::Member::Join(arguments) = command {
         let program = arguments.command.first().cloned();
         let body = async |supervisor: &mut _| join::run(supervisor, arguments).await;
         return with_supervisor(global, program, body).await;
     }
-    let body = async |session: &_| operate(session, command, out).await;
-    with_session(global, Interrupts::End, body).await?;
+    let is_local_read = matches!(command, args::Member::List { .. });
+    let body = async |session: &_, out: Output| operate(session, command, out).await;
+    with_session_or_stale(global, Interrupts::End, is_local_read, body).await?;
     Ok(0)
 }
 

@@ -9,7 +9,7 @@ use folkmoot_client::Session;
 
 use crate::args::{Global, plugin_text};
 use crate::components::{find_or_install, label, mount_at, with_digest};
-use crate::connect::{Interrupts, with_session};
+use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::Failure;
 use crate::ui::{Changed, Output};
 use upgrade::{Upgrade, upgrade};
@@ -69,8 +69,12 @@ pub(crate) enum Mount {
     },
 }
 
-pub(crate) async fn run(global: &Global, command: Mount, out: Output) -> Result<(), Failure> {
-    let body = async |session: &Session| match command {
+pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> {
+    let is_local_read = matches!(
+        command,
+        Mount::List | Mount::Show { .. } | Mount::Operations { .. }
+    );
+    let body = async |session: &Session, out: Output| match command {
         Mount::Add {
             path,
             plugin,
@@ -103,5 +107,5 @@ pub(crate) async fn run(global: &Global, command: Mount, out: Output) -> Result<
             })
         }
     };
-    with_session(global, Interrupts::End, body).await
+    with_session_or_stale(global, Interrupts::End, is_local_read, body).await
 }

@@ -22,7 +22,7 @@ use serde::Serialize;
 
 use crate::args::{Format, Global, for_plugin};
 use crate::commands::session::time;
-use crate::connect::{self, Interrupts, with_session};
+use crate::connect::{self, Interrupts, with_session_or_stale};
 use crate::failure::Failure;
 use crate::ui::{At, Changed, Output};
 use args::{Guards, Node, ReadOptions};
@@ -44,7 +44,8 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
         Node::Import(options) if options.follows() => Interrupts::HandledByCommand,
         _ => Interrupts::End,
     };
-    let body = async |session: &Session| match command {
+    let is_local_read = matches!(&command, Node::Get { read, .. } | Node::Ls { read, .. } | Node::Stat { read, .. } if !read.linearizable);
+    let body = async |session: &Session, out: Output| match command {
         Node::Get {
             path,
             recursive,
@@ -107,7 +108,7 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
                 .await
         }
     };
-    with_session(global, interrupts, body).await
+    with_session_or_stale(global, interrupts, is_local_read, body).await
 }
 
 async fn get(session: &Session, path: &str, out: Output) -> Result<(), Failure> {

@@ -27,7 +27,7 @@ use serde_json::Value;
 
 use crate::args::Global;
 use crate::components;
-use crate::connect::{Interrupts, with_session};
+use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
 use crate::ui::{Changed, Output, note};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
@@ -40,8 +40,13 @@ pub(crate) async fn run(global: &Global, command: Partition, out: Output) -> Res
     if let Partition::Simulate(arguments) = &command {
         return simulate::simulate(arguments, out);
     }
-    let body = async |session: &_| operate(session, command, out).await;
-    with_session(global, Interrupts::End, body).await
+    let is_local_read = match &command {
+        Partition::Map(arguments) => !arguments.watch,
+        Partition::List | Partition::Explain { .. } | Partition::Route { .. } => true,
+        _ => false,
+    };
+    let body = async |session: &_, out: Output| operate(session, command, out).await;
+    with_session_or_stale(global, Interrupts::End, is_local_read, body).await
 }
 
 async fn operate(session: &Session, command: Partition, out: Output) -> Result<(), Failure> {

@@ -89,7 +89,7 @@ impl Moving {
 
 impl Picture {
     /// Lays out `view` in at most `width` columns. `age` is the time for which the view may have
-    /// been out of date.
+    /// been out of date, or the maximum if that is unknown.
     pub(super) fn lay_out(
         view: &MapView,
         members: &[MemberInfo],
@@ -203,6 +203,7 @@ fn title(view: &MapView, policy: &str, age: Duration) -> String {
     };
     let age = match age {
         Duration::ZERO => "current".to_owned(),
+        Duration::MAX => "possibly stale".to_owned(),
         age => format!("{:.1} s old", age.as_secs_f64()),
     };
     format!(

@@ -160,12 +160,12 @@ struct Drawing<'a> {
 impl Drawing<'_> {
     fn show(&self, arguments: &Map, again: bool, out: Output) -> Result<(), Failure> {
         if let Some(file) = &arguments.svg {
-            files::replace(file, &svg::draw(&self.picture(svg::COLUMNS)))?;
+            files::replace(file, &svg::draw(&self.picture(svg::COLUMNS, out)))?;
         }
         if out.format == Format::Json {
             return out.print("", &self.document());
         }
-        let mut lines = terminal::draw(&self.picture(terminal::COLUMNS));
+        let mut lines = terminal::draw(&self.picture(terminal::COLUMNS, out));
         lines.extend(range_text::below_map(
             &self.ranges,
             self.view.config.policy.is_some(),
@@ -177,7 +177,7 @@ impl Drawing<'_> {
         out.text(lines)
     }
 
-    fn picture(&self, columns: usize) -> Picture {
+    fn picture(&self, columns: usize, out: Output) -> Picture {
         let mut policy = match &self.version {
             Some(version) => format!("{}@{version}", self.policy),
             None => self.policy.clone(),
@@ -190,7 +190,11 @@ impl Drawing<'_> {
             self.members,
             &self.awaited,
             &policy,
-            self.age,
+            if out.is_stale {
+                Duration::MAX
+            } else {
+                self.age
+            },
             columns,
         );
         picture.notes.extend(self.backlog.notes(&self.view));

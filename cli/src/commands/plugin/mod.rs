@@ -16,7 +16,7 @@ use crate::args::{Format, Global};
 use crate::components::{
     find, find_or_install, read, remove, standard, standard_instead_of, stem, with_digest,
 };
-use crate::connect::{self, Interrupts, with_session};
+use crate::connect::{self, Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
 use crate::ui::{Changed, Output, note, progress};
 use args::Plugin;
@@ -38,7 +38,8 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
         Plugin::Shadow(_) | Plugin::Record(_) => Interrupts::HandledByCommand,
         _ => Interrupts::End,
     };
-    let body = async |session: &Session| match command {
+    let is_local_read = matches!(command, Plugin::List);
+    let body = async |session: &Session, out: Output| match command {
         Plugin::Project(_) => unreachable!("it needs no session"),
         Plugin::Install { file: None, .. } => standard::run(session, out).await,
         Plugin::Install {
@@ -72,7 +73,7 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
         Plugin::Record(options) => record::run(session, &options, out).await,
         Plugin::List => list(session, out).await,
     };
-    with_session(global, interrupts, body).await
+    with_session_or_stale(global, interrupts, is_local_read, body).await
 }
 
 async fn list(session: &Session, out: Output) -> Result<(), Failure> {

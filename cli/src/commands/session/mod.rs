@@ -10,7 +10,7 @@ use folkmoot_client::{Session, SessionId, SessionInfo, WallTime};
 use tokio::time::Instant;
 
 use crate::args::{Global, duration};
-use crate::connect::{Interrupts, with_session};
+use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure, kernel_call_failure};
 use crate::ui::{Output, note};
 
@@ -57,12 +57,12 @@ struct Ended {
     session: SessionId,
 }
 
-pub(crate) async fn run(
-    global: &Global,
-    command: SessionCommand,
-    out: Output,
-) -> Result<(), Failure> {
-    let body = async |session: &Session| match command {
+pub(crate) async fn run(global: &Global, command: SessionCommand) -> Result<(), Failure> {
+    let is_local_read = matches!(
+        command,
+        SessionCommand::List { .. } | SessionCommand::Show { .. }
+    );
+    let body = async |session: &Session, out: Output| match command {
         SessionCommand::List { ended: false, .. } => list(session, out).await,
         SessionCommand::List { limit, .. } => ended::list(session, limit, out).await,
         SessionCommand::Show { id } => show(session, SessionId(id), out).await,
@@ -84,7 +84,7 @@ pub(crate) async fn run(
             out.print(&format!("session {id} has ended"), &Ended { session: id })
         }
     };
-    with_session(global, Interrupts::End, body).await
+    with_session_or_stale(global, Interrupts::End, is_local_read, body).await
 }
 
 /// Waits for the end of a session. The right to expire it does not include a watch of its nodes.

@@ -25,7 +25,7 @@ use core::ops::Deref;
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{CLIENT, Rights, Team};
 
-pub(crate) use self::reads::{Reader, Sight, frame, read, recording, zookeeper_read};
+pub(crate) use self::reads::{Asker, Reader, Sight, frame, read, recording, zookeeper_read};
 pub use self::sessions::cut;
 pub(crate) use self::sessions::{NoSession, admit, continues_user, cut_by, may_own, to_log};
 pub(crate) use self::writes::{conceal, write};

@@ -22,7 +22,8 @@ use folkmoot_proto::zookeeper::{self, ReadKind};
 use folkmoot_proto::{MountId, NodePath, SessionId, split_last};
 
 use super::sessions::first_node;
-use super::{Permitted, identity_of, rights_of};
+use super::{Permitted, identity_of};
+use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::{MOUNTS, ROOT};
 use crate::state::{PathKey, View, is_within};
 
@@ -52,7 +53,22 @@ impl Sight {
     }
 }
 
-/// A session with its rights.
+/// The sender of a read or a watch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Asker<'a> {
+    /// The log has its identity.
+    Session(SessionId),
+    /// A stream without a session, which [`admit`](super::admit) has accepted.
+    Stream(&'a Credential),
+}
+
+impl From<SessionId> for Asker<'_> {
+    fn from(session: SessionId) -> Self {
+        Self::Session(session)
+    }
+}
+
+/// An [`Asker`] with its rights.
 pub(crate) struct Reader<'a, V> {
     view: &'a V,
     session: SessionId,
@@ -60,8 +76,15 @@ pub(crate) struct Reader<'a, V> {
 }
 
 impl<'a, V: View> Reader<'a, V> {
-    pub(crate) fn new(view: &'a V, session: SessionId) -> Self {
-        let rights = rights_of(view, session);
+    pub(crate) fn new(view: &'a V, asker: impl Into<Asker<'a>>) -> Self {
+        let (session, identity) = match asker.into() {
+            Asker::Session(session) => (session, identity_of(view, session)),
+            Asker::Stream(_) if mutation::is_on(Mutation::ReaderCountsAsClient) => {
+                (SessionId::ZERO, CLIENT)
+            }
+            Asker::Stream(credential) => (SessionId::ZERO, credential.identity.as_str()),
+        };
+        let rights = Rights::new(view.access().map(|access| &**access), identity);
         Self {
             view,
             session,
@@ -328,10 +351,10 @@ impl<'a, V: View> Reader<'a, V> {
 /// Checks a read, on the state from which it is served.
 pub(crate) fn read(
     view: &impl View,
-    session: SessionId,
+    asker: Asker<'_>,
     query: Query,
 ) -> Result<Permitted<(Query, Sight)>, ReadRefusal> {
-    let sight = Reader::new(view, session).query(&query)?;
+    let sight = Reader::new(view, asker).query(&query)?;
     Ok(Permitted((query, sight)))
 }
 
@@ -355,13 +378,13 @@ pub(crate) fn recording(view: &impl View, session: SessionId, mount: &str) -> Re
     reader.needs(Right::Manage, Target::Path(mount)).map(drop)
 }
 
-/// Checks a frame on the stream of a session. The error is the answer, if the frame has one.
+/// Checks a frame after the first of its stream. The error is the answer, if the frame has one.
 pub(crate) fn frame(
     view: &impl View,
-    session: SessionId,
+    asker: Asker<'_>,
     frame: ClientFrame,
 ) -> Result<Permitted<ClientFrame>, Option<Box<ServerFrame>>> {
-    let reader = || Reader::new(view, session);
+    let reader = || Reader::new(view, asker);
     match &frame {
         // The stream is closed, because it has a session.
         ClientFrame::Open { secret: _, timeout_ms: _ }

@@ -297,6 +297,8 @@ pub struct ExecutionStatus {
     /// Whether this run has applied an entry of a leader that it has known. Before, the state can be
     /// as old as the last checkpoint.
     pub has_caught_up: bool,
+    /// Whether this server has a leader, which can be itself.
+    pub has_leader: bool,
     /// The watches of this server's clients.
     pub watches: u64,
     /// Transactions that were executed here and not yet applied.

@@ -80,8 +80,6 @@ pub struct Execution {
     /// A snapshot replaces the state. Further inputs follow on the new state.
     awaits_state: bool,
     is_outdated: bool,
-    /// The term of the first leader that this run has known.
-    first_term: Option<Term>,
     /// See [`Execution::take_expiries`].
     expiries: u64,
     range_changes: RangeChanges,
@@ -96,7 +94,6 @@ impl Execution {
             reported: state.position().index,
             awaits_state: false,
             is_outdated: false,
-            first_term: None,
             expiries: 0,
             range_changes: RangeChanges::default(),
             losses: Vec::new(),
@@ -127,7 +124,6 @@ impl Execution {
         // Consensus counts the snapshot's entries as applied when this machine reports them.
         next.reported = self.reported;
         next.deferred = core::mem::take(&mut self.deferred);
-        next.first_term = self.first_term;
         next.cx.continue_after(&self.cx);
         next.frontend.continue_after(&mut self.frontend);
         let leader = self.leader.as_ref();
@@ -290,7 +286,7 @@ impl Execution {
                 }
             }
             ConsensusEvent::LeaderChanged { leader, term } => {
-                self.first_term = self.first_term.or(leader.map(|_| term));
+                self.frontend.first_term = self.frontend.first_term.or(leader.map(|_| term));
                 self.frontend.leader_changed(&mut self.cx, leader);
                 if let Some(leader) = leader
                     && let Some(bequest) = self.bequest.take()
@@ -449,9 +445,8 @@ impl Execution {
             zookeeper: counters.zookeeper,
             state_bytes: counters.bytes,
             access: state.access().cloned(),
-            has_caught_up: self
-                .first_term
-                .is_some_and(|term| term <= state.position().term),
+            has_caught_up: self.frontend.has_caught_up(state),
+            has_leader: self.frontend.has_leader(),
             watches: self.frontend.watches(),
             overlay_txns: u64::try_from(self.cx.overlay().overlay_txns()).unwrap_or(u64::MAX),
             suspended: (state.node(SUSPENDED)).map_or(0, |node| node.stat.num_children)

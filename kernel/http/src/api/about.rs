@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::caller::Caller;
 use super::input::Json;
+use super::leaderless::STALE;
 
 /// The parts of the OpenAPI document. They are written by hand, so that no change of the code
 /// changes the contract unnoticed.
@@ -38,14 +39,16 @@ struct Whoami {
     version: &'static str,
 }
 
-async fn whoami(caller: Caller) -> Json<Whoami> {
-    Json(Whoami {
+async fn whoami(caller: Caller) -> impl IntoResponse {
+    let stale = caller.entrance().has_lost_leader().then_some(STALE);
+    let whoami = Json(Whoami {
         identity: caller.identity().to_owned(),
         anonymous: caller.is_anonymous(),
         server: caller.entrance().server(),
         cluster: caller.entrance().cluster(),
         version: env!("CARGO_PKG_VERSION"),
-    })
+    });
+    (stale, whoami)
 }
 
 async fn openapi() -> impl IntoResponse {

@@ -9,7 +9,9 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use folkmoot_admin::Code;
 use folkmoot_admin::status::ClusterStatus;
-use folkmoot_client::{AttemptError, Client, ClientConfig, EndpointReport, Session, SessionState};
+use folkmoot_client::{
+    AttemptError, Client, ClientConfig, ConnectError, EndpointReport, Session, SessionState,
+};
 use folkmoot_io::pipes;
 use folkmoot_proto::access::{Proof, Team};
 use folkmoot_proto::{Digest, SecretHash};
@@ -128,7 +130,11 @@ async fn close(callers: impl Iterator<Item = Caller>) {
 
 /// A credential at one IP address. Cheap to clone, and not idle while a clone exists.
 #[derive(Clone)]
-pub(crate) struct Caller(Arc<State>);
+pub(crate) struct Caller(
+    Arc<State>,
+    /// Replaces the shared session for one request. See [`Caller::without_leader`].
+    Option<Session>,
+);
 
 struct State {
     identity: String,
@@ -136,6 +142,8 @@ struct State {
     admitted: Arc<Mutex<Admitted>>,
     client: Client,
     session: tokio::sync::Mutex<Option<Session>>,
+    /// Reads in place of that session while the server has no leader.
+    reader: tokio::sync::Mutex<Option<Session>>,
     relay: OnceLock<RelayHandle>,
     homes: Arc<Homes>,
     home_places: Places,
@@ -152,20 +160,24 @@ impl Caller {
         let admitted = Arc::new(Mutex::new(admitted));
         let config = ClientConfig::for_pipes(OPEN_TIMEOUT, REPLY_TIMEOUT);
         let (entrance, own) = (callers.entrance.clone(), admitted.clone());
-        Self(Arc::new(State {
-            identity,
-            entrance: entrance.clone(),
-            admitted,
-            client: Client::over_pipes(config, move || entrance.connect(&lock(&own))),
-            session: Default::default(),
-            relay: OnceLock::new(),
-            homes: callers.homes.clone(),
-            home_places: callers.home_places.clone(),
-            lingering: Arc::default(),
-            used: Mutex::new(Instant::now()),
-            stopping: callers.stopping.clone(),
-            rates: [callers.section.requests_per_second_max; 2].map(Rate::new),
-        }))
+        Self(
+            Arc::new(State {
+                identity,
+                entrance: entrance.clone(),
+                admitted,
+                client: Client::over_pipes(config, move || entrance.connect(&lock(&own))),
+                session: Default::default(),
+                reader: Default::default(),
+                relay: OnceLock::new(),
+                homes: callers.homes.clone(),
+                home_places: callers.home_places.clone(),
+                lingering: Arc::default(),
+                used: Mutex::new(Instant::now()),
+                stopping: callers.stopping.clone(),
+                rates: [callers.section.requests_per_second_max; 2].map(Rate::new),
+            }),
+            None,
+        )
     }
 
     pub(crate) fn identity(&self) -> &str {
@@ -208,14 +220,50 @@ impl Caller {
     /// Returns the session that the caller's requests share. It must hold no grant: the server keeps
     /// it alive, whether the caller lives or not.
     pub(crate) async fn session(&self) -> Result<Session, ApiError> {
+        match &self.1 {
+            Some(reader) => Ok(reader.clone()),
+            None => {
+                self.shared(&self.0.session, self.0.client.open_session())
+                    .await
+            }
+        }
+    }
+
+    /// Returns a caller that reads without a session, or none if the server has a leader.
+    pub(super) async fn without_leader(&self) -> Result<Option<Self>, ApiError> {
+        // The leader can go or come while either handle opens.
+        let is_lost = || self.0.entrance.has_lost_leader();
+        if !is_lost() {
+            self.0.reader.lock().await.take();
+            let opened = self.session().await;
+            if !is_lost() {
+                return opened.map(|_| None);
+            }
+        }
+        match self
+            .shared(&self.0.reader, self.0.client.read_without_leader())
+            .await
+        {
+            Ok(reader) => Ok(Some(Self(self.0.clone(), Some(reader)))),
+            // The route tries the session, and reports why that fails too.
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Returns the handle in `slot`, or fills it from `opening`.
+    async fn shared(
+        &self,
+        slot: &tokio::sync::Mutex<Option<Session>>,
+        opening: impl Future<Output = Result<Session, ConnectError>>,
+    ) -> Result<Session, ApiError> {
         let open = async {
-            let mut shared = self.0.session.lock().await;
+            let mut shared = slot.lock().await;
             shared.take_if(|session| matches!(session.state(), SessionState::Ended { .. }));
             match &*shared {
                 Some(session) => Ok(session.clone()),
                 None => {
                     self.check_room()?;
-                    Ok(shared.insert(self.0.client.open_session().await?).clone())
+                    Ok(shared.insert(opening.await?).clone())
                 }
             }
         };
@@ -252,7 +300,7 @@ impl Caller {
         };
         let home = home.upgrade().unwrap_or_else(|| self.0.clone());
         homes.insert(key, (Arc::downgrade(&home), Instant::now(), place));
-        Self(home)
+        Self(home, None)
     }
 
     /// Forgets which caller serves a session, so that its next request selects one.

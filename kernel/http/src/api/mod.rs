@@ -9,6 +9,7 @@ mod fields;
 mod guard;
 mod input;
 mod inspect;
+mod leaderless;
 mod numbers;
 mod reads;
 mod replies;
@@ -31,7 +32,7 @@ fn routes() -> Router {
     Router::new()
         .merge(about::routes())
         .merge(call::routes())
-        .merge(reads::routes())
+        .merge(reads::routes().route_layer(middleware::from_fn(leaderless::if_asked)))
         .merge(sessions::routes())
         .merge(watch::routes())
         .merge(writes::routes())

@@ -56,6 +56,11 @@ impl ExecutionView {
         lock(&self.status).clone()
     }
 
+    pub(crate) fn has_lost_leader(&self) -> bool {
+        let status = lock(&self.status);
+        status.has_caught_up && !status.has_leader
+    }
+
     /// Returns the last applied document.
     pub(crate) fn gate(&self) -> Gate {
         self.gate.borrow().clone()

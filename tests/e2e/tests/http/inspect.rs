@@ -344,5 +344,5 @@ fn the_status_tells_which_server_can_stop_also_without_a_leader() {
         failed(it) == down && column(&it["servers"], "/reachable") == only(other)
     });
     assert_eq!((&status["leader"], safe(&status)), (&Value::Null, only(0)));
-    http.get("/v1/mounts").refused(503, "no-leader");
+    http.get("/v1/nodes").refused(503, "no-leader");
 }

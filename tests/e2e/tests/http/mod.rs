@@ -3,6 +3,7 @@
 mod balancer;
 mod calls;
 mod inspect;
+mod leaderless;
 mod listener;
 mod nodes;
 mod sessions;

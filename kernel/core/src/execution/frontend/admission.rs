@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::access::CLIENT;
-use folkmoot_proto::client::{AttachRefused, Closure};
+use folkmoot_proto::client::{AttachRefused, Closure, ServerFrame};
 use folkmoot_proto::peer::LeaderMessage;
-use folkmoot_proto::{SessionId, Tick};
+use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, Zxid};
 
-use super::streams::{Phase, Stream};
+use super::streams::{Client, Phase, Stream};
 use super::{Frontend, ROUND_MS};
 use crate::access::{self, NoSession, Reader};
 use crate::execution::StreamId;
@@ -46,6 +46,39 @@ impl Frontend {
         false
     }
 
+    /// Handles a first frame with [`NO_SESSION`](folkmoot_proto::client::NO_SESSION).
+    pub(super) fn admit_reader(
+        &mut self,
+        cx: &mut Context,
+        client: Client,
+        id: StreamId,
+        last_seen: Zxid,
+    ) {
+        // A new session reflects all earlier writes, and counts towards quotas.
+        if self.has_leader() {
+            return self.refuse_stream(cx, id, AttachRefused::UnknownSession);
+        }
+        // A checkpoint can lack nodes and revocations that this server had applied before its restart.
+        let is_usable =
+            self.has_caught_up(cx.state()) || mutation::is_on(Mutation::ReadFromCheckpoint);
+        let zxid = cx.state().zxid();
+        if !is_usable || zxid < last_seen {
+            return self.refuse_stream(cx, id, AttachRefused::NoLeader);
+        }
+        self.streams.insert(id, Stream::new(client, Phase::Reading));
+        self.assign_team(cx, id);
+        if self.admit(cx, id) {
+            let attached = ServerFrame::Attached {
+                session: SessionId::ZERO,
+                epoch: ConnEpoch::ZERO,
+                timeout_ms: 0,
+                last_id: RequestId::ZERO,
+                zxid,
+            };
+            cx.send_frame(id, attached);
+        }
+    }
+
     /// Charges a stream to the team that the applied document gives it (rule R55). Returns false if
     /// too many streams of that team wait for their sessions.
     pub(super) fn assign_team(&mut self, cx: &Context, id: StreamId) -> bool {
@@ -76,25 +109,19 @@ impl Frontend {
             return;
         }
         let streams = &self.streams;
-        let session_of = |stream| {
-            streams
-                .stream(stream)
-                .and_then(Stream::session)
-                .unwrap_or_default()
-        };
         self.listings.end_denied(cx, |state, stream, path| {
-            Reader::new(state, session_of(stream))
+            Reader::new(state, streams.asker(stream))
                 .check_read(path)
                 .err()
         });
         self.maps.end_denied(cx, |state, stream, group| {
-            Reader::new(state, session_of(stream))
+            Reader::new(state, streams.asker(stream))
                 .check_map(group)
                 .err()
         });
         self.watches
             .end_denied(cx.state_mut(), |state, stream, path, ends_with_node| {
-                !Reader::new(state, session_of(stream)).keeps_watch(path, ends_with_node)
+                !Reader::new(state, streams.asker(stream)).keeps_watch(path, ends_with_node)
             });
         self.with_watches(cx, |_, _| ());
     }
@@ -154,7 +181,7 @@ fn check(state: &State, stream: &Stream) -> Result<(), NoSession> {
         Phase::Opening { secret, .. } | Phase::Resuming { secret, .. } => {
             state.session_by_secret(secret)
         }
-        Phase::Attached(_) => stream.session(),
+        Phase::Attached(_) | Phase::Reading => stream.session(),
     };
     access::joins::admit(state, &stream.credential.identity).map_err(NoSession::Denied)?;
     access::admit(state, session, &stream.credential)?;

@@ -106,7 +106,7 @@ impl Frontend {
         let is_named = cx.state().feature_level() >= LEVEL_OF_ACCESS;
         let credential = || (*stream.credential).clone();
         let message = match stream.phase {
-            Phase::Attached(_) => return,
+            Phase::Attached(_) | Phase::Reading => return,
             Phase::Opening {
                 secret,
                 timeout_ms,

@@ -38,12 +38,12 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::access::{Credential, ROOT, Team, Usages};
 use folkmoot_proto::client::{
-    ClientFrame, Closure, ControlReply, SHARED, ServerFrame, request_bytes,
+    ClientFrame, Closure, ControlReply, NO_SESSION, SHARED, ServerFrame, request_bytes,
 };
 use folkmoot_proto::intent::{Intent, Refused};
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
-use folkmoot_proto::{LogIndex, ServerId, SessionId, Tick, Zxid};
+use folkmoot_proto::{LogIndex, ServerId, SessionId, Term, Tick, Zxid};
 
 use self::activity::Activity;
 use self::admission::Unnamed;
@@ -55,12 +55,12 @@ use self::loads::LoadsReported;
 use self::maps::{MapWatches, Watcher};
 use self::reads::Reads;
 use self::recordings::Recordings;
-use self::streams::{Client, Streams};
+use self::streams::{Client, Phase, Streams};
 use super::context::Context;
 use super::listener::Subscriptions;
 use super::watch::BufferFull;
 use super::{ClientEvent, ConnectionId, ExecutionAction, StreamId, Watches};
-use crate::access::{self, Permitted};
+use crate::access::{self, Asker, Permitted};
 use crate::detection::REPORT_MS;
 use crate::mutation::{self, Mutation};
 use crate::state::chronicle::Chronicle;
@@ -74,6 +74,8 @@ const ROUND_MS: u64 = 1000;
 pub(super) struct Frontend {
     /// The current leader, which can be this server.
     known_leader: Option<ServerId>,
+    /// The term of the first leader that this run has known.
+    pub(super) first_term: Option<Term>,
     streams: Streams,
     unnamed: Unnamed,
     heartbeats: Heartbeats,
@@ -102,6 +104,7 @@ impl Frontend {
     pub(super) fn new(state: &State, now: Tick, watch_bytes_max: usize) -> Self {
         Self {
             known_leader: None,
+            first_term: None,
             streams: Streams::default(),
             unnamed: Unnamed::default(),
             heartbeats: Heartbeats::default(),
@@ -141,8 +144,19 @@ impl Frontend {
         self.ended = core::mem::take(&mut former.ended);
         self.chronicle = core::mem::take(&mut former.chronicle);
         self.known_leader = former.known_leader;
+        self.first_term = former.first_term;
         self.subscriptions.continue_after(&former.subscriptions);
         self.announcements = former.announcements.clone();
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        self.known_leader.is_some()
+    }
+
+    /// See [`ExecutionStatus::has_caught_up`](super::ExecutionStatus::has_caught_up).
+    pub(super) fn has_caught_up(&self, state: &State) -> bool {
+        self.first_term
+            .is_some_and(|term| term <= state.position().term)
     }
 
     /// See [`Execution::announce`](super::Execution::announce).
@@ -231,17 +245,21 @@ impl Frontend {
         stream: StreamId,
         frame: ClientFrame,
     ) {
-        let (session, identity) = match self.streams.stream(stream) {
-            Some(known) => (known.session(), &known.credential.identity),
-            None => return self.first_frame(cx, client, stream, frame),
+        let Some(known) = self.streams.stream(stream) else {
+            return self.first_frame(cx, client, stream, frame);
         };
-        let Some(session) = session else {
-            return self.close_stream(cx, stream, "the session is not attached yet");
+        let (session, asker) = match (known.session(), &known.phase) {
+            (Some(session), _) => (session, Asker::Session(session)),
+            (None, Phase::Reading) if reads::needs_no_session(&frame) => {
+                (SessionId::ZERO, Asker::Stream(&known.credential))
+            }
+            (None, _) => return self.close_stream(cx, stream, "the session is not attached yet"),
         };
+        let identity = &known.credential.identity;
         if let Err(denial) = access::joins::frame(cx.state(), session, identity, &frame) {
             return self.close_stream_for(cx, stream, Closure::AccessDenied(denial));
         }
-        match access::frame(cx.state(), session, frame) {
+        match access::frame(cx.state(), asker, frame) {
             Ok(frame) => self.session_frame(cx, (stream, session), frame),
             Err(Some(refusal)) => cx.send_frame(stream, *refusal),
             Err(None) => {}
@@ -270,7 +288,7 @@ impl Frontend {
             }
             ClientFrame::Request(request) => self.take_request(cx, session, request),
             ClientFrame::Read(read) => self.read(cx, stream, session, read),
-            ClientFrame::Watch(watch) => self.watch(cx, (stream, session), &watch),
+            ClientFrame::Watch(watch) => self.watch(cx, stream, &watch),
             ClientFrame::Unwatch { watch } => self.unwatch(cx, stream, watch),
             ClientFrame::More { read } if self.watches.holds_back(stream) => {
                 self.listings.repeat(cx, stream, read);
@@ -318,6 +336,13 @@ impl Frontend {
             } => {
                 let session = (secret.hash(), timeout_ms);
                 self.open_stream(cx, client, stream, session, Some(process));
+            }
+            ClientFrame::Resume {
+                session,
+                secret,
+                last_seen,
+            } if (session, secret) == NO_SESSION && last_seen < SHARED => {
+                self.admit_reader(cx, client, stream, last_seen)
             }
             ClientFrame::Resume {
                 session,

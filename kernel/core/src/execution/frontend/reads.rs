@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::access::{AccessQuery, Credential, Pool, Team};
-use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal, Stat};
+use folkmoot_proto::client::{ClientFrame, Query, Read, ReadOutcome, ReadRefusal, Stat};
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::intent::Refused;
 use folkmoot_proto::peer::ReadContext;
@@ -313,6 +313,7 @@ impl Frontend {
             _ if is_full => Err(ReadRefusal::TooManyReads),
             Query::Loads(query)
                 if cx.state().feature_level() >= LEVEL_OF_SAMPLES
+                    && session != SessionId::ZERO
                     && check_name("group", &query.group).is_ok() =>
             {
                 let (leader, reader) = (self.known_leader, (stream, read.id));
@@ -325,7 +326,7 @@ impl Frontend {
                 planted::trip(Site::Read, &query);
                 let work = search_bytes(cx, &query);
                 cx.search_bytes += work;
-                let query = access::read(cx.state(), session, query)?;
+                let query = access::read(cx.state(), self.streams.asker(stream), query)?;
                 self.query(cx, (stream, read.id), session, query)
             }),
         };
@@ -387,7 +388,7 @@ impl Frontend {
             Query::Children { path, after, limit } if sight != Sight::All => {
                 let path = parse(path)?;
                 state.node(path.as_str()).ok_or_else(|| no_node(&path))?;
-                let names = Reader::new(state, session)
+                let names = Reader::new(state, self.streams.asker(stream))
                     .children_on_way(path.as_str())
                     .into_iter();
                 let names = names.filter(|name| after.as_ref().is_none_or(|after| name > after));
@@ -409,7 +410,8 @@ impl Frontend {
                     .list(cx, (stream, id), team, &path, after, limit)
             }
             Query::Sessions(query) => {
-                let reader = (sight != Sight::All).then(|| Reader::new(state, session));
+                let reader =
+                    (sight != Sight::All).then(|| Reader::new(state, self.streams.asker(stream)));
                 Ok(sessions::answer(
                     state,
                     &self.ended,
@@ -439,9 +441,32 @@ impl Frontend {
                 Ok(ReadOutcome::Ttl(Box::new(ttl::page(cx, &path, &query))))
             }
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
-            // The group cannot exist, or the leader may have an earlier release.
+            // The group cannot exist, the stream has no session, or the leader may have an earlier release.
             Query::Loads(_) => Ok(ReadOutcome::Loads(Box::default())),
         }
+    }
+}
+
+/// Returns whether a stream without a session can send a frame.
+pub(super) fn needs_no_session(frame: &ClientFrame) -> bool {
+    match frame {
+        ClientFrame::Read(read) => match read.query {
+            Query::Get { .. }
+            | Query::Exists { .. }
+            | Query::Children { .. }
+            | Query::Ttl(_)
+            | Query::Sessions(_)
+            | Query::Loads(_) => true,
+            Query::Access(_) | Query::Recording(_) | Query::ZooKeeper(_) => false,
+        },
+        ClientFrame::More { .. }
+        | ClientFrame::Watch(_)
+        | ClientFrame::Unwatch { .. }
+        | ClientFrame::WatchMap { .. }
+        | ClientFrame::FollowMap { .. }
+        | ClientFrame::UnwatchMap { .. }
+        | ClientFrame::WatchesResumed => true,
+        _ => false,
     }
 }
 

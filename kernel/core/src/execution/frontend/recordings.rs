@@ -98,7 +98,11 @@ impl Recordings {
         read: (StreamId, ReadId),
         (session, query): (SessionId, LoadsQuery),
     ) -> Result<(), ReadRefusal> {
-        access::read(cx.state(), session, Query::Loads(Box::new(query.clone())))?;
+        access::read(
+            cx.state(),
+            session.into(),
+            Query::Loads(Box::new(query.clone())),
+        )?;
         let (leader, reader) = self.admit(leader, read, session)?;
         self.0.insert(reader, None);
         cx.search_bytes += LOADS_PAGE_BYTES;

@@ -9,6 +9,7 @@ use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{ConnEpoch, LogIndex, RequestId, SecretHash, SessionId, Tick, Zxid};
 
 use super::loads::LoadsReported;
+use crate::access::Asker;
 use crate::execution::{ConnectionId, StreamId};
 use crate::state::{State, View};
 
@@ -88,6 +89,8 @@ pub(super) enum Phase {
     },
     /// The session is served here.
     Attached(Attachment),
+    /// The stream only reads and watches, and never gets a session.
+    Reading,
 }
 
 /// A session that is served here.
@@ -160,6 +163,18 @@ impl Streams {
         self.streams.get(&id)
     }
 
+    /// Returns whose rights apply to the reads of a stream.
+    pub(super) fn asker(&self, id: StreamId) -> Asker<'_> {
+        match self.streams.get(&id) {
+            Some(Stream {
+                phase: Phase::Reading,
+                credential,
+                ..
+            }) => Asker::Stream(credential),
+            other => Asker::Session(other.and_then(Stream::session).unwrap_or_default()),
+        }
+    }
+
     pub(super) fn team(&self, id: StreamId) -> Option<&Team> {
         self.streams.get(&id)?.team.as_ref()
     }
@@ -193,6 +208,7 @@ impl Streams {
                 // After this transaction, the state shows whether the session exists.
                 self.by_zxid.insert((Zxid(session.0), id));
             }
+            Phase::Reading => _ = self.pending.remove(&id),
             Phase::Attached(_) => panic!("stream {id:?} was already attached when it was added"),
         }
         self.streams.insert(id, stream);
@@ -226,7 +242,7 @@ impl Streams {
                     self.by_index.remove(&(*index, id));
                 }
             }
-            Some(Phase::Attached(_)) | None => {}
+            Some(Phase::Attached(_) | Phase::Reading) | None => {}
         }
     }
 
@@ -453,7 +469,7 @@ impl Streams {
         };
         match core::mem::replace(&mut stream.phase, Phase::Attached(attachment)) {
             Phase::Resuming { .. } => Served::Resumed,
-            Phase::Opening { .. } | Phase::Attached(_) => Served::Opened,
+            Phase::Opening { .. } | Phase::Attached(_) | Phase::Reading => Served::Opened,
         }
     }
 }

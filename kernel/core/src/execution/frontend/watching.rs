@@ -16,17 +16,13 @@ use crate::state::{AppliedTxn, State, View};
 const CHUNKS_PER_STEP: usize = 16;
 
 impl Frontend {
-    pub(super) fn watch(
-        &mut self,
-        cx: &mut Context,
-        (stream, session): (StreamId, SessionId),
-        watch: &Watch,
-    ) {
+    pub(super) fn watch(&mut self, cx: &mut Context, stream: StreamId, watch: &Watch) {
         if self.lacks_room_for_watch(cx, stream).is_some() {
             let (watch, reason) = (watch.id, WatchEnd::TooMany);
             return cx.send_frame(stream, ServerFrame::WatchEnded { watch, reason });
         }
-        let ends_with_node = !Reader::new(cx.state(), session).may_read(&watch.path);
+        let ends_with_node =
+            !Reader::new(cx.state(), self.streams.asker(stream)).may_read(&watch.path);
         let before = self.watches.work();
         self.with_watches(cx, |watches, state| {
             watches.begin(state, stream, watch, ends_with_node)

@@ -12,15 +12,15 @@ mod status;
 
 use std::time::SystemTime;
 
-use axum::Router;
 use axum::routing::get;
+use axum::{Router, middleware};
 use serde::Deserialize;
 
 pub(super) use self::copies::Lingering;
+use super::leaderless;
 
 pub(super) fn routes() -> Router {
     Router::new()
-        .route("/v1/status", get(status::get))
         .route("/v1/sessions", get(sessions::list))
         .route("/v1/sessions/ended", get(sessions::list_ended))
         .route("/v1/sessions/{id}", get(sessions::get))
@@ -32,9 +32,12 @@ pub(super) fn routes() -> Router {
         .route("/v1/groups/{group}/map", get(maps::page))
         .route("/v1/groups/{group}/map/overview", get(maps::overview))
         .route("/v1/groups/{group}/map/ranges", get(maps::ranges))
-        .route("/v1/groups/{group}/map/events", get(events::follow))
         .route("/v1/groups/{group}/route", get(maps::route))
         .route("/v1/groups/{group}/explain", get(maps::explain))
+        .route_layer(middleware::from_fn(leaderless::always))
+        // The status needs no session, and the events need a leader.
+        .route("/v1/status", get(status::get))
+        .route("/v1/groups/{group}/map/events", get(events::follow))
 }
 
 /// The size of a page.

@@ -93,6 +93,12 @@ impl Entrance {
         self.context.greeting.server
     }
 
+    /// Returns whether the server has lost its leader, and so serves reads without a session.
+    #[must_use]
+    pub fn has_lost_leader(&self) -> bool {
+        self.context.services.view.has_lost_leader()
+    }
+
     /// Returns a budget for the handshakes of a listener that has one thread of its own. Messages name
     /// its `clients` so.
     #[must_use]

@@ -1,0 +1,141 @@
+//! Local reads at a server without a leader, over HTTP and from the command line.
+
+use folkmoot_e2e::{Cli, Cluster, Ran, wait_until};
+
+use super::support::{Answer, Http, cluster, token};
+use crate::rights::{apply, user};
+use crate::support::{idle_member, words};
+
+fn is_stale(answer: &Answer) -> bool {
+    answer.headers.contains_key("folkmoot-stale")
+}
+
+/// Leaves only server 1, and waits until it has no leader.
+fn lose_majority(cluster: &mut Cluster) {
+    cluster.wait_for_agreement();
+    for id in [2, 3] {
+        let _ = cluster.kill(id);
+    }
+    let http = Http::of(cluster, 1);
+    let noticed = || is_stale(&http.get("/v1/whoami")).then_some(());
+    wait_until("the loss of the leader", noticed, String::new);
+}
+
+/// Runs commands at the same time, because each first waits for an election.
+fn run_all<const N: usize>(cli: &Cli, lines: [&str; N]) -> [Ran; N] {
+    lines
+        .map(|line| cli.start(&words(line)))
+        .map(folkmoot_e2e::Process::end)
+}
+
+#[test]
+fn local_reads_are_marked_without_a_leader_and_others_fail() {
+    let mut cluster = cluster(3);
+    let (cli, http) = (cluster.cli(), Http::of(&cluster, 1));
+    cli.run_ok(&words("put /a one"));
+    cli.run_ok(&words("partition create g --ranges 2"));
+    let _member = idle_member(&cli, "g --id w1");
+    assert!(cli.ask(&words("get /a"))["stale"].is_null());
+    assert!(!is_stale(&http.get("/v1/groups")));
+    lose_majority(&mut cluster);
+
+    let lines = [
+        "get /a",
+        "ls /",
+        "stat /a",
+        "get -r /a",
+        "ls -r /a",
+        "group list",
+        "member list g",
+        "partition list",
+        "partition map g",
+        "partition explain g 0",
+        "session list",
+    ];
+    for ran in run_all(&cli, lines).map(Ran::succeeded) {
+        assert!(ran.stdout.contains(r#""stale":true"#), "{ran}");
+        assert!(ran.stderr.contains("can be stale"), "{ran}");
+    }
+    assert!(
+        cli.text(&words("partition map g"))
+            .contains("possibly stale")
+    );
+    for ran in run_all(
+        &cli,
+        [
+            "get /a --linearizable --timeout 5",
+            "export /a --timeout 5",
+            "put /a two --timeout 5",
+        ],
+    ) {
+        assert_eq!(ran.code, Some(3), "{ran}");
+    }
+    for route in [
+        "nodes/a?stale=true",
+        "raw/a?stale=true",
+        "children?stale=true&data=true",
+        "groups/g",
+        "groups/g/map",
+        "groups/g/map/ranges",
+        "sessions",
+        "mounts",
+        "plugins",
+    ] {
+        let answer = http.get(&format!("/v1/{route}"));
+        assert!(
+            answer.status == 200 && is_stale(&answer),
+            "{route}: {answer:?}"
+        );
+    }
+    assert!(http.get("/v1/nodes/a").status >= 500);
+
+    // The checkpoint lacks the node, which must not look deleted.
+    let _ = cluster.kill(1);
+    cluster.start_server(1);
+    cluster.wait_for("the restart", |statuses| statuses.first().map(drop));
+    cluster
+        .cli_of(1)
+        .run(&words("get /a --timeout 5"))
+        .failed(3, "no-leader", "restarted");
+    http.get("/v1/nodes/a?stale=true").refused(503, "no-leader");
+
+    cluster.start_server(2);
+    cluster
+        .cli_of(1)
+        .run_ok(&words("get /a --linearizable --timeout 50"));
+    cluster.wait_for_agreement();
+    let answer = http.get("/v1/nodes/a?stale=true");
+    assert!(answer.status == 200 && !is_stale(&answer), "{answer:?}");
+}
+
+#[test]
+fn r54_reads_without_a_leader_need_the_same_permissions() {
+    let mut cluster = cluster(3);
+    apply(&cluster, "[role.app]\nmembers = ['app']\nread = ['/a']");
+    let [app, leaked] = ["app", "leaked"]
+        .map(|out| user(&cluster, "app", out).with("FOLKMOOT_ENDPOINTS", cluster.endpoint(1)));
+    for line in [
+        "put /a one",
+        "put /b two",
+        "partition create g --ranges 2",
+        "auth revoke leaked/client.pem",
+    ] {
+        cluster.cli().run_ok(&words(line));
+    }
+    let http = Http::of(&cluster, 1).with_token(&token(&cluster, "app"));
+    lose_majority(&mut cluster);
+
+    let [value, names] = run_all(&app, ["get /a", "ls /"]).map(|ran| ran.succeeded().json());
+    assert_eq!(value["data"], "one");
+    assert_eq!(names["children"], serde_json::json!(["a", "folkmoot"]));
+    for ran in run_all(&app, ["get /b", "stat /b", "get -r /", "partition map g"]) {
+        ran.failed(1, "access-denied", "read");
+    }
+    leaked
+        .run(&words("get /a"))
+        .failed(1, "access-denied", "revoked key");
+    assert_eq!(http.get("/v1/nodes/a?stale=true").ok()["data"], "one");
+    for route in ["/v1/nodes/b?stale=true", "/v1/groups/g/map"] {
+        http.get(route).refused(403, "access-denied");
+    }
+}
