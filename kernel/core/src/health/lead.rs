@@ -86,7 +86,7 @@ impl Lead {
         ranked.sort_by_key(|(it, _)| (it.is_loading, it.latencies.mean_ms));
         ranked.retain(|(it, _)| !it.is_poor || candidates.iter().all(|it| it.is_poor));
         // A server that has not taken over may have a fault that it does not report.
-        let (next, delay_ms) = ranked[self.failures.checked_rem(ranked.len())?];
+        let (next, delay_ms) = *ranked.iter().cycle().nth(self.failures)?;
         let patience_ms = comparison.patience_ms(next.latencies);
         let stalls = |millis, patience_ms: u64| {
             is_settled && millis > patience_ms.max(election_ms) && is_outdone(millis, delay_ms)

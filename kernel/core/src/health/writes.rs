@@ -67,7 +67,8 @@ impl Writes {
     /// Returns the time of the last write. A leader that hangs causes no further one, so a write counts only
     /// for as long again as it has taken, unless the previous one was slow too.
     pub(super) fn last_ms(&self, now: Tick) -> u64 {
-        let [previous, last] = [2, 1].map(|back| self.recent_ms[WINDOW - back]);
+        let [previous, last] =
+            [2, 1].map(|back| self.recent_ms.get(WINDOW - back).copied().unwrap_or(0));
         match now.millis_since(self.written_at) <= last.min(SPIKE_MS_MAX) {
             true => last,
             false => last.min(previous).min(SPIKE_MS_MAX),
@@ -82,7 +83,7 @@ impl Writes {
     pub(super) fn usual_ms(&self) -> u64 {
         let mut sorted = Vec::from(self.recent_ms.clone());
         sorted.sort_unstable();
-        sorted[..WINDOW - SPIKES].iter().sum::<u64>() / (WINDOW - SPIKES) as u64
+        sorted.iter().take(WINDOW - SPIKES).sum::<u64>() / (WINDOW - SPIKES) as u64
     }
 
     /// Returns the longest stall that has ended in this minute or the previous one.

@@ -91,7 +91,7 @@ fn golden_frames() {
             lines.extend(
                 operations.map(|(it, _)| ClientFrame::Request(crate::released::request(it.into()))),
             );
-            add_frames_of_health(&mut lines);
+            add_frames_of_slow_disks(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
@@ -105,7 +105,7 @@ const FITNESS: folkmoot_proto::peer::Fitness = folkmoot_proto::peer::Fitness {
     is_loading: true,
 };
 
-fn add_frames_of_health(lines: &mut Lines) {
+fn add_frames_of_slow_disks(lines: &mut Lines) {
     let latencies = folkmoot_proto::peer::Latencies {
         delay_ms: Some(1),
         latest_ms: 2,

@@ -54,7 +54,6 @@ pub(super) fn clients_leave_a_follower_whose_disk_hangs() -> Result<(), String> 
 pub(super) fn a_server_that_each_commit_needs_keeps_its_place() -> Result<(), String> {
     check(&lasting(&[2_000, 2_000, 0]), is_calm)?;
     check(&lasting(&[120, 120, 0]), is_calm)?;
-    check(&lasting(&[0, 3_000, 3_000]), is_calm)?;
     check(
         &everywhere(Delay {
             millis: (500, 2_500),
@@ -71,13 +70,13 @@ pub(super) fn spikes_on_all_disks_do_not_move_the_lead_around() -> Result<(), St
 }
 
 pub(super) fn clients_open_and_move_sessions_on_slow_disks() -> Result<(), String> {
-    check(
-        &Plan {
-            dead: Some(2),
-            ..lasting(&[0, 5_000, 0])
-        },
-        is_calm,
-    )
+    check(&lasting(&[0, 3_000, 3_000]), is_calm)?;
+    // Until the third server dies, the majority does not need the second.
+    let plan = Plan {
+        dead: Some(2),
+        ..lasting(&[0, 5_000, 0])
+    };
+    check(&plan, |it| it.elections_ms.is_empty() && it.sent_away == 1)
 }
 
 pub(super) fn transfers_keep_neither_dead_sessions_nor_timers() -> Result<(), String> {
