@@ -31,8 +31,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// which resource limits count as used, and which other threads cannot use.
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 68] =
-    b"background_thread:true,dirty_decay_ms:1000,oversize_threshold:65536\0";
+static ALLOCATOR_OPTIONS: &[u8; 69] = match cfg!(target_arch = "aarch64") {
+    // With pages of 64 KiB, jemalloc ignores a lower threshold.
+    true => b"background_thread:true,dirty_decay_ms:1000,oversize_threshold:262144\0",
+    false => b"background_thread:true,dirty_decay_ms:1000,oversize_threshold:65536\0\0",
+};
 
 fn main() -> ExitCode {
     if supervise::is_helper() {

@@ -403,7 +403,11 @@ impl Execution {
     /// the log.
     pub(crate) fn newly_applied(&mut self) -> Option<LogIndex> {
         let config = &self.cx.config;
-        let bytes_max = config.dirty_bytes_max.min(config.allowance_bytes);
+        // A new leader renews no lease before it has applied its first entry.
+        let bytes_max = match &self.leader {
+            Some(leader) if self.state().position().term < leader.term() => config.dirty_bytes_max,
+            _ => config.dirty_bytes_max.min(config.allowance_bytes),
+        };
         let has_room = self.state().dirty_bytes() < bytes_max;
         let applied = self.cx.applied();
         let is_new = has_room && core::mem::replace(&mut self.reported, applied) != applied;

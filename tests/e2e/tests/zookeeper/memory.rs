@@ -80,6 +80,21 @@ async fn r51_the_caches_of_a_server_shrink_with_its_memory() {
     let client = Client::connect(config).await.unwrap();
     let session = client.open_session().await.unwrap();
     cluster.process(1).limit_memory(100 << 20);
+    let noticed = async {
+        loop {
+            let reports = folkmoot_client::cluster_report(client_config(&cluster))
+                .await
+                .unwrap();
+            if reports[0]
+                .health
+                .as_ref()
+                .is_some_and(|it| it.state_bytes_max < 100 << 20)
+            {
+                break;
+            }
+        }
+    };
+    tokio::time::timeout(PATIENCE, noticed).await.unwrap();
     let mut paths = Vec::new();
     let refused = loop {
         let path = format!("/n{}", paths.len());

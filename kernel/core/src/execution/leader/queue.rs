@@ -182,7 +182,11 @@ impl Queue {
             self.crowding.clear();
             return true;
         }
-        if !is_below(queued, 1) {
+        // Large requests must not keep clients from opening and attaching sessions.
+        let is_request = matches!(command, QueuedCommand::Request { .. });
+        if !is_below((queued.0, if is_request { queued.1 } else { 0 }), 1)
+            || queued.1 >= QUEUE_BYTES_MAX
+        {
             return false;
         }
         let Some(team) = team() else {
