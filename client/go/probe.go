@@ -27,15 +27,16 @@ func (s *Session) probeWhileListening() {
 		// With the default timeout, the next renewal comes first.
 		case <-time.After(quiet + quiet/8):
 			if s.listeners.Load() > 0 {
-				latency = s.probe(s.currentLink(), max(quiet/2, 2*latency))
+				latency = s.probe(s.currentLink(), max(quiet/2, 2*latency), renewed)
 			}
 		}
 	}
 }
 
 // probe asks the link's server for a sign of life, and one more server after each headStart. The session
-// continues at the first that answers, so it stays if all are slow. probe returns the time of that answer.
-func (s *Session) probe(link *link, headStart time.Duration) (latency time.Duration) {
+// continues at the first that answers, so it stays if all are slow, or if its lease is renewed meanwhile.
+// probe returns the time of that answer.
+func (s *Session) probe(link *link, headStart time.Duration, renewed <-chan struct{}) (latency time.Duration) {
 	ctx, cancel := context.WithCancel(link.ctx)
 	defer cancel()
 	type answer struct {
@@ -57,6 +58,8 @@ func (s *Session) probe(link *link, headStart time.Duration) (latency time.Durat
 			asked++
 		}
 		select {
+		case <-renewed:
+			return headStart / 2
 		case <-time.After(headStart):
 		case first := <-answers:
 			if !first.isAlive {

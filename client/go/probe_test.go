@@ -52,13 +52,21 @@ func TestAWatcherOrWaiterLeavesASilentServerBetweenHeartbeats(t *testing.T) {
 func TestASessionStaysIfNoOtherServerAnswersFirst(t *testing.T) {
 	m := newMock(t, 2)
 	link := m.currentLink()
-	probed := Async(func() (time.Duration, error) { return m.probe(link, time.Millisecond), nil })
+	probed := Async(func() (time.Duration, error) { return m.probe(link, time.Millisecond, nil), nil })
 	for _, e := range []*exchange{Receive(t, m.probes), Receive(t, m.probes)} {
 		if e.server == link.server {
 			e.respond(200, "")
 		}
 	}
 	Must(probed(t))
+	Equal(t, m.currentLink() == link, true)
+}
+
+func TestARenewalEndsAProbe(t *testing.T) {
+	m := newMock(t, 2)
+	link, renewed := m.currentLink(), make(chan struct{})
+	close(renewed)
+	Equal(t, m.probe(link, time.Hour, renewed), time.Hour/2)
 	Equal(t, m.currentLink() == link, true)
 }
 
