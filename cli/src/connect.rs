@@ -171,11 +171,21 @@ pub(crate) async fn with_session_or_stale<T>(
     };
     let marked = async |session: &Session| {
         let (format, is_stale) = (global.output, session.id() == SessionId::ZERO);
-        if is_stale {
-            let text = "warning: the server has no leader, so this answer can be stale: see `folkmoot cluster status`";
-            log::line(tracing::Level::WARN, text);
+        match body(session, Output { format, is_stale }).await {
+            result if !is_stale => result,
+            Ok(value) => {
+                let text = "warning: the server has no leader, so this answer can be stale: see `folkmoot cluster status`";
+                log::line(tracing::Level::WARN, text);
+                Ok(value)
+            }
+            Err(_) if session.state() > folkmoot_client::SessionState::LeaseExpired => {
+                Err(Code::NoLeader
+                    .because("the server without a leader has stopped answering: try again"))
+            }
+            Err(failure) => {
+                Err(failure.and("The server has no leader, so this answer can be stale"))
+            }
         }
-        body(session, Output { format, is_stale }).await
     };
     run_and_close(opening, interrupts, marked).await
 }

@@ -246,7 +246,7 @@ impl Caller {
         {
             Ok(reader) => Ok(Some(Self(self.0.clone(), Some(reader)))),
             // The route tries the session, and reports why that fails too.
-            Err(_) => Ok(None),
+            Err(_) => Ok(is_lost().then(|| self.clone())),
         }
     }
 

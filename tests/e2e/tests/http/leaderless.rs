@@ -56,6 +56,8 @@ fn local_reads_are_marked_without_a_leader_and_others_fail() {
         assert!(ran.stdout.contains(r#""stale":true"#), "{ran}");
         assert!(ran.stderr.contains("can be stale"), "{ran}");
     }
+    cli.run(&words("get /missing"))
+        .failed(1, "no-node", "can be stale");
     assert!(
         cli.text(&words("partition map g"))
             .contains("possibly stale")
