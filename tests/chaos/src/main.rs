@@ -51,7 +51,7 @@ const CLIENTS: [Host; 6] = [Host(11), Host(12), Host(13), Host(14), Host(15), Ho
 #[command(bin_name = "cargo xtask chaos")]
 struct Arguments {
     /// Time with faults, in seconds.
-    #[arg(long, default_value_t = 80)]
+    #[arg(long, default_value_t = 105)]
     seconds: u64,
     /// Number of runs, each with a new cluster.
     #[arg(long, default_value_t = 1)]
@@ -257,9 +257,12 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
         violations.join("\n")
     );
     match record.with_stale_read().map(|history| history.check()) {
-        Some(Err(found)) => println!("the checker finds a planted stale read: {}", found.facts),
+        Some(Err(found)) => println!(
+            "the checker finds a planted stale read: {}",
+            found.facts.lines().next().unwrap_or_default()
+        ),
         Some(Ok(())) => anyhow::bail!("the checker misses a planted stale read"),
-        None => println!("the history is too short for a planted stale read"),
+        None => anyhow::bail!("the history is too short for a planted stale read: raise --seconds"),
     }
     println!("seed {seed}: no violation");
     Ok(())

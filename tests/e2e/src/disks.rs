@@ -85,6 +85,8 @@ impl Disks {
     pub fn slow_down(&mut self, server: u64, delay: Delay) -> Result<()> {
         let directory = self.directory(server);
         fs::create_dir_all(&directory)?;
+        // It is missing if the server has not written.
+        let _ = fs::remove_file(directory.join("used"));
         // The server must not read half a file.
         let draft = directory.join("draft");
         let numbers = format!("{} {} {}", delay.least_ms, delay.most_ms, delay.one_in);
@@ -107,8 +109,6 @@ impl Disks {
         for server in std::mem::take(&mut self.slow) {
             let directory = self.directory(server);
             fs::remove_file(directory.join("delay"))?;
-            // It is missing if the server has not written.
-            let _ = fs::remove_file(directory.join("used"));
         }
         Ok(())
     }

@@ -34,7 +34,7 @@ pub(crate) fn check(register: usize, history: &[Operation]) -> Checked {
             if !is_linearizable(&part) {
                 return Err(violation!(
                     "linearizable",
-                    "register {register}: its {} operations from {} to {} have no linearizable order",
+                    "register {register}: its {} operations from {} to {} have no linearizable order\n{part:?}",
                     part.len(),
                     part[0].asked,
                     operation.asked
