@@ -292,7 +292,7 @@ impl Connector {
     }
 
     /// Replaces the connection to a server that asks its clients to leave, once a better one has answered.
-    /// Until then, heartbeats can still pass there (rule R65).
+    /// Until then, heartbeats can still pass there (rule R69).
     async fn leave_when_unfit(
         this: &Weak<Self>,
         (generation, wire): (u64, &Wire),

@@ -578,15 +578,15 @@ mutations! {
     /// Work that panics again and again is suspended only in the memory of one leader.
     SuspensionUnlogged = "R63",
     /// A leader never gives way to a better one.
-    KeepLead = "R65",
+    KeepLead = "R69",
     /// A server never sends its clients away.
-    KeepClients = "R65",
+    KeepClients = "R69",
     /// A server compares its disk with the quickest one, and not with those of a majority.
-    CompareWithQuickest = "R65",
+    CompareWithQuickest = "R69",
     /// Each spike counts as a hang, although all servers have such spikes.
-    ForgetSpikes = "R65",
+    ForgetSpikes = "R69",
     /// The pause between voluntary transfers does not grow.
-    TransferWithoutPause = "R65",
+    TransferWithoutPause = "R69",
     /// Only the writes of clients record the log clock.
     ClockUnlogged = "R9",
     /// The leader records the log clock although no deadline is pending.

@@ -113,7 +113,7 @@ pub enum ControlReply {
     Join(Box<Result<crate::join::JoinReply, crate::join::JoinRefused>>),
     /// The [`ServerHealth::keys`] of the `Health` that follows. Since version 4.
     ServerKeys(Vec<(ServerId, crate::Digest)>),
-    /// Whether this server asks the client to find a better one. It keeps the sessions meanwhile (rule R65).
+    /// Whether this server asks the client to find a better one. It keeps the sessions meanwhile (rule R69).
     /// Since version 5.
     Unfit { is_present: bool },
 }

@@ -84,7 +84,7 @@ pub enum PeerMessage {
     Health(Box<(Fitness, Latencies)>),
 }
 
-/// How quick a server is (rule R65).
+/// How quick a server is (rule R69).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Latencies {
     /// The longest present wait for its disk, its execution or a commit. None if it can take no clients.

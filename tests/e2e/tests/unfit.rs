@@ -92,7 +92,7 @@ fn a_follower_whose_log_waits_sends_its_clients_to_the_others() {
 }
 
 #[test]
-fn r65_a_client_without_a_better_server_keeps_its_own() {
+fn r69_a_client_without_a_better_server_keeps_its_own() {
     let cluster = &mut Cluster::start(3);
     let leader = cluster.leader();
     let follower = leader % 3 + 1;

@@ -1,6 +1,6 @@
 //! The decisions of a leader about the cluster: changes of the servers, which `membership` decides,
 //! and leadership transfer (thesis §3.10), requested by an operator or caused by the leader's health (rule
-//! R65) or its full disk.
+//! R69) or its full disk.
 
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::ConsensusMessage;

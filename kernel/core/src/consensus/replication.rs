@@ -30,7 +30,7 @@ const RESEND_AFTER_HEARTBEATS: u64 = 3;
 /// The state of a leader, for one term.
 #[derive(Debug)]
 pub(super) struct Leadership {
-    /// The peers that would be poor leaders (rule R65).
+    /// The peers that would be poor leaders (rule R69).
     pub(super) avoided: Vec<ServerId>,
     server: ServerId,
     /// The no-op entry that began the term.

@@ -404,10 +404,14 @@ impl Execution {
     pub(crate) fn newly_applied(&mut self) -> Option<LogIndex> {
         let config = &self.cx.config;
         // A new leader renews no lease before it has applied its first entry.
-        let bytes_max = match &self.leader {
-            Some(leader) if self.state().position().term < leader.term() => config.dirty_bytes_max,
-            _ => config.dirty_bytes_max.min(config.allowance_bytes),
-        };
+        let is_new_leader = self
+            .leader
+            .as_ref()
+            .is_some_and(|it| self.state().position().term < it.term());
+        let allowed = config
+            .allowance_bytes
+            .saturating_mul(1 + usize::from(is_new_leader));
+        let bytes_max = config.dirty_bytes_max.min(allowed);
         let has_room = self.state().dirty_bytes() < bytes_max;
         let applied = self.cx.applied();
         let is_new = has_room && core::mem::replace(&mut self.reported, applied) != applied;

@@ -1,4 +1,4 @@
-//! The judgement of a server's health (rule R65).
+//! The judgement of a server's health (rule R69).
 //!
 //! A delay alone decides nothing, because all servers may have it. Each server reports its latencies, and
 //! acts only if it is far slower than a majority, and another server would do better.

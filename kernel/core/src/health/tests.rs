@@ -289,7 +289,7 @@ fn turns_that_hang_again_and_again_are_no_pauses() {
 }
 
 #[test]
-fn r65_a_leader_that_hangs_gives_way_after_an_election_timeout() {
+fn r69_a_leader_that_hangs_gives_way_after_an_election_timeout() {
     for (change, handicap) in [
         (FAULTS[1].1, Handicap::Disk),
         (FAULTS[3].1, Handicap::Execution),
@@ -308,7 +308,7 @@ fn r65_a_leader_that_hangs_gives_way_after_an_election_timeout() {
 }
 
 #[test]
-fn r65_a_stall_that_all_have_had_excuses_no_long_hang() {
+fn r69_a_stall_that_all_have_had_excuses_no_long_hang() {
     for (change, longest_ms) in [(FAULTS[1].1, 3_000), (FAULTS[3].1, 2_100)] {
         let run = run(|id, millis, server| {
             server.vitals.written.clear();
@@ -323,7 +323,7 @@ fn r65_a_stall_that_all_have_had_excuses_no_long_hang() {
 }
 
 #[test]
-fn r65_a_new_leader_does_not_give_way_immediately() {
+fn r69_a_new_leader_does_not_give_way_immediately() {
     let run = run(|id, millis, server| {
         server.own.executing_since = SINCE.filter(|_| id == 1);
         server.vitals.leader = Some(IDS[usize::from(millis == 0)]);

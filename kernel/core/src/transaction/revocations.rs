@@ -65,6 +65,16 @@ pub(crate) fn expire(
     let_expire(draft, session).map(|()| concerning(session))
 }
 
+/// Returns whether a holder still has time to release a grant. The node stays after that.
+pub(crate) fn have_deadline(view: &impl View) -> bool {
+    let names = view.children(REVOCATIONS, None, usize::MAX);
+    let nodes = names
+        .iter()
+        .filter_map(|name| view.node(&format!("{REVOCATIONS}/{name}")));
+    let mut grants = nodes.flat_map(|node| Revocations::parse(&node.data).grants);
+    grants.any(|grant| grant.due > view.log_time())
+}
+
 /// Keeps the leader from extending the lease of a session.
 pub(crate) fn let_expire(
     draft: &mut TransactionBuilder,

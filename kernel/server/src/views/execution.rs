@@ -80,7 +80,7 @@ impl ExecutionView {
         self.dirty_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the start of the present turn; none between turns (rule R65).
+    /// Returns the start of the present turn; none between turns (rule R69).
     pub(crate) fn busy_since(&self) -> Option<Tick> {
         match self.busy_since.load(Ordering::Relaxed) {
             0 => None,
@@ -147,7 +147,7 @@ impl ExecutionView {
         self.busy_since.store(now.0.max(1), Ordering::Relaxed);
     }
 
-    /// Runs a wait between two turns, which counts as a stall if it lasts (rule R65).
+    /// Runs a wait between two turns, which counts as a stall if it lasts (rule R69).
     pub(crate) fn while_busy<T>(&self, wait: impl FnOnce() -> T) -> T {
         self.begin_turn(crate::clock::now().tick);
         let result = wait();

@@ -92,7 +92,10 @@ pub(super) fn transfers_keep_neither_dead_sessions_nor_timers() -> Result<(), St
 pub(super) fn a_fault_that_follows_the_lead_moves_it_ever_more_rarely() -> Result<(), String> {
     let plan = Plan {
         follows_lead: true,
-        ..lasting(&[200, 0, 0])
+        ..lasting(&[80, 0, 0])
     };
-    check(&plan, |it| (3..=12).contains(&it.elections_ms.len()))
+    check(&plan, |it| {
+        let early = it.elections_ms.partition_point(|millis| *millis < 30_000);
+        early >= 3 && it.elections_ms.len() - early <= 3
+    })
 }

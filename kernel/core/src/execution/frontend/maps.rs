@@ -373,7 +373,7 @@ impl MapWatches {
         &mut self,
         cx: &mut Context,
         stream: StreamId,
-        is_resuming: bool,
+        (session, is_resuming): (folkmoot_proto::SessionId, bool),
         revoked: Zxid,
     ) -> Option<Zxid> {
         let receiver = self.streams.get(&stream)?;
@@ -398,7 +398,12 @@ impl MapWatches {
         // position.
         let sent: Vec<(String, Zxid)> = sent.collect::<Option<_>>()?;
         // A copy that has reached the last revoke of any map keeps its leases while its client moves.
-        let position = sent.iter().map(|(_, sent)| *sent).max()?.max(revoked);
+        let can_own = cx
+            .state()
+            .session(session)
+            .is_some_and(|it| it.ephemerals > 0);
+        let least = if can_own { revoked } else { Zxid::ZERO };
+        let position = sent.iter().map(|(_, sent)| *sent).max()?.max(least);
         for (group, sent) in sent {
             if sent < position {
                 self.send_unchanged(cx, stream, group, (sent, position));

@@ -423,7 +423,8 @@ impl Frontend {
                 .filter(is_own)
                 .and_then(|stream| {
                     let is_resuming = self.watches.holds_back(stream);
-                    self.maps.position(cx, stream, is_resuming, revoked)
+                    self.maps
+                        .position(cx, stream, (session, is_resuming), revoked)
                 });
             (session, position)
         };

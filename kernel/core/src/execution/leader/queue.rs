@@ -184,16 +184,15 @@ impl Queue {
         }
         // Large requests must not keep clients from opening and attaching sessions.
         let is_request = matches!(command, QueuedCommand::Request { .. });
-        if !is_below((queued.0, if is_request { queued.1 } else { 0 }), 1)
-            || queued.1 >= QUEUE_BYTES_MAX
-        {
+        let counted = |(commands, bytes)| (commands, if is_request { bytes } else { 0 });
+        if !is_below(counted(queued), 1) {
             return false;
         }
         let Some(team) = team() else {
             return true;
         };
         let added = self.crowding.entry(team).or_default();
-        let has_room = is_below(*added, 8);
+        let has_room = is_below(counted(*added), 8);
         if has_room {
             *added = (added.0 + 1, added.1 + command.bytes());
         }
@@ -543,6 +542,9 @@ mod tests {
         let bytes = queue.bytes;
         assert!(queue.admits(&next, (80, bytes + 1), || None));
         assert!(!queue.admits(&next, (80, bytes), || None));
+        let credential = (*folkmoot_proto::access::Credential::client()).clone();
+        let other = QueuedCommand::Identify(Box::new((SessionId(3), ConnEpoch(1), credential)));
+        assert!(queue.admits(&other, (80, bytes), || None));
     }
 
     #[test]

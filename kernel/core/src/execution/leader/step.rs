@@ -1,7 +1,6 @@
 //! One step of the leader: the order of its parts, and the time of the next step.
 
 use folkmoot_proto::Tick;
-use folkmoot_proto::session::REVOCATIONS;
 
 use super::batch::Unproposable;
 use super::executor::LeaderTurn;
@@ -13,7 +12,7 @@ use crate::inspection::Recorder;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::View;
-use crate::transaction::servers;
+use crate::transaction::{revocations, servers};
 use crate::turn::{Turn, Work};
 
 impl Leader {
@@ -94,9 +93,7 @@ impl Leader {
         let has_deadline = view.next_due_from(now.plus_millis(1)).is_some()
             || self.maps.have_deadline()
             || view.bootstrap().grants_from > Some(view.log_time())
-            || view
-                .node(REVOCATIONS)
-                .is_some_and(|it| it.stat.num_children > 0)
+            || revocations::have_deadline(view)
             || mutation::is_on(Mutation::ClockAlwaysLogged);
         has_deadline && self.takes_writes && !mutation::is_on(Mutation::ClockUnlogged)
     }

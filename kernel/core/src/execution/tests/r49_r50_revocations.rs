@@ -98,7 +98,9 @@ fn r49_a_holder_that_releases_keeps_its_session() {
     assert!(cluster.call(&mut holder, delete).is_ok());
     // A later grant at the same path is not revoked.
     cluster.grant(&mut holder);
+    let last = cluster.last_zxid();
     cluster.beat(&[&holder, &operator], 13..30);
+    assert_eq!(cluster.last_zxid(), last, "no deadline is pending");
     assert_eq!(cluster.acknowledged(&holder).last(), Some(&29));
     assert!(cluster.call(&mut holder, Operation::CloseSession).is_ok());
     assert!(
