@@ -103,7 +103,10 @@ fn the_client_leaves_a_server_that_does_not_attach_the_session() {
     script.outputs();
     script.pass(2500);
     let outputs = script.outputs();
-    assert!(matches!(&outputs[..], [Output::Move { .. }]), "{outputs:?}");
+    assert!(
+        matches!(&outputs[..], [Output::Moving { .. }, Output::Move { .. }]),
+        "{outputs:?}"
+    );
 }
 
 /// The leader counts the timeout from the first `Open` that it executes, and treats the second one

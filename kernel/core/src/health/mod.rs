@@ -268,7 +268,14 @@ impl Health {
                 .delay_ms
                 .is_some_and(|its_ms| is_useless || is_quicker(its_ms))
         };
-        if !self.peers.reports(now).any(is_better) {
+        let has_lasted = now.millis_since(self.equal_at) >= LASTS_MS;
+        let any_is_better = self.peers.reports(now).any(is_better);
+        // An election among the others does not make this server their equal.
+        let are_electing = self
+            .peers
+            .reports(now)
+            .all(|it| it.latencies.delay_ms.is_none());
+        if !(any_is_better || (are_electing && has_lasted && self.fault.is_some())) {
             self.equal_at = now;
         }
         let Some(fault) = self.fault else {
@@ -281,7 +288,7 @@ impl Health {
             };
             !is_useless && other.latencies.delay_ms.is_some_and(is_late)
         };
-        let has_better = now.millis_since(self.equal_at) >= LASTS_MS;
+        let has_better = any_is_better && has_lasted;
         if (has_better || self.may_be_cut_off(vitals)) && !mutation::is_on(Mutation::KeepClients) {
             Service::SendsAway(fault)
         } else if self.peers.reports(now).any(is_worse)

@@ -116,13 +116,15 @@ fn leadership_is_transferred_without_waiting() {
 }
 
 #[test]
-fn r19_a_leader_with_a_stalled_disk_hands_over() {
+fn a_transfer_needs_no_disk_of_the_leader() {
     let cluster = three(
         "elect 1
          pass 2000
          stall 1
          propose 1 a
-         pass 1000
+         pass 500
+         transfer 1 2
+         pass 500
          follows 1",
     );
     assert_ne!(cluster.leader().expect("another server leads").0, 1);

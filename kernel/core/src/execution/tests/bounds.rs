@@ -345,7 +345,7 @@ pub(super) fn r31_an_upload_without_progress_is_dropped() {
     keep_alive(&mut cluster, &client, 5);
     let again = cluster.resume(&client, server(2));
     let mut client = Client {
-        next: RequestId(2),
+        next: client.next,
         ..again
     };
     assert_eq!(
