@@ -223,7 +223,7 @@ fn a_scenario_or_a_world_finds_every_mutant() {
 
 #[test]
 fn slow_disks_keep_every_bound_and_each_remedy_helps() {
-    run_simulator(&["slow-disks", "--seeds", "0..24", "--remedies"]);
+    run_simulator(&["slow-disks", "--seeds", "0..48", "--remedies"]);
 }
 
 fn run_simulator(arguments: &[&str]) {
