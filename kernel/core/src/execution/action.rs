@@ -53,7 +53,7 @@ pub struct ExecutionConfig {
     /// Inputs after which a turn ends.
     pub turn_inputs_max: usize,
     /// Bytes of committed entries, or of work for reads, after which the rest waits. This keeps
-    /// turns short, so that a server that is catching up does not appear to stall (rule R19).
+    /// turns short, so that a server that is catching up does not appear to stall (rule R69).
     pub turn_bytes_max: usize,
     /// Bytes of values in the replies to reads that become due together. Further ones are refused.
     pub read_bytes_max: usize,

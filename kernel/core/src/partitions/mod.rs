@@ -87,7 +87,7 @@ use crate::transaction::maps::read_note;
 use crate::turn::{Turn, Work};
 
 /// Maximum number of partitions that one transaction examines, and of moves that it begins, so that
-/// a turn stays short (rule R19). An assignment takes at most 300 bytes, so all of them fit into
+/// a turn stays short (rule R69). An assignment takes at most 300 bytes, so all of them fit into
 /// the smallest transaction.
 const STEPS_PER_TXN: usize = 512;
 /// Maximum number of partitions that one turn lists, plans, checks or sorts (rule R68).

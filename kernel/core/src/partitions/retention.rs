@@ -20,7 +20,7 @@ use crate::transaction::groups::{StoredMember, remove_record};
 use crate::transaction::maps::{chosen_members, put_map};
 use crate::turn::{Turn, Work};
 
-/// The number of members that one turn examines or removes (rule R19). Their removal fits into the
+/// The number of members that one turn examines or removes (rule R69). Their removal fits into the
 /// smallest transaction.
 const MEMBERS_PER_TURN: usize = 256;
 /// The number of members above which a group removes some early, so that new ones can join.

@@ -1,4 +1,4 @@
-//! Reports of progress within a large transaction (rule R19).
+//! Reports of progress within a large transaction (rule R69).
 //!
 //! A leader whose execution stalls transfers its leadership, and the client then repeats its request.
 //! If a large `multi` or map counted as a stall on a slow machine, it would depose one leader after the

@@ -52,7 +52,7 @@ pub(super) fn channel<T>(view: Arc<ExecutionView>) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Sender<T> {
-    /// Adds a turn that takes these bytes of memory. A wait for room counts as a stall (rule R19).
+    /// Adds a turn that takes these bytes of memory. A wait for room counts as a stall (rule R69).
     pub(super) fn send(&self, turn: T, bytes: usize) {
         let is_full = |waiting: &mut Waiting<T>| waiting.bytes > WAITING_BYTES_MAX;
         let mailbox = &self.mailbox;

@@ -9,7 +9,7 @@ use super::super::plan_input::Rows;
 use super::{Proposals, Split, TOO_MANY};
 use crate::policy::{Cells, Table};
 
-/// The rows of `split` and of `merge` that count, so that a turn stays short (rule R19).
+/// The rows of `split` and of `merge` that count, so that a turn stays short (rule R69).
 const PROPOSALS_MAX: usize = 64;
 const HOT_KEYS_MAX: usize = 16;
 

@@ -219,7 +219,7 @@ fn a_policy_is_asked_because_of_loads_every_ten_seconds_at_most() {
     assert_eq!(shards.next_question(30_000), None);
 }
 
-/// Rule R19: a question about a large map is gathered over several turns.
+/// Rule R69: a question about a large map is gathered over several turns.
 #[test]
 fn loads_cause_one_question_even_if_it_takes_many_turns() {
     let partitions = 10_000;

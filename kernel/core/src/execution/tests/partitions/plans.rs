@@ -230,7 +230,7 @@ fn r38_no_plan_moves_the_partitions_of_an_offline_member() {
     assert_eq!(shards.counts(), [("a".to_owned(), 2)].into());
 }
 
-/// Rule R19: a question about a large map is gathered over several turns, and includes the changes
+/// Rule R69: a question about a large map is gathered over several turns, and includes the changes
 /// in the meantime.
 #[test]
 fn r19_a_question_is_gathered_over_turns_and_restarts_after_a_change() {
