@@ -154,13 +154,18 @@ impl Health {
         });
         let comparison = Comparison::new(latencies, &Vec::from_iter(voters));
         self.service = self.choose_service(vitals, delay_ms, comparison);
+        // A majority has each committed entry, so its disks do not explain the lack of one.
+        let behind_since = self.peers.ahead_since(own.applied, now);
+        let is_level = vitals.leader.is_some() && self.age(behind_since) <= FAULT_MS;
         let verdict = Verdict {
             service: self.service,
             fault: self.fault,
             slow_disk: self.writes.slow_disk(),
-            tolerance_ms: vitals
-                .leader
-                .map_or(0, |_| comparison.tolerance_ms(latencies)),
+            tolerance_ms: if is_level {
+                comparison.tolerance_ms(latencies)
+            } else {
+                0
+            },
             report: self.report(vitals, own, latencies),
         };
         (

@@ -62,6 +62,7 @@ impl Server {
 struct Run {
     changes: [Vec<(u64, Service)>; 3],
     transfers: Vec<(u64, u64, Handicap)>,
+    last_tolerance_ms: [u64; 3],
 }
 
 impl Run {
@@ -83,6 +84,7 @@ fn run(change: impl Fn(u64, u64, &mut Server)) -> Run {
         for (from, server) in servers.iter().enumerate() {
             let before = all[from].service;
             let (verdict, succession) = all[from].judge(at(millis), &server.vitals, server.own);
+            run.last_tolerance_ms[from] = verdict.tolerance_ms;
             if verdict.service != before {
                 run.changes[from].push((millis - START_MS, verdict.service));
             }
@@ -157,6 +159,18 @@ fn clients_stay_if_no_follower_can_write() {
         }
     });
     assert_eq!(run.services(), [[Service::Waits]; 3]);
+}
+
+#[test]
+fn slow_disks_keep_only_those_servers_ready_that_have_all_commits() {
+    let run = run(|id, _, server| {
+        server.vitals.commit = LogIndex(START_MS);
+        server.own.applied = LogIndex(START_MS - u64::from(id == 3));
+        if id != 1 {
+            server.hang();
+        }
+    });
+    assert_eq!(run.last_tolerance_ms, [30_000, 30_000, 0]);
 }
 
 #[test]
