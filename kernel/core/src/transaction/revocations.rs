@@ -71,7 +71,7 @@ pub(crate) fn have_deadline(view: &impl View) -> bool {
     let nodes = names
         .iter()
         .filter_map(|name| view.node(&format!("{REVOCATIONS}/{name}")));
-    let mut grants = nodes.flat_map(|node| Revocations::parse(&node.data).grants);
+    let mut grants = nodes.flat_map(|node| Revocations::parse(node.data).grants);
     grants.any(|grant| grant.due > view.log_time())
 }
 
