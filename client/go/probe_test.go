@@ -70,10 +70,8 @@ func TestARenewalEndsAProbe(t *testing.T) {
 	Equal(t, m.currentLink() == link, true)
 }
 
-func TestBehindOneAddressWaitsAndStreamsAskForSignsOfLife(t *testing.T) {
+func TestBehindOneAddressStreamsAskForSignsOfLife(t *testing.T) {
 	m := newMock(t, 1, func(c *Client) { c.eventQuiet = eventQuiet })
-	go m.poll(m.ctx, "/waits/1", false)
-	Equal(t, Receive(t, m.others).line, "GET /waits/1?wait_ms=2000")
 	e := m.watch()
 	Equal(t, e.header.Get(commentHeader), 2000)
 	e.answer <- func(w http.ResponseWriter) {
@@ -83,7 +81,6 @@ func TestBehindOneAddressWaitsAndStreamsAskForSignsOfLife(t *testing.T) {
 		<-m.Done()
 	}
 	Receive(t, m.watching)
-	Receive(t, m.others)
 }
 
 func TestAStreamApartFromItsSessionAsksForSignsOfLife(t *testing.T) {

@@ -58,9 +58,6 @@ func (s *Session) poll(ctx context.Context, path string, isCancelled bool) (resp
 	defer s.listeners.Add(-1)
 	var pause backoff
 	patience := s.patience(writePatience)
-	if s.client.mayBeBalanced() {
-		patience.next = min(patience.next, s.client.eventQuiet/2)
-	}
 	for {
 		if err := s.ended(); err != nil {
 			return response{err: err.unknown()}, true
@@ -94,7 +91,7 @@ func (s *Session) askForResult(ctx context.Context, path string, place chan stru
 	case <-place:
 		if block = pollPatience; s.client.mayBeBalanced() {
 			// The heartbeats do not show whether the server of this request hangs.
-			block = min(block, s.timeout/2, s.client.eventQuiet)
+			block = min(block, s.timeout/2)
 		}
 	default:
 		if !deliver(ctx, s.readers, struct{}{}) {
