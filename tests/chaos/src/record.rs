@@ -348,7 +348,9 @@ mod tests {
         record.held("a", Zxid(3), Moment(20), Moment(30));
         assert_eq!(record.check(0), [""; 0]);
         record.held("a", Zxid(4), Moment(29), Moment(40));
-        assert_eq!(record.check(0).len(), 1);
+        let [found] = record.check(0).try_into().unwrap();
+        assert!(found.starts_with("locks: "), "{found}");
+        assert!(found.contains("no linearizable order"), "{found}");
     }
 
     #[test]
