@@ -38,8 +38,8 @@ use crate::{Action, Shared};
 
 /// The time within which a client must send its hello, in milliseconds.
 const HELLO_MS: u64 = 10_000;
-/// The time after which a client that has no session yet is disconnected, so that it tries another
-/// server, in milliseconds.
+/// The least time for which a client can wait for its session, in milliseconds. With a longer timeout, it can
+/// wait that long: another server would need the same commits, and one that is unfit disconnects it (rule R69).
 const ATTACH_MS: u64 = 2000;
 /// The pause before something that was not possible is tried again, in milliseconds.
 const RETRY_MS: u64 = 50;

@@ -101,6 +101,22 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
     assert_eq!((requests[0].id, requests.len()), (RequestId(8), 1));
 }
 
+#[test]
+fn a_client_can_wait_one_timeout_for_a_slow_commit() {
+    let mut gateway = Gateway::new(GatewayConfig::new(ConnectionId(1)), NOW);
+    gateway.connected(NOW, CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
+    let mut hello = vec![0; 44];
+    hello[12..16].copy_from_slice(&20_000_u32.to_be_bytes());
+    gateway.received(NOW, CLIENT, &hello, || [1; 16]);
+    for (millis, is_closed) in [(19_999, false), (20_000, true)] {
+        gateway.handle_timeout(NOW.plus_millis(millis));
+        assert_eq!(
+            gateway.clients.get(&CLIENT).is_none_or(|it| it.is_closed()),
+            is_closed
+        );
+    }
+}
+
 fn from_kernel(gateway: &mut Gateway, now: Tick, frame: ServerFrame) {
     let stream = CLIENT;
     gateway.handle_execution(now, ExecutionAction::ToStream { stream, frame });

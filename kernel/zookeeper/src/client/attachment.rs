@@ -58,7 +58,8 @@ impl Client {
         }
         self.password = hello.password;
         self.is_unused = hello.is_new && cx.naming.needs_login && self.can_log_in(cx);
-        self.phase = Phase::Attaching(hello, now.plus_millis(ATTACH_MS));
+        let wait_ms = ATTACH_MS.max(hello.timeout_ms.into());
+        self.phase = Phase::Attaching(hello, now.plus_millis(wait_ms));
     }
 
     /// Makes a write that is refused, with a reply that only this connection gets.
