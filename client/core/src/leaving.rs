@@ -25,6 +25,12 @@ pub enum Leaving {
 }
 
 impl SessionCore {
+    /// Records that the server of the present stream reports when another one is better (rule R69). An
+    /// opening then waits there for its commit.
+    pub fn rely_on_server(&mut self) {
+        self.relies_on_server = !mutation::is_on(Mutation::OpenImpatiently);
+    }
+
     /// Begins a search if an answer is overdue, and ends one whose answer has come.
     pub(crate) fn review_server(&mut self, now: Tick) {
         if self.beats_at().is_some_and(|at| at <= now)
@@ -80,9 +86,7 @@ impl SessionCore {
                 // Each further server would need another commit.
                 let wait_ms = match &self.lease {
                     Some(lease) if lease.renewed() > since => lease.move_at().millis_since(since),
-                    None if !mutation::is_on(Mutation::OpenImpatiently) => {
-                        least_ms << self.late_opens.min(8)
-                    }
+                    None if self.relies_on_server => COMMIT_MS_MAX,
                     _ => 0,
                 };
                 Some(since.plus_millis(wait_ms.min(COMMIT_MS_MAX).max(least_ms)))

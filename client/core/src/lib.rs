@@ -112,8 +112,8 @@ pub struct SessionCore {
     closing: bool,
     /// The reason for the last [`Output::Move`] on this stream, while it applies.
     leaving: Option<Leaving>,
-    /// The number of servers that have not opened the session in time.
-    late_opens: u32,
+    /// See [`SessionCore::rely_on_server`].
+    relies_on_server: bool,
     /// The server waits for the notification that all watches were resumed.
     resuming: bool,
     checked: Checked,
@@ -141,7 +141,7 @@ impl SessionCore {
             outputs: VecDeque::new(),
             closing: false,
             leaving: None,
-            late_opens: 0,
+            relies_on_server: false,
             resuming: false,
             checked: Checked::default(),
         }
@@ -269,8 +269,7 @@ impl SessionCore {
             return;
         }
         self.servers = servers;
-        let was_late = self.leaving.take() == Some(Leaving::Overdue);
-        self.late_opens = self.late_opens.saturating_add(was_late.into());
+        (self.leaving, self.relies_on_server) = (None, false);
         self.phase = Phase::Attaching {
             since: now,
             beats: false,

@@ -29,6 +29,8 @@ const RETURN_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// to a factor: the home can have a fault that only a session meets.
 const HOME_PROVED: Duration = Duration::from_secs(10);
 const RETURN_FACTOR_MAX: u32 = 64;
+/// The factor up to which the pauses grow while no server is better than an unfit one.
+const SEARCH_FACTOR_MAX: u32 = 8;
 /// The time after which a failed round no longer lengthens the pauses.
 const FAILURE_LASTS: Duration = Duration::from_secs(5);
 
@@ -199,7 +201,9 @@ impl Connector {
         let order = self.next_order(state);
         state.current.take_if(|link| link.is_closed());
         let keep = |greeted| std::future::ready(Ok(greeted));
-        let connected = self.race(order, state.cluster, urgency, keep).await;
+        let connected = self
+            .race(order, state.cluster, self.dialler(urgency), keep)
+            .await;
         let count = state.failure.as_ref().map_or(0, |last| last.count);
         let (count, at) = (count.saturating_add(1), Instant::now());
         state.failure = connected.as_ref().err().map(|error| Failure {
@@ -301,17 +305,22 @@ impl Connector {
         let mut failures = 0_u32;
         loop {
             unfit.wait_for(|is_unfit| *is_unfit).await.ok()?;
-            if Box::pin(this.upgrade()?.find_better(generation)).await {
+            if Box::pin(this.upgrade()?.find_better(generation, failures)).await {
                 wire.close("the client has found a better server");
                 return Some(());
             }
             failures = failures.saturating_add(1);
-            sleep(pause_after(failures)).await;
+            // All clients of the server search, and each attempt costs a handshake.
+            let pause = pause_after(failures) * (failures / 4).clamp(1, SEARCH_FACTOR_MAX);
+            let recovery = unfit.wait_for(|is_unfit| !is_unfit);
+            if timeout(pause, recovery).await.is_ok() {
+                failures = 0;
+            }
         }
     }
 
     /// Tries each endpoint once. Returns whether the shared connection is no longer this generation.
-    async fn find_better(self: Arc<Self>, generation: u64) -> bool {
+    async fn find_better(self: Arc<Self>, generation: u64, failures: u32) -> bool {
         let mut state = self.state.lock().await;
         if !state.is_at(generation) {
             return true;
@@ -324,7 +333,9 @@ impl Connector {
                 .then_some(greeted)
                 .ok_or_else(|| failed("it cannot serve".to_owned()))
         };
-        let found = self.race(order, cluster, Urgency::Resuming, check).await;
+        let mut dialler = self.dialler(Urgency::Resuming);
+        dialler.skipped = failures as usize;
+        let found = self.race(order, cluster, dialler, check).await;
         let mut state = self.state.lock().await;
         if let Some(connected) = found.ok().filter(|_| state.is_at(generation)) {
             connected.log();
@@ -423,12 +434,12 @@ impl Connector {
         &self,
         order: Vec<String>,
         cluster: Option<ClusterId>,
-        urgency: Urgency,
+        dialler: Dialler,
         check: fn(Greeted) -> Checked,
     ) -> Result<Connected, ConnectError> {
         let mut failed = Vec::new();
         let attempts = order.into_iter().map(|endpoint| {
-            let mut dialler = self.dialler(urgency);
+            let mut dialler = dialler.clone();
             dialler.cluster = cluster;
             if cluster.is_some() {
                 // Sessions wait, and known addresses must get their next attempt. The look-up goes on.
@@ -450,6 +461,7 @@ impl Connector {
     pub(super) fn dialler(&self, urgency: Urgency) -> Dialler {
         Dialler {
             urgency,
+            skipped: 0,
             patience: self.patience.clone(),
             renewal: self.renewal.clone(),
             names: self.names.clone(),

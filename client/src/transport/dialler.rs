@@ -42,6 +42,8 @@ pub(super) struct Dialler {
     pub(super) closing: watch::Sender<bool>,
     pub(super) sockets: Arc<Sockets>,
     pub(super) urgency: Urgency,
+    /// The number of a name's addresses that come last, because their servers may be unfit.
+    pub(super) skipped: usize,
     pub(super) patience: Arc<Patience>,
 }
 
@@ -63,6 +65,8 @@ impl Dialler {
             Err(_) => Err("no name server answers".to_owned()),
         };
         let mut addresses = found.map_err(|reason| AttemptError::Unresolved { reason })?;
+        let skipped = self.skipped % addresses.len().max(1);
+        addresses.rotate_left(skipped);
         // Try one address of each family first, because often one family has no route.
         if let Some(first) = addresses.first().map(SocketAddr::is_ipv4)
             && let Some(other) = addresses.iter().position(|a| a.is_ipv4() != first)

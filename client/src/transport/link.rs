@@ -216,6 +216,11 @@ impl Link {
         was_present && outage.wait_for(|is_present| !is_present).await.is_ok()
     }
 
+    /// Returns whether the server says so when its clients should look for a better one.
+    pub(crate) fn reports_fitness(&self) -> bool {
+        self.version >= Version::V5
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.wire.close_reason().is_some() || self.control.is_closed()
     }

@@ -93,6 +93,9 @@ impl Driver {
                     servers.extend(all.filter(|server| *server != here));
                 }
                 self.core.handle_connected(clock::now(), servers);
+                if link.reports_fitness() {
+                    self.core.rely_on_server();
+                }
                 let since = Instant::now();
                 self.attachment = Some(Attachment {
                     link,

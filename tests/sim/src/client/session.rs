@@ -246,6 +246,7 @@ impl Session {
     ) {
         let servers = (1..=servers as u64).map(ServerId);
         self.core.handle_connected(tick, servers.collect());
+        self.core.rely_on_server();
         self.attachment = Some(Attachment {
             connection,
             stream,
