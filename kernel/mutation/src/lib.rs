@@ -511,8 +511,10 @@ mutations! {
     ExtendRelease = "R58",
     /// The relay answers a heartbeat from the state of a server that lags behind its client.
     BeatBehind = "R58",
-    /// A stream shares an attachment before its server has applied what was committed.
-    ShareBehind = "R64",
+    /// The relay lists partitions only after a linearizable read, whatever its client has seen.
+    BeatWaitsForCommit = "R58",
+    /// A stream shares an attachment only after a read barrier, which waits for the disks.
+    ShareAfterBarrier = "R64",
     /// A stream shares the epoch that ends its session.
     ShareEnding = "R64",
     /// A dropped partition is removed immediately, although its owner has a lease.
@@ -597,7 +599,7 @@ mutations! {
     MovingWithoutQuorum = "R15",
     /// A moving client extends the leases of its partitions, whatever revokes it has missed.
     MovingWithoutPosition = "R35",
-    /// A client never waits longer for a session to open, however slow the commits are.
+    /// A client leaves a fit server while its opening waits for a slow commit.
     OpenImpatiently = "R15",
     /// A new leader ignores how long a session was silent under its predecessor.
     SilenceForgotten = "R53",

@@ -90,6 +90,13 @@ impl Gate {
         self.feature_level >= LEVEL_OF_GATEWAY_NAMES
     }
 
+    /// Returns whether all servers tell HTTP clients what their responses reflect. Servers that did not
+    /// have applied less than this one.
+    #[must_use]
+    pub fn all_report_seen(&self) -> bool {
+        self.feature_level >= crate::state::LEVEL_OF_SEEN
+    }
+
     #[must_use]
     pub fn joins(&self) -> &Joins {
         &self.joins

@@ -46,7 +46,9 @@ pub(crate) struct Beat {
     pub(crate) sequence: Option<u64>,
     /// The end of the heartbeat's wait for the first read.
     held_until: Option<Tick>,
-    /// Whether this server has applied all that any server had answered before the request.
+    /// The last transaction that a read has reflected.
+    zxid: Zxid,
+    /// Whether this server has applied all that the client had seen before the request.
     is_recent: bool,
     has_read: bool,
     /// Whether the heartbeat was sent after that. Only then does its position cover all of it.
@@ -62,7 +64,9 @@ pub(crate) struct Beat {
 
 impl Beat {
     pub(crate) fn new(interests: Interests) -> Result<Self, Failure> {
-        let Interests { members, grants } = &interests;
+        let Interests {
+            members, grants, ..
+        } = &interests;
         if members.len() > SESSION_MEMBERSHIPS_MAX || grants.len() > GRANTS_MAX {
             return Err(Failure::Invalid(format!(
                 "a heartbeat can name at most {SESSION_MEMBERSHIPS_MAX} members and {GRANTS_MAX} \
@@ -93,19 +97,26 @@ impl Beat {
         groups
     }
 
-    /// Sends the first read, a linearizable one if the client has interests. A server that lags would report
-    /// a new grant as lost, or list a partition that the member has given up through another server.
+    /// Sends the first read. A server that lags would report a new grant as lost, or list a partition that the
+    /// member has given up through another server. So the read is linearizable, which waits for the disks,
+    /// unless the client has no interests, or says what it has seen.
     pub(crate) fn begin(
         &mut self,
         now: Tick,
         (session, timeout_ms): (SessionId, u32),
         send: impl FnOnce(bool, Query) -> ReadId,
     ) {
-        let Interests { members, grants } = &self.interests;
+        let Interests {
+            members,
+            grants,
+            seen,
+        } = &self.interests;
         let has_interests = !members.is_empty() || !grants.is_empty();
-        let linearizable = has_interests && !mutation::is_on(Mutation::BeatBehind);
+        let can_compare = seen.is_some() && !mutation::is_on(Mutation::BeatWaitsForCommit);
+        let linearizable = has_interests && !can_compare && !mutation::is_on(Mutation::BeatBehind);
         let held_ms = (u64::from(timeout_ms) / PATIENCE_DIVISOR).min(HELD_MS_MAX);
-        self.held_until = (!members.is_empty()).then(|| now.plus_millis(held_ms));
+        let is_held = !members.is_empty() && self.sequence.is_none();
+        self.held_until = is_held.then(|| now.plus_millis(held_ms));
         let path = Revocations::path(session);
         let read = send(linearizable, Query::Get { path });
         self.reads.insert(read, Subject::Revocations);
@@ -142,13 +153,19 @@ impl Beat {
     pub(crate) fn handle_read(
         &mut self,
         session: SessionId,
-        id: ReadId,
+        (id, zxid): (ReadId, Zxid),
         result: &Result<ReadOutcome, ReadRefusal>,
     ) {
         let Some(subject) = self.reads.remove(&id) else {
             return;
         };
+        self.zxid = self.zxid.max(zxid);
         if let Subject::Revocations = subject {
+            if self.interests.seen.take_if(|seen| *seen > zxid).is_some() {
+                // Begin again, with a linearizable read.
+                self.has_begun = false;
+                return;
+            }
             self.held_until = None;
             self.is_recent = matches!(result, Ok(_) | Err(ReadRefusal::NoNode { .. }));
         }
@@ -188,10 +205,13 @@ impl Beat {
             self.sequence,
             self.ack,
         );
+        // A heartbeat that was held in vain must still be answered before the next one is due.
+        let was_held = !self.may_list && !self.interests.members.is_empty();
+        let divisor = PATIENCE_DIVISOR * if was_held { 2 } else { 1 };
         self.ack = Some(Ack {
             is_accepted: accepted.is_some() || mutation::is_on(Mutation::RenewUnnamed),
             position: accepted.flatten().filter(|_| self.may_list),
-            until: now.plus_millis(u64::from(timeout_ms) / PATIENCE_DIVISOR),
+            until: now.plus_millis(u64::from(timeout_ms) / divisor),
         });
     }
 
@@ -229,6 +249,10 @@ impl Beat {
         });
         Some(Ok(Renewal {
             terms: Terms::for_timeout(timeout_ms),
+            seen: maps
+                .values()
+                .map(MapCopy::through)
+                .fold(self.zxid, Zxid::max),
             members: members.collect::<Option<_>>()?,
             revoked: revoked.collect(),
             lost: self.lost.clone(),

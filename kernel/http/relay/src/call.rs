@@ -87,6 +87,8 @@ pub struct Interests {
     pub members: Vec<Member>,
     /// At most [`GRANTS_MAX`](crate::GRANTS_MAX).
     pub grants: Vec<Guard>,
+    /// The greatest zxid in the replies, results and renewals that the client has received, if it tracks that.
+    pub seen: Option<Zxid>,
 }
 
 /// A member of a group.
@@ -122,6 +124,8 @@ pub enum Response {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Renewal {
     pub terms: Terms,
+    /// The last transaction that this response can reflect.
+    pub seen: Zxid,
     /// The grants that operators demand back (rule R49).
     pub revoked: Vec<Guard>,
     /// The grants of [`Interests`] that no longer exist.

@@ -64,6 +64,8 @@ pub struct Limits {
     pub cached_bytes_max: usize,
     /// The time after which a call fails with [`Unavailable::Timeout`], in milliseconds.
     pub call_ms: u64,
+    /// The same for an opening, whose repetition needs another commit. An unfit server ends it earlier.
+    pub open_ms: u64,
 }
 
 impl Default for Limits {
@@ -73,13 +75,14 @@ impl Default for Limits {
             calls_max: 8 * 1024,
             cached_bytes_max: 64 * 1024 * 1024,
             call_ms: 5000,
+            open_ms: 30_000,
         }
     }
 }
 
 /// The secret of a session, and its id unless it is being opened. Only a request with both finds a
 /// cached session. Any other one gets a stream of its own, and the kernel decides. The stream of
-/// an opening serves no [`Call::Session`], because it waits for no read barrier.
+/// an opening serves no [`Call::Session`].
 type Name = (SecretHash, Option<SessionId>);
 
 /// The outputs, and the books that all sessions share.
@@ -190,7 +193,10 @@ impl Relay {
                 return Err(Unavailable::Detached("the stream has ended".to_owned()).into());
             }
         };
-        let deadline = now.plus_millis(self.limits.call_ms);
+        let deadline = now.plus_millis(match task {
+            Task::Open(_) => self.limits.open_ms,
+            _ => self.limits.call_ms,
+        });
         self.outbox.calls.insert(id, stream);
         self.with(now, stream, |session, outbox| {
             session.add(outbox, id, task, (now, deadline));

@@ -104,6 +104,10 @@ impl MapCopy {
         Ok(())
     }
 
+    pub(crate) fn through(&self) -> Zxid {
+        self.through
+    }
+
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }

@@ -314,12 +314,12 @@ impl Session {
                     outbox.respond(call.id, Err(Unavailable::NotAdmitted(reason).into()));
                 }
             }
-            ServerFrame::ReadReply { id, result, .. } => {
+            ServerFrame::ReadReply { id, zxid, result } => {
                 for call in &mut self.calls {
                     if call.check == Check::Sent(id) {
                         call.check = checked(&result);
                     } else if let Some(beat) = call.task.beat() {
-                        beat.handle_read(attached.id, id, &result);
+                        beat.handle_read(attached.id, (id, zxid), &result);
                     }
                 }
             }

@@ -127,7 +127,11 @@ impl Bench {
     /// Begins a heartbeat of a member, and answers its reads.
     fn beat_of_member(&mut self, first_read: u64) -> &mut Self {
         let (members, grants) = (vec![member()], Vec::new());
-        self.ask(Ask::Heartbeat(Interests { members, grants }));
+        self.ask(Ask::Heartbeat(Interests {
+            members,
+            grants,
+            seen: None,
+        }));
         if first_read == 1 {
             self.attach(0);
         }
@@ -396,7 +400,11 @@ fn r58_a_server_that_lags_renews_the_session_and_lists_nothing() {
     bench.beat_of_member(1).frame(map(None, 20, false));
     bench.ack(1, vec![(KEY.id, Some(Zxid(20)))]).renewal();
     let (members, grants) = (vec![member()], Vec::new());
-    bench.ask(Ask::Heartbeat(Interests { members, grants }));
+    bench.ask(Ask::Heartbeat(Interests {
+        members,
+        grants,
+        seen: None,
+    }));
     assert!(
         matches!(&bench.outputs[..], [Output::Send(_, ClientFrame::Read(read))] if read.linearizable)
     );
@@ -408,11 +416,40 @@ fn r58_a_server_that_lags_renews_the_session_and_lists_nothing() {
 }
 
 #[test]
+fn r58_only_a_server_behind_its_client_waits_for_the_disks() {
+    // Each read reflects zxid 1.
+    for (seen, is_behind) in [(1, false), (2, true)] {
+        let mut bench = Bench::default();
+        bench.beat_of_member(1).frame(map(None, 20, false));
+        assert_eq!(
+            bench.ack(1, vec![(KEY.id, Some(Zxid(20)))]).renewal().seen,
+            Zxid(20)
+        );
+        let (members, grants, seen) = (vec![member()], Vec::new(), Some(Zxid(seen)));
+        let waits = |bench: &Bench| matches!(&bench.outputs[..], [Output::Send(_, ClientFrame::Read(read))] if read.linearizable);
+        assert!(!waits(bench.ask(Ask::Heartbeat(Interests {
+            members,
+            grants,
+            seen
+        }))));
+        let path = String::new();
+        assert_eq!(
+            waits(bench.read(3, Err(ReadRefusal::NoNode { path }))),
+            is_behind
+        );
+    }
+}
+
+#[test]
 fn a_heartbeat_that_outlasts_an_election_lists_the_partitions() {
     let mut bench = Bench::default();
     let (members, grants) = (vec![member()], Vec::new());
     bench
-        .ask(Ask::Heartbeat(Interests { members, grants }))
+        .ask(Ask::Heartbeat(Interests {
+            members,
+            grants,
+            seen: None,
+        }))
         .attach(0);
     bench
         .frame(map(None, 20, false))
@@ -447,10 +484,12 @@ fn the_lists_in_a_request_are_limited() {
                 write: Write::Acknowledge(waits),
             },
             Ask::Heartbeat(Interests {
+                seen: None,
                 members: repeat(&member(), SESSION_MEMBERSHIPS_MAX + excess),
                 grants: Vec::new(),
             }),
             Ask::Heartbeat(Interests {
+                seen: None,
                 members: Vec::new(),
                 grants: repeat(&grant, GRANTS_MAX + excess),
             }),

@@ -95,9 +95,9 @@ async fn call_alone(
     wait: Duration,
     mut respond: oneshot::Sender<Result<Response, ApiError>>,
 ) {
-    let session = match caller.client().open_session().await {
+    let session = match caller.open_session().await {
         Ok(session) => session,
-        Err(error) => return drop(respond.send(Err(error.into()))),
+        Err(error) => return drop(respond.send(Err(error))),
     };
     let response = tokio::select! {
         biased;

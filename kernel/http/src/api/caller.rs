@@ -32,8 +32,10 @@ use crate::lock;
 const IDLE: Duration = Duration::from_secs(60);
 /// The time between two searches for such callers.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The time for which a request waits for a session. An election takes less.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for which a request waits for a session without a leader. An election takes less.
+const ELECTION: Duration = Duration::from_secs(3);
+/// The same with a leader, whose disks can be slow.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which a request waits for the kernel's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for closing sessions. Without a leader, they expire instead.
@@ -267,15 +269,40 @@ impl Caller {
                 }
             }
         };
-        timeout(OPEN_TIMEOUT, open).await.unwrap_or_else(|_| {
-            let text = "this server cannot reach a leader: try again, or try another server";
-            Err(Code::NoLeader.because(text).into())
-        })
+        self.wait_for(open).await
     }
 
-    /// Returns a client with the caller's rights, for further sessions.
-    pub(crate) fn client(&self) -> &Client {
-        &self.0.client
+    /// Waits for a session while this server can get one.
+    async fn wait_for(
+        &self,
+        open: impl Future<Output = Result<Session, ApiError>>,
+    ) -> Result<Session, ApiError> {
+        self.check_fitness()?;
+        let (mut open, began) = (std::pin::pin!(open), Instant::now());
+        let text = loop {
+            if let Ok(opened) = timeout(ELECTION, &mut open).await {
+                return opened;
+            }
+            self.check_fitness()?;
+            if !self.0.entrance.has_leader() {
+                break "this server cannot reach a leader: try again, or try another server";
+            } else if began.elapsed() >= OPEN_TIMEOUT {
+                break "the leader commits nothing: see `folkmoot cluster status`";
+            }
+        };
+        Err(Code::NoLeader.because(text).into())
+    }
+
+    /// Fails at once where a request would wait for a session that the server has sent away.
+    fn check_fitness(&self) -> Result<(), ApiError> {
+        let unfitness = self.0.entrance.unfitness();
+        unfitness.map_or(Ok(()), |reason| Err(Code::NoAnswer.because(reason).into()))
+    }
+
+    /// Opens a further session with the caller's rights.
+    pub(crate) async fn open_session(&self) -> Result<Session, ApiError> {
+        self.wait_for(async { Ok(self.0.client.open_session().await?) })
+            .await
     }
 
     /// Opens a connection to the kernel. Its first stream is the control stream.

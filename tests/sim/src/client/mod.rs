@@ -109,6 +109,16 @@ impl Client {
         client
     }
 
+    /// Lets a plain client own partitions.
+    pub(crate) fn become_owner(&mut self, timeout_ms: u32) {
+        let worker = Worker::new(format!("owner-{}", self.id.0), &mut self.dice);
+        self.sessions = vec![Session::new(
+            self.sessions[0].secret,
+            timeout_ms,
+            Some(worker),
+        )];
+    }
+
     pub(crate) fn ask(&mut self, operation: folkmoot_proto::client::Operation) {
         self.sessions[0].ask(operation, Vec::new(), session::Purpose::Plain);
     }

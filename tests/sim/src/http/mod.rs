@@ -90,6 +90,14 @@ impl HttpClient {
         }
     }
 
+    /// Creates a client that only owns partitions. The first one has a load balancer.
+    pub(crate) fn owner(seed: u64, id: usize, servers: u64, timeout_ms: u32) -> Self {
+        let mut client = Self::new(seed, id, servers);
+        client.balancer = (id == 0).then(BTreeMap::new);
+        client.session.only_own(timeout_ms);
+        client
+    }
+
     /// Meets a fault now and then, does some work, and schedules the next turn.
     pub(crate) fn turn(&mut self, ctx: &mut Ctx) {
         if self.paused_until <= ctx.now {

@@ -92,6 +92,8 @@ pub(super) struct Program {
     /// The guard of the last lock, which may have ended long ago.
     last_guard: Option<Guard>,
     pub(super) is_quiet: bool,
+    /// Whether it joins the group although it is quiet.
+    pub(super) only_owns: bool,
     run: Run,
 }
 
@@ -117,6 +119,7 @@ impl Program {
             value: (client as u64 + 100) << 32,
             last_guard: None,
             is_quiet: false,
+            only_owns: false,
             run: Run::default(),
         }
     }
@@ -190,7 +193,9 @@ impl Program {
         leases: &mut Leases,
     ) -> Option<(Write, Purpose)> {
         let (operation, purpose) = match self.run.membership {
-            Membership::Outside | Membership::Refused if self.is_quiet || dice.chance(800) => {
+            Membership::Outside | Membership::Refused
+                if (self.is_quiet && !self.only_owns) || dice.chance(800) =>
+            {
                 return None;
             }
             state @ (Membership::Outside | Membership::Refused) => {

@@ -53,6 +53,8 @@ struct Open {
     /// The last transaction when the client looked for events of the map.
     map_seen: Zxid,
     has_map_event: bool,
+    /// The last transaction in any response, if the client tracks that.
+    seen: Option<Zxid>,
     is_closing: bool,
 }
 
@@ -76,6 +78,14 @@ impl Session {
             open: None,
             program: Program::new(client),
         }
+    }
+
+    pub(super) fn only_own(&mut self, timeout_ms: u32) {
+        (
+            self.timeout_ms,
+            self.program.only_owns,
+            self.program.is_quiet,
+        ) = (timeout_ms, true, true);
     }
 
     /// Forgets the session, and begins to open another one.
@@ -150,7 +160,7 @@ impl Session {
         tick: Tick,
     ) -> Option<(Call, u64)> {
         let (secret, timeout_ms) = (self.secret, self.timeout_ms);
-        let patience_ms = u64::from(timeout_ms) / 3;
+        let patience_ms = u64::from(timeout_ms) / if self.program.only_owns { 5 } else { 3 };
         let Some(open) = &mut self.open else {
             let call = Call::Open {
                 secret,
@@ -163,7 +173,8 @@ impl Session {
             Lane::Lease if open.is_closing => (Ask::Close, 0),
             _ if open.is_closing => return None,
             Lane::Lease => {
-                let interests = self.program.interests();
+                let mut interests = self.program.interests();
+                interests.seen = open.seen;
                 let is_extra = std::mem::take(&mut open.has_map_event);
                 if tick < open.leases.next_at() && (!is_extra || interests.members.is_empty()) {
                     return None;
@@ -210,6 +221,11 @@ impl Session {
         };
         let life = ctx.checks.oracle.sessions.get(&open.id);
         let ended = life.and_then(|life| life.ended);
+        if let Ok(Response::Replied { zxid, .. } | Response::Renewed(Renewal { seen: zxid, .. })) =
+            answer
+        {
+            open.seen = open.seen.map(|seen| seen.max(zxid));
+        }
         match (ask, answer) {
             (_, Err(Failure::Unavailable(_))) | (Ask::Wait { .. }, Ok(Response::Waiting)) => {}
             // `check_refusal` has compared its frame with the documents of its server.
@@ -267,6 +283,7 @@ impl Session {
                     replied_by: None,
                     map_seen: Zxid::ZERO,
                     has_map_event: false,
+                    seen: (self.program.only_owns || session.0 % 2 == 0).then_some(Zxid::ZERO),
                     is_closing: false,
                 });
             }

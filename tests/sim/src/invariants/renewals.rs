@@ -1,6 +1,6 @@
 //! A relay renews a lease only with the acknowledgement of a heartbeat that it sent after the request
 //! arrived, and that names the session. Its lists of partitions reflect the position in that
-//! acknowledgement, and all that any client had seen before the request (rule R58).
+//! acknowledgement, and all that the client says it has seen, or else that any client had seen (rule R58).
 //!
 //! `leases` and `grants` check the consequences, which need a coincidence of several more faults.
 
@@ -37,11 +37,11 @@ struct Requested {
 
 impl Renewals {
     pub(crate) fn requested(&mut self, id: CallId, call: &Call, floor: Zxid) {
-        if let Call::Session(key, Ask::Heartbeat(_)) = call {
+        if let Call::Session(key, Ask::Heartbeat(interests)) = call {
             let requested = Requested {
                 session: key.id,
                 after: self.sequence,
-                floor,
+                floor: interests.seen.unwrap_or(floor),
                 positions: Vec::new(),
             };
             self.requests.insert(id, requested);

@@ -64,20 +64,3 @@ pub(super) fn a_lease_counts_from_sending() -> Result<(), String> {
         false => Ok(()),
     }
 }
-
-/// Each server needs a commit to open the session, so the client must outwait one in the end (rule R15).
-pub(super) fn an_opening_client_waits_longer_at_each_server() -> Result<(), String> {
-    let mut core = SessionCore::new(SessionSecret([1; 32]), TIMEOUT_MS);
-    let mut now = at(0);
-    let moves = [(); 3].map(|()| {
-        core.handle_disconnected();
-        core.handle_connected(now, vec![SERVER]);
-        now = core.poll_timeout(now).unwrap_or(now);
-        core.handle_timeout(now);
-        now
-    });
-    match moves == [2_500, 7_500, 17_500].map(at) {
-        true => Ok(()),
-        false => Err(format!("the client moves at {moves:?}")),
-    }
-}

@@ -36,7 +36,7 @@ fn relay_with(
 }
 
 /// Another server has passed a write on, which this one has not applied yet. The relay must get the session
-/// with that write, and the replies to further ones, without a transaction of its own.
+/// at once, and then the replies to that write and to further ones, without a transaction of its own.
 pub(super) fn a_relay_shares_a_session_with_other_servers() -> Result<(), String> {
     let mut leader = Leader::new()?;
     leader.raise_feature_level()?;
@@ -61,7 +61,7 @@ pub(super) fn a_relay_shares_a_session_with_other_servers() -> Result<(), String
     match leader.frames(STREAM).as_slice() {
         [
             ServerFrame::Attached {
-                last_id: RequestId(1),
+                last_id: RequestId(0),
                 ..
             },
             ServerFrame::Reply {
@@ -137,6 +137,7 @@ pub(super) fn a_partition_lease_ends_with_the_demand_to_release() -> Result<(), 
         };
         let renewal = Renewal {
             terms,
+            seen: Zxid::ZERO,
             revoked: Vec::new(),
             lost: Vec::new(),
             members: vec![(member.clone(), holding)],

@@ -45,6 +45,21 @@ pub(super) fn a_leader_whose_disk_alone_is_slow_gives_way() -> Result<(), String
     })
 }
 
+/// The election needs the slow disks.
+pub(super) fn a_leader_that_hangs_beside_slow_followers_gives_way() -> Result<(), String> {
+    check(&lasting(&[HANGS, 1_000, 1_000, 0, 0]), |it| {
+        matches!(it.elections_ms[..], [..=15_000])
+    })
+}
+
+pub(super) fn owners_over_http_keep_their_partitions() -> Result<(), String> {
+    let plan = Plan {
+        dead: Some(1),
+        ..everywhere(Delay::lasting(3_000))
+    };
+    check(&plan, is_calm)
+}
+
 pub(super) fn clients_leave_a_follower_whose_disk_hangs() -> Result<(), String> {
     check(&lasting(&[0, HANGS, HANGS, 0, 0]), |it| {
         it.sent_away == 2 && it.unserved_ms < 15_000

@@ -50,6 +50,7 @@ impl RelayThread {
                 // The sessions of dead clients and of late requests fill the cache.
                 sessions_max: CLIENTS_MAX,
                 call_ms: 1_000,
+                open_ms: 1_000,
                 ..Limits::default()
             }),
             inputs: VecDeque::new(),
@@ -163,9 +164,21 @@ fn event_of(answer: &Answer) -> Option<Event> {
 }
 
 impl Server {
-    /// Queues an input. A process that is down or still loads its data refuses requests.
+    /// Gives an unused relay the limits of a real server.
+    pub(crate) fn widen_relay(&mut self) {
+        if let Some(process) = &mut self.process {
+            process.relay.relay = Relay::default();
+        }
+    }
+
+    /// Queues an input. A process that is down, unfit or still loads its data refuses requests.
     pub(crate) fn give_relay(&mut self, ctx: &mut Ctx, input: ToRelay) {
-        let serving = self.process.as_mut().filter(|of| of.engine.is_some());
+        let is_unfit = ctx.services.get(&self.id).is_some_and(|it| it.refuses());
+        let is_refused = is_unfit && matches!(input, ToRelay::Request(..));
+        let serving = self
+            .process
+            .as_mut()
+            .filter(|of| of.engine.is_some() && !is_refused);
         if let Some(process) = serving {
             process.relay.inputs.push_back(input);
             self.wake(ctx, Thread::Relay);

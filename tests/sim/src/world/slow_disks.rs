@@ -2,9 +2,11 @@
 //! guarantees while these faults last.
 
 use folkmoot_proto::client::Operation;
+use folkmoot_proto::partition::{Layout, MapConfig, MapOperation};
 use folkmoot_proto::{SessionId, Term};
 
 use super::*;
+use crate::client::worker::{GROUP, PARTITIONS};
 use crate::disk::{CrashKind, Delay};
 use crate::runtime::{Known, installation};
 
@@ -20,6 +22,8 @@ const SLEEPER: usize = 0;
 const VICTIM: usize = 1;
 const NEWCOMER: usize = 2;
 const WRITERS: std::ops::Range<usize> = 3..8;
+/// These own partitions, as do all HTTP clients.
+const OWNERS: std::ops::Range<usize> = 8..10;
 /// The others only keep their leases.
 const CLIENTS: usize = 12;
 
@@ -108,6 +112,9 @@ pub(crate) fn run(plan: &Plan, verbose: bool) -> Outcome {
     world.servers.truncate(plan.disks.len());
     world.clients =
         Vec::from_iter((0..CLIENTS).map(|id| Client::plain(seed, ClientId(id), TIMEOUT_MS as u32)));
+    OWNERS.for_each(|id| world.clients[id].become_owner(TIMEOUT_MS as u32));
+    let owner = |id| HttpClient::owner(seed, id, plan.disks.len() as u64, TIMEOUT_MS as u32);
+    world.http_clients = (0..http::CLIENTS_MAX).map(owner).collect();
     world.settled_at = vec![Moment::START; CLIENTS];
     // This keeps all other faults away.
     world.schedule.healed = true;
@@ -181,17 +188,20 @@ impl Trial<'_> {
             ctx,
             servers,
             clients,
+            http_clients,
             ..
         } = &mut self.world;
         for server in servers {
             server.make_roomy();
             ctx.checks.servers.supports(server.id, FEATURE_LEVEL);
             server.start(ctx)?;
+            server.widen_relay();
             server.give_execution(ctx, ToExecution::Heal);
         }
         (0..CLIENTS)
             .filter(|id| *id != NEWCOMER)
             .for_each(|id| clients[id].begin(ctx));
+        http_clients.iter_mut().for_each(|it| it.turn(ctx));
         let (path, digest) = (Known::Queue.mount().to_owned(), Known::Queue.digest());
         let config = Known::Queue.configuration().to_vec();
         let call = |operation: &str, payload: String| Operation::Invoke {
@@ -204,8 +214,24 @@ impl Trial<'_> {
             format!(r#"{{"name":"0","items":[1],"delay_ms":{TIMER_MS}}}"#),
         );
         let steps = installation(Known::Queue.bytes(), "Queue").into_iter();
-        // The leader must have led for a while.
+        // The leader must have led for a while, and the owners must have joined.
         (0..4_000 / STEP_MS).try_for_each(|_| self.step())?;
+        self.world.clients[SLEEPER].ask(Operation::Map {
+            group: GROUP.to_owned(),
+            operation: MapOperation::Create {
+                config: MapConfig::default(),
+                layout: Layout::Ranges(PARTITIONS),
+            },
+        });
+        for step in 0.. {
+            match self.owned().sum::<usize>() == PARTITIONS as usize {
+                true => break,
+                false if step * STEP_MS > FAULTS_MS => {
+                    return Err(violation!("progress", "the partitions get no owners"));
+                }
+                false => self.step()?,
+            }
+        }
         for operation in steps.chain([
             Operation::Mount {
                 path,
@@ -227,6 +253,18 @@ impl Trial<'_> {
         self.world.clients[SLEEPER]
             .ask(call("take", r#"{"name":"0","wait_ms":1000000}"#.to_owned()));
         Ok(())
+    }
+
+    /// Returns the number of partitions that each owner can serve.
+    fn owned(&self) -> impl Iterator<Item = usize> {
+        let now = self.world.ctx.now;
+        let native = OWNERS.map(move |id| self.world.clients[id].claims(now).count());
+        native.chain(
+            self.world
+                .http_clients
+                .iter()
+                .map(move |it| it.claims(now).len()),
+        )
     }
 
     fn is_settled(&self, client: usize) -> bool {
@@ -343,6 +381,11 @@ impl Trial<'_> {
     }
 
     fn check_leases(&mut self) {
+        let without = self.owned().position(|count| count == 0);
+        if let Some(owner) = without {
+            self.lapsed.insert(CLIENTS + owner);
+            self.require(self.elapsed_ms < self.excused_until_ms, "partitions_kept");
+        }
         for id in (0..CLIENTS).filter(|id| ![VICTIM, NEWCOMER].contains(id)) {
             let (client, now) = (&self.world.clients[id], self.world.ctx.now);
             if !self

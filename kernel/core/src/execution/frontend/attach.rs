@@ -94,9 +94,13 @@ impl Frontend {
         let Some(stream) = self.streams.stream(id) else {
             return;
         };
-        if shared::state(cx.state(), stream) == Sharing::Waits {
-            self.streams.asked(id, cx.tick());
-            return self.ask_whether_open(cx, id);
+        match shared::state(cx.state(), stream) {
+            Sharing::Waits => {
+                self.streams.asked(id, cx.tick());
+                return self.ask_whether_open(cx, id);
+            }
+            Sharing::Shares(session, epoch) => return self.serve(cx, id, session, epoch),
+            Sharing::No | Sharing::NeedsAttachment => {}
         }
         let attempt = AttachAttempt {
             run: cx.config.run,

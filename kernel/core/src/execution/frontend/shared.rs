@@ -41,10 +41,9 @@ pub(super) fn state(state: &State, stream: &Stream) -> Sharing {
     else {
         return Sharing::No;
     };
-    let is_behind =
-        |index| index > state.position().index && !mutation::is_on(Mutation::ShareBehind);
+    let is_recent = read_index.is_some_and(|index| index <= state.position().index);
     let is_ending = state.ending(session).is_some() && !mutation::is_on(Mutation::ShareEnding);
-    let waits = read_index.is_none_or(is_behind) || is_ending;
+    let waits = is_ending || (!is_recent && mutation::is_on(Mutation::ShareAfterBarrier));
     let Some(open) = state.session(session).filter(|_| !waits) else {
         return Sharing::Waits;
     };
@@ -53,7 +52,9 @@ pub(super) fn state(state: &State, stream: &Stream) -> Sharing {
     let is_same = logged.map(|logged| (&logged.identity, logged.proof) == shown);
     let is_open = state.feature_level() >= LEVEL_OF_SHARING;
     match is_same {
+        // The state can be old, but so can that of a stream that has shared the session for long.
         Some(true) if is_open => Sharing::Shares(session, open.epoch),
+        _ if !is_recent => Sharing::Waits,
         Some(true) | None if epoch == Some(open.epoch) => Sharing::Shares(session, open.epoch),
         _ => Sharing::NeedsAttachment,
     }

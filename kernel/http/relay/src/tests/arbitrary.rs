@@ -83,11 +83,12 @@ impl World {
                 number,
                 write: Write::Acknowledge(vec![RequestId(self.near(stream.request))]),
             },
-            7..=10 => {
+            what @ 7..=10 => {
                 let (path, token) = (String::new(), Zxid(self.near(TOKEN.0)));
                 let mut other = member();
                 other.group = format!("g{}", self.roll(200));
                 Ask::Heartbeat(Interests {
+                    seen: (what > 8).then_some(token),
                     members: [member(), other][..self.roll(3) as usize].to_vec(),
                     grants: vec![Guard { path, token }; self.roll(2) as usize],
                 })

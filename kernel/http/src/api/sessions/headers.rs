@@ -18,6 +18,12 @@ const REQUEST: &str = "Folkmoot-Request";
 /// Marks the response to a write that has consumed its number. The status cannot show that: the
 /// kernel's refusals consume a number, and those of this server do not.
 const NEXT_REQUEST: &str = "folkmoot-next-request";
+/// The last transaction that a response reflects. A heartbeat can return the greatest one (rule R58).
+const SEEN: &str = "folkmoot-seen";
+
+pub(super) fn seen_header(zxid: Zxid) -> [(&'static str, String); 1] {
+    [(SEEN, zxid.0.to_string())]
+}
 
 /// Returns the value of the header that names a session.
 pub(super) fn session_header(SessionKey { id, secret }: SessionKey) -> String {
@@ -45,6 +51,7 @@ fn header<'a>(parts: &'a Parts, name: &str) -> Result<Option<&'a str>, ApiError>
 pub(crate) struct Held {
     caller: Caller,
     key: SessionKey,
+    pub(super) seen: Option<Zxid>,
 }
 
 impl Held {
@@ -81,7 +88,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Held {
             ))
         })?;
         let caller = <Caller as FromRequestParts<S>>::from_request_parts(parts, state).await?;
-        Ok(Self { caller, key })
+        let seen = header(parts, SEEN)?
+            .map(|text| text.parse().map(Zxid))
+            .transpose();
+        let problem =
+            "Folkmoot-Seen is not a number: send the greatest one of this session's responses";
+        let seen = seen.map_err(|_| ApiError::bad_request(problem))?;
+        let seen = seen.filter(|_| caller.entrance().all_report_seen());
+        Ok(Self { caller, key, seen })
     }
 }
 
@@ -112,7 +126,7 @@ impl Numbered {
         match self.held.ask(Ask::Write { number, write }).await {
             Ok(relay::Response::Replied { zxid, reply }) => {
                 let next = [(NEXT_REQUEST, number.next().to_string())];
-                Ok((next, respond(zxid, reply)).into_response())
+                Ok((next, seen_header(zxid), respond(zxid, reply)).into_response())
             }
             Ok(other) => failures::unexpected(&other),
             // Even if this attempt was not sent, an earlier one can have been.

@@ -1,5 +1,6 @@
 //! Heartbeats, and the leases, grants and partitions in their responses.
 
+use axum::response::IntoResponse;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::Guard;
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
@@ -9,7 +10,7 @@ use folkmoot_relay::{
 use serde::{Deserialize, Serialize};
 
 use super::failures;
-use super::headers::Held;
+use super::headers::{Held, seen_header};
 use crate::api::error::ApiError;
 use crate::api::fields::{Grant, Guards, NoParameters};
 use crate::api::input::{Json, Query};
@@ -152,11 +153,12 @@ pub(super) async fn heartbeat(
     held: Held,
     _: Query<NoParameters>,
     Json(body): Json<Heartbeat>,
-) -> Result<Json<Renewed>, ApiError> {
+) -> Result<impl IntoResponse, ApiError> {
     let member = |Named { group, member: id }| Member { group, id };
     let interests = Interests {
         members: body.members.into_iter().map(member).collect(),
         grants: body.grants.into(),
+        seen: held.seen,
     };
     let renewal = match held.ask(Ask::Heartbeat(interests)).await? {
         Response::Renewed(renewal) => renewal,
@@ -166,12 +168,13 @@ pub(super) async fn heartbeat(
         path,
         token: Id(token),
     };
-    Ok(Json(Renewed {
+    let renewed = Renewed {
         lease: renewal.terms.into(),
         revoked: renewal.revoked.into_iter().map(grant).collect(),
         lost: renewal.lost.into_iter().map(grant).collect(),
         members: renewal.members.into_iter().map(membership).collect(),
-    }))
+    };
+    Ok((seen_header(renewal.seen), Json(renewed)))
 }
 
 fn membership((Member { group, id: member }, holding): (Member, Holding)) -> Membership {

@@ -154,9 +154,12 @@ async fn wait(
         )));
     }
     Ok(match held.ask(Ask::Wait { number, block_ms }).await? {
-        relay::Response::Replied { zxid, reply } => {
-            ([(WAIT_ENDED, "true")], replies::result(zxid, reply)).into_response()
-        }
+        relay::Response::Replied { zxid, reply } => (
+            [(WAIT_ENDED, "true")],
+            headers::seen_header(zxid),
+            replies::result(zxid, reply),
+        )
+            .into_response(),
         _ => (StatusCode::ACCEPTED, Json(Waiting { wait: number })).into_response(),
     })
 }

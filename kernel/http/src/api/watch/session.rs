@@ -39,6 +39,7 @@ impl WatchSession {
         let (sender, frames) = mpsc::channel(1);
         let limits = Limits {
             call_ms: BEGIN_WITHIN.as_secs() * 1000,
+            open_ms: BEGIN_WITHIN.as_secs() * 1000,
             ..Limits::default()
         };
         let session = Self {

@@ -99,6 +99,24 @@ impl Entrance {
         self.context.services.view.has_lost_leader()
     }
 
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.context.services.view.status().has_leader
+    }
+
+    /// Returns why the server takes no sessions although it has a leader (rule R69).
+    #[must_use]
+    pub fn unfitness(&self) -> Option<String> {
+        let service = *self.context.services.service.borrow();
+        service.reason().filter(|_| service.refuses())
+    }
+
+    /// See [`Gate::all_report_seen`](folkmoot_core::access::control::Gate::all_report_seen).
+    #[must_use]
+    pub fn all_report_seen(&self) -> bool {
+        self.context.services.view.gate().all_report_seen()
+    }
+
     /// Returns a budget for the handshakes of a listener that has one thread of its own. Messages name
     /// its `clients` so.
     #[must_use]
