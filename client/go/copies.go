@@ -105,9 +105,9 @@ func (p *pace) isSuspicious() bool {
 	return time.Since(p.suspected) < suspicion
 }
 
-// sendVital sends an opening, a heartbeat or a close.
-func (s *Session) sendVital(ctx context.Context, server int, patience time.Duration, variants ...request) response {
-	result := s.sendCopies(ctx, s.heartbeats, server, patience, s.pace.vitalPauses(patience), variants...)
+// sendVital sends a heartbeat or a close.
+func (s *Session) sendVital(ctx context.Context, server int, patience time.Duration, r request) response {
+	result := s.sendCopies(ctx, s.heartbeats, server, patience, s.pace.vitalPauses(patience), r)
 	s.pace.recordVital(result)
 	return result
 }

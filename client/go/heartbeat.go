@@ -59,7 +59,9 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 		slow := min(2*latency, s.client.now().until(confirmed.add(s.timeout))/2)
 		patience := min(max(least*time.Duration(1+failures/servers), slow), 3*least)
 		sent = s.client.now()
+		beat.seen = s.seen.Load()
 		result := s.sendVital(link.ctx, link.server, patience, beat)
+		s.seen.record(result)
 		var renewed renewal
 		err := result.decode(&renewed)
 		if err == nil && (renewed.Next == 0 || len(renewed.Members) != len(owners)) {

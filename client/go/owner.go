@@ -473,7 +473,10 @@ func (o *Owner) report() {
 // followMap sends a heartbeat after each change of the map. Without it, moves are only slower.
 func (o *Owner) followMap() {
 	for {
-		err := o.member.group.followMap(o.ctx, func(mapEvent) { o.session.beatNow.raise() })
+		err := o.member.group.followMap(o.ctx, func(event mapEvent) {
+			o.session.seen.recordEvent(event.Zxid)
+			o.session.beatNow.raise()
+		})
 		if err == nil || !o.session.sleep(o.ctx, jitter(o.session.timeout)) {
 			return
 		}

@@ -2,13 +2,8 @@ package folkmoot
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	mathrand "math/rand/v2"
 	"net/http"
-	"os"
-	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,6 +56,7 @@ type Session struct {
 	readers chan struct{}
 	waits   waitList
 	pace    pace
+	seen    lastSeen
 	// listeners counts the streams and the waits.
 	listeners atomic.Int64
 	// copiedPolls has a value for each poll that can have copies.
@@ -136,103 +132,6 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-func (s *Session) open(caller context.Context) *Error {
-	config := s.client.config
-	ctx, cancel := s.within(caller, config.ConnectTimeout)
-	defer cancel()
-	body := object{"timeout_ms": config.SessionTimeout.Milliseconds(), "pid": os.Getpid()}
-	if host, err := os.Hostname(); err == nil {
-		body["host"] = host
-	}
-	if len(os.Args) > 0 {
-		body["program"] = filepath.Base(os.Args[0])
-	}
-	// With its own secret, a repetition finds the session that a lost attempt has opened. Copies that overlap
-	// need different ones, or each would abort the one before. Their spare sessions hold nothing, and expire.
-	opens := make([]request, balancedAttempts)
-	for i := range opens {
-		var secret [32]byte
-		if _, err := rand.Read(secret[:]); err != nil {
-			return ErrConfiguration.because("the system provides no random bytes: %w", err)
-		}
-		body["secret"] = hex.EncodeToString(secret[:])
-		opens[i] = newRequest("POST", "/v1/sessions", body)
-	}
-
-	count := len(config.Endpoints)
-	failures := make([]*Error, count)
-	var pause backoff
-	for attempt := 0; ; attempt++ {
-		var opened struct {
-			terms
-			Session string
-			ID      uint64
-			Timeout uint64 `json:"timeout_ms"`
-			Number  uint64 `json:"next_request"`
-		}
-		server, sent := (s.home+attempt)%count, s.client.now()
-		// A silent server must leave time for the others.
-		patience := min(config.ConnectTimeout/time.Duration(count), writePatience)
-		result := s.sendVital(ctx, server, patience, opens...)
-		err := result.decode(&opened)
-		if err == nil && (opened.Session == "" || opened.Next == 0) {
-			err = ErrBadReply.because("%s is not a Folkmoot server: check the endpoint", config.Endpoints[server])
-		}
-		if err == nil {
-			s.id, s.header, s.timeout = opened.ID, opened.Session, millis(opened.Timeout)
-			s.until = opened.from(sent)
-			s.pace.record(result)
-			s.number <- opened.Number
-			s.move(nil, server)
-			if !s.spawn(func() { s.keepAlive(sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) ||
-				!s.spawn(s.returnHome) || !s.spawn(s.probeWhileListening) {
-				return s.ended()
-			}
-			return nil
-		}
-		if result.status != 0 && !err.Retryable && err.Code != ErrBadReply {
-			return err
-		}
-		if ctx.Err() == nil || failures[server] == nil {
-			failures[server] = err
-		}
-		isHopeless := true
-		for _, failure := range failures {
-			isHopeless = isHopeless && failure != nil && !failure.Retryable
-		}
-		if isHopeless || !s.sleep(ctx, pause.next(retryPause)) {
-			if ended := s.ended(); ended != nil {
-				return ended
-			}
-			return notOpened(ctx, failures)
-		}
-	}
-}
-
-func notOpened(ctx context.Context, failures []*Error) *Error {
-	code, isRetryable, causes := ErrNoServerReachable, false, []any{}
-	if ctx.Err() != nil {
-		causes = append(causes, reasonOf(ctx))
-	}
-	for _, failure := range failures {
-		if failure == nil {
-			continue
-		}
-		if failure.Code != ErrNoServerReachable {
-			code = failure.Code
-		}
-		isRetryable = isRetryable || failure.Retryable
-		if failure.wrapped != nil {
-			causes = append(causes, failure.wrapped)
-		} else {
-			causes = append(causes, Code(failure.Message))
-		}
-	}
-	err := code.because("cannot open a session: %w"+strings.Repeat("; %w", len(causes)-1), causes...)
-	err.Retryable = isRetryable
-	return err
 }
 
 // ID returns the number by which `folkmoot session list` and [Stat] name the session.
@@ -366,6 +265,7 @@ func (s *Session) attempt(caller context.Context, r request, patience time.Durat
 	defer cancel()
 	r.session = s.header
 	result := s.sendOrdinary(ctx, link.server, r, patience)
+	s.seen.record(result)
 	if result.err == nil || result.isReply() {
 		s.slowLinks.Store(0)
 	} else if result.isServerFailure() && ctx.Err() == nil {

@@ -20,11 +20,12 @@ import (
 	"unicode/utf8"
 )
 
-// Servers give up on a request of a session after 5 s, and on a read after 10 s. A longer silence is a
-// failure of the server or the connection.
+// Servers give up on a request of a session after 5 s, on a read after 10 s, and on an opening after 30 s.
+// A longer silence is a failure of the server or the connection.
 const (
 	writePatience = 6 * time.Second
 	readPatience  = 15 * time.Second
+	openPatience  = 31 * time.Second
 )
 
 type object = map[string]any
@@ -35,6 +36,8 @@ type request struct {
 	// session and number are the headers of a session. They are omitted if they are zero.
 	session string
 	number  uint64
+	// seen is the last transaction that the session has seen, or zero.
+	seen uint64
 	// commentAfter is the silence after which a stream is to send a comment. Zero leaves it to the server.
 	commentAfter time.Duration
 	// onReply can be nil. It gets a write's reply before the next write is sent, and the result of its wait.
@@ -115,6 +118,9 @@ func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r r
 	}
 	if r.number != 0 {
 		outgoing.Header.Set("Folkmoot-Request", strconv.FormatUint(r.number, 10))
+	}
+	if r.seen != 0 {
+		outgoing.Header.Set(seenHeader, strconv.FormatUint(r.seen, 10))
 	}
 	if r.commentAfter != 0 {
 		outgoing.Header.Set(commentHeader, strconv.FormatInt(r.commentAfter.Milliseconds(), 10))
