@@ -245,6 +245,11 @@ impl Client {
         self.reading.awaits_turn()
     }
 
+    /// Returns whether the client waits for the answer to its hello. It sends no pings meanwhile.
+    pub(crate) fn is_attaching(&self) -> bool {
+        matches!(self.phase, Phase::Attaching(..))
+    }
+
     /// Describes the connection for operators.
     pub(crate) fn describe(&self) -> Connection<'_> {
         Connection {

@@ -501,11 +501,9 @@ impl Gateway {
             client.confirm(now, sent, shared);
             client.shrink();
         });
-        if self
-            .clients
-            .get(&id)
-            .is_none_or(|client| client.heard <= sent && !client.awaits_turn())
-        {
+        if self.clients.get(&id).is_none_or(|client| {
+            client.heard <= sent && !client.awaits_turn() && !client.is_attaching()
+        }) {
             self.heard.remove(&id);
         }
     }

@@ -108,6 +108,19 @@ fn a_client_can_wait_one_timeout_for_a_slow_commit() {
     let mut hello = vec![0; 44];
     hello[12..16].copy_from_slice(&20_000_u32.to_be_bytes());
     gateway.received(NOW, CLIENT, &hello, || [1; 16]);
+    let attached = ServerFrame::Attached {
+        session: SessionId(7),
+        epoch: ConnEpoch(1),
+        timeout_ms: 22_000,
+        last_id: RequestId::ZERO,
+        zxid: Zxid(20),
+    };
+    from_kernel(&mut gateway, NOW, attached);
+    gateway.confirmed(NOW, SessionId(7), NOW);
+    assert!(
+        gateway.heard.contains(&CLIENT),
+        "its session needs further touches"
+    );
     for (millis, is_closed) in [(19_999, false), (20_000, true)] {
         gateway.handle_timeout(NOW.plus_millis(millis));
         assert_eq!(
