@@ -156,7 +156,12 @@ impl Health {
         self.service = self.choose_service(vitals, delay_ms, comparison);
         // A majority has each committed entry, so its disks do not explain the lack of one.
         let behind_since = self.peers.ahead_since(own.applied, now);
-        let is_level = vitals.leader.is_some() && self.age(behind_since) <= FAULT_MS;
+        let has_all = !vitals.is_overtaken
+            && self
+                .peers
+                .reports(now)
+                .all(|it| it.fitness.commit <= vitals.commit);
+        let is_level = vitals.leader.is_some() && (has_all || self.age(behind_since) <= FAULT_MS);
         let verdict = Verdict {
             service: self.service,
             fault: self.fault,

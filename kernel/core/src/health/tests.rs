@@ -165,7 +165,8 @@ fn clients_stay_if_no_follower_can_write() {
 fn slow_disks_keep_only_those_servers_ready_that_have_all_commits() {
     let run = run(|id, _, server| {
         server.vitals.commit = LogIndex(START_MS);
-        server.own.applied = LogIndex(START_MS - u64::from(id == 3));
+        // The first has the last commit in its log, and waits for a checkpoint.
+        server.own.applied = LogIndex(START_MS - u64::from(id != 2));
         if id != 1 {
             server.hang();
         }

@@ -43,7 +43,7 @@ const EARLIER_COLUMNS: [&str; EARLIER] = [
 const SAMPLED_MAX: usize = 32 * 1024;
 /// The same for one map, which bounds the input of its policy.
 const MAP_SAMPLED_MAX: usize = 2048;
-/// The number of partitions that one read examines (rule R19).
+/// The number of partitions that one read examines (rule R69).
 const PAGE_MAX: usize = 1024;
 
 /// The loads of one map.

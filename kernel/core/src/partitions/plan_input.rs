@@ -1,5 +1,5 @@
 //! A rebalancer's input, as tables (`docs/extend/policies.md`). Each turn gathers some of the
-//! partitions, so that a large map does not delay other work (rule R19).
+//! partitions, so that a large map does not delay other work (rule R69).
 
 use core::ops::ControlFlow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,7 +19,7 @@ use crate::state::{LEVEL_OF_REMOVALS, View};
 /// The most members that go with a group which makes room. Those of two groups fit into the smallest
 /// transaction.
 const EARLY_MEMBERS_MAX: u64 = 256;
-/// The number of records that one search for such a group reads (rule R19).
+/// The number of records that one search for such a group reads (rule R69).
 const EXAMINED_MAX: usize = 2048;
 /// An upper bound of the bytes that the removal of a member adds to a transaction.
 const REMOVAL_BYTES: usize = 400;

@@ -7,14 +7,14 @@
 use folkmoot_proto::client::Guard;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::session::{Expire, REVOCATIONS, Revocation, Revocations, Revoke};
-use folkmoot_proto::{LogTime, SessionId};
+use folkmoot_proto::{LogTime, SessionId, Zxid};
 
 use super::groups::json;
 use super::sessions::end_session;
 use super::tree::{check_guards, check_value, delete_unchecked, put, writable};
 use super::{TransactionBuilder, below_mounts};
 use crate::mutation::{self, Mutation};
-use crate::state::{LEVEL_OF_REVOCATIONS, View};
+use crate::state::{LEVEL_OF_REVOCATIONS, State, View};
 
 /// Returns the reply that names the session which an operation concerns.
 fn concerning(session: SessionId) -> Outcome {
@@ -65,14 +65,39 @@ pub(crate) fn expire(
     let_expire(draft, session).map(|()| concerning(session))
 }
 
-/// Returns whether a holder still has time to release a grant. The node stays after that.
-pub(crate) fn have_deadline(view: &impl View) -> bool {
+/// The time until which a holder can release a revoked grant. The nodes stay after that, and can be many.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LastDeadline {
+    /// The state for which `due` holds.
+    zxid: Zxid,
+    due: Option<LogTime>,
+}
+
+impl LastDeadline {
+    /// Reads the nodes, unless the committed state is the same as last time.
+    pub(crate) fn update(&mut self, state: &State) {
+        if core::mem::replace(&mut self.zxid, state.zxid()) != state.zxid() {
+            self.due = last_deadline(state);
+        }
+    }
+
+    pub(crate) fn may_be_pending(self, view: &impl View) -> bool {
+        match self.zxid == view.zxid() {
+            true => self.due > Some(view.log_time()),
+            false => view
+                .node(REVOCATIONS)
+                .is_some_and(|parent| parent.stat.num_children > 0),
+        }
+    }
+}
+
+fn last_deadline(view: &impl View) -> Option<LogTime> {
     let names = view.children(REVOCATIONS, None, usize::MAX);
     let nodes = names
         .iter()
         .filter_map(|name| view.node(&format!("{REVOCATIONS}/{name}")));
-    let mut grants = nodes.flat_map(|node| Revocations::parse(node.data).grants);
-    grants.any(|grant| grant.due > view.log_time())
+    let grants = nodes.flat_map(|node| Revocations::parse(node.data).grants);
+    grants.map(|grant| grant.due).max()
 }
 
 /// Keeps the leader from extending the lease of a session.

@@ -77,6 +77,7 @@ use crate::plugin::CallCost;
 use crate::policy::client::{Asker, Question};
 use crate::policy::{PolicyAnswer, PolicyFailure};
 use crate::state::{AppliedTxn, Notice, Speculative, View};
+use crate::transaction::revocations::LastDeadline;
 use crate::turn::Work;
 
 /// The leader. Nothing here is replicated: it is created when this server is elected, and discarded
@@ -119,6 +120,7 @@ pub(in crate::execution) struct Leader {
     hidden_maps: HiddenMaps,
     retention: Retention,
     lives: Lives,
+    last_revocation: LastDeadline,
     /// Whether the nodes of the servers may differ from the servers.
     servers_changed: bool,
     policy_requests: PolicyRequests,
@@ -173,6 +175,7 @@ impl Leader {
             hidden_maps: HiddenMaps::default(),
             retention: Retention::default(),
             lives: Lives::default(),
+            last_revocation: LastDeadline::default(),
             servers_changed: true,
             policy_requests: PolicyRequests::default(),
             examinations: Examinations::default(),

@@ -12,7 +12,7 @@ use crate::inspection::Recorder;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::View;
-use crate::transaction::{revocations, servers};
+use crate::transaction::servers;
 use crate::turn::{Turn, Work};
 
 impl Leader {
@@ -80,7 +80,11 @@ impl Leader {
             cx.overlay().log_time().plus_millis(RECORD_MS) <= self.executor.next_log_time(cx);
         // On slow disks, these would otherwise fill all batches in front of other writes.
         let is_idle = cx.overlay().zxid() == cx.state().zxid();
-        if is_due && is_idle && self.executor.may_execute(cx) && self.needs_clock(cx) {
+        if !(is_due && is_idle && self.executor.may_execute(cx)) {
+            return;
+        }
+        self.last_revocation.update(cx.state());
+        if self.needs_clock(cx) {
             let mut turn = self.turn(cx);
             let draft = turn.begin();
             turn.commit(draft, None);
@@ -93,7 +97,7 @@ impl Leader {
         let has_deadline = view.next_due_from(now.plus_millis(1)).is_some()
             || self.maps.have_deadline()
             || view.bootstrap().grants_from > Some(view.log_time())
-            || revocations::have_deadline(view)
+            || self.last_revocation.may_be_pending(view)
             || mutation::is_on(Mutation::ClockAlwaysLogged);
         has_deadline && self.takes_writes && !mutation::is_on(Mutation::ClockUnlogged)
     }
