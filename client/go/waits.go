@@ -58,6 +58,9 @@ func (s *Session) poll(ctx context.Context, path string, isCancelled bool) (resp
 	defer s.listeners.Add(-1)
 	var pause backoff
 	patience := s.patience(writePatience)
+	if s.pollsBriefly() {
+		patience.next = min(patience.next, s.client.eventQuiet/2)
+	}
 	for {
 		if err := s.ended(); err != nil {
 			return response{err: err.unknown()}, true
@@ -85,6 +88,10 @@ func (s *Session) poll(ctx context.Context, path string, isCancelled bool) (resp
 	}
 }
 
+// pollsBriefly reports whether the polls themselves show a dead server within 3 s. Servers that do not send
+// Folkmoot-Seen get few polls, because each one at another server can wait for the disks, or move the session.
+func (s *Session) pollsBriefly() bool { return s.client.mayBeBalanced() && s.seen.Load() != 0 }
+
 func (s *Session) askForResult(ctx context.Context, path string, place chan struct{}, isCancelled bool, patience time.Duration) response {
 	var block time.Duration
 	select {
@@ -92,6 +99,9 @@ func (s *Session) askForResult(ctx context.Context, path string, place chan stru
 		if block = pollPatience; s.client.mayBeBalanced() {
 			// The heartbeats do not show whether the server of this request hangs.
 			block = min(block, s.timeout/2)
+		}
+		if s.pollsBriefly() {
+			block = min(block, s.client.eventQuiet)
 		}
 	default:
 		if !deliver(ctx, s.readers, struct{}{}) {

@@ -29,8 +29,6 @@ const RETURN_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// to a factor: the home can have a fault that only a session meets.
 const HOME_PROVED: Duration = Duration::from_secs(10);
 const RETURN_FACTOR_MAX: u32 = 64;
-/// The factor up to which the pauses grow while no server is better than an unfit one.
-const SEARCH_FACTOR_MAX: u32 = 8;
 /// The time after which a failed round no longer lengthens the pauses.
 const FAILURE_LASTS: Duration = Duration::from_secs(5);
 
@@ -311,7 +309,13 @@ impl Connector {
             }
             failures = failures.saturating_add(1);
             // All clients of the server search, and each attempt costs a handshake.
-            let pause = pause_after(failures) * (failures / 4).clamp(1, SEARCH_FACTOR_MAX);
+            let longest = this
+                .upgrade()?
+                .config
+                .session_timeout
+                .min(RETURN_TIMEOUT_MAX)
+                / 4;
+            let pause = (pause_after(failures) * failures.div_ceil(4)).min(jitter(longest));
             let recovery = unfit.wait_for(|is_unfit| !is_unfit);
             if timeout(pause, recovery).await.is_ok() {
                 failures = 0;

@@ -511,6 +511,8 @@ mutations! {
     ExtendRelease = "R58",
     /// The relay answers a heartbeat from the state of a server that lags behind its client.
     BeatBehind = "R58",
+    /// The relay does not compare the state of its server with what its client has seen.
+    IgnoreSeen = "R58",
     /// The relay lists partitions only after a linearizable read, whatever its client has seen.
     BeatWaitsForCommit = "R58",
     /// A stream shares an attachment only after a read barrier, which waits for the disks.

@@ -307,6 +307,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R69" => slow_disks::spikes_on_all_disks_do_not_move_the_lead_around,
     "R69" => slow_disks::a_fault_that_follows_the_lead_moves_it_ever_more_rarely,
     "R69" => slow_disks::a_leader_that_hangs_beside_slow_followers_gives_way,
+    "R58" => relay::a_relay_behind_its_client_holds_the_heartbeat,
     "R58" => slow_disks::owners_over_http_keep_their_partitions,
     "R15" => slow_disks::clients_open_and_move_sessions_on_slow_disks,
     "R53" => slow_disks::transfers_keep_neither_dead_sessions_nor_timers,

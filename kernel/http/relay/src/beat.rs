@@ -20,6 +20,8 @@ pub const GRANTS_MAX: usize = 128;
 const PATIENCE_DIVISOR: u64 = 10;
 /// The longest time for which a heartbeat is held back until its server has caught up, in milliseconds.
 const HELD_MS_MAX: u64 = 1_000;
+/// The pause between the reads at a server that lags. A barrier would wait for later commits too.
+const READ_AGAIN_MS: u64 = 25;
 
 /// The object of a read, with its place in [`Interests`].
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +29,15 @@ enum Subject {
     Revocations,
     Member(usize),
     Grant(usize),
+}
+
+/// The state of a server that has applied less than its client has seen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Lag {
+    #[default]
+    None,
+    Noticed,
+    ReadAgainAt(Tick),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +59,7 @@ pub(crate) struct Beat {
     held_until: Option<Tick>,
     /// The last transaction that a read has reflected.
     zxid: Zxid,
+    lag: Lag,
     /// Whether this server has applied all that the client had seen before the request.
     is_recent: bool,
     has_read: bool,
@@ -115,8 +127,8 @@ impl Beat {
         let can_compare = seen.is_some() && !mutation::is_on(Mutation::BeatWaitsForCommit);
         let linearizable = has_interests && !can_compare && !mutation::is_on(Mutation::BeatBehind);
         let held_ms = (u64::from(timeout_ms) / PATIENCE_DIVISOR).min(HELD_MS_MAX);
-        let is_held = !members.is_empty() && self.sequence.is_none();
-        self.held_until = is_held.then(|| now.plus_millis(held_ms));
+        self.lag = Lag::None;
+        self.held_until = (!members.is_empty()).then(|| now.plus_millis(held_ms));
         let path = Revocations::path(session);
         let read = send(linearizable, Query::Get { path });
         self.reads.insert(read, Subject::Revocations);
@@ -135,8 +147,23 @@ impl Beat {
         self.held_until.is_none()
     }
 
-    /// Sends the other reads, once the first has its reply.
-    pub(crate) fn read(&mut self, mut send: impl FnMut(Query) -> ReadId) {
+    /// Repeats the first read until it is recent, and then sends the others.
+    pub(crate) fn read(
+        &mut self,
+        now: Tick,
+        session: SessionId,
+        mut send: impl FnMut(Query) -> ReadId,
+    ) {
+        match self.lag {
+            Lag::Noticed => self.lag = Lag::ReadAgainAt(now.plus_millis(READ_AGAIN_MS)),
+            Lag::ReadAgainAt(at) if at <= now => {
+                let path = Revocations::path(session);
+                self.reads
+                    .insert(send(Query::Get { path }), Subject::Revocations);
+                self.lag = Lag::None;
+            }
+            Lag::ReadAgainAt(_) | Lag::None => {}
+        }
         if !self.is_recent || std::mem::replace(&mut self.has_read, true) {
             return;
         }
@@ -161,9 +188,8 @@ impl Beat {
         };
         self.zxid = self.zxid.max(zxid);
         if let Subject::Revocations = subject {
-            if self.interests.seen.take_if(|seen| *seen > zxid).is_some() {
-                // Begin again, with a linearizable read.
-                self.has_begun = false;
+            if self.interests.seen > Some(zxid) && !mutation::is_on(Mutation::IgnoreSeen) {
+                self.lag = Lag::Noticed;
                 return;
             }
             self.held_until = None;
@@ -215,10 +241,14 @@ impl Beat {
         });
     }
 
-    /// Returns the time at which the heartbeat is sent at the latest, or gets its response once it is
-    /// acknowledged.
+    /// Returns the time at which the heartbeat is sent at the latest, reads again, or gets its response once
+    /// it is acknowledged.
     pub(crate) fn due(&self) -> Option<Tick> {
-        self.ack.map(|ack| ack.until).or(self.held_until)
+        let until = self.ack.map(|ack| ack.until).or(self.held_until)?;
+        Some(match self.lag {
+            Lag::ReadAgainAt(at) => at.min(until),
+            Lag::Noticed | Lag::None => until,
+        })
     }
 
     /// Returns the response, once it is complete or due.
@@ -230,7 +260,7 @@ impl Beat {
     ) -> Option<Result<Renewal, Failure>> {
         let ack = self.ack?;
         let is_due = ack.until <= now;
-        if !self.reads.is_empty() && !is_due {
+        if (!self.reads.is_empty() || self.lag != Lag::None) && !is_due {
             return None;
         }
         if !ack.is_accepted {

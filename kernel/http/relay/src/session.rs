@@ -567,7 +567,7 @@ impl Attached {
                 self.read(outbox, linearizable, query)
             });
         }
-        beat.read(|query| self.read(outbox, false, query));
+        beat.read(now, self.id, |query| self.read(outbox, false, query));
         if beat.sequence.is_none() && beat.may_send(now) {
             outbox.sequence += 1;
             let (sequence, sessions) = (outbox.sequence, vec![(self.id, self.epoch)]);

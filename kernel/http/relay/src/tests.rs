@@ -416,27 +416,28 @@ fn r58_a_server_that_lags_renews_the_session_and_lists_nothing() {
 }
 
 #[test]
-fn r58_only_a_server_behind_its_client_waits_for_the_disks() {
-    // Each read reflects zxid 1.
-    for (seen, is_behind) in [(1, false), (2, true)] {
-        let mut bench = Bench::default();
-        bench.beat_of_member(1).frame(map(None, 20, false));
-        assert_eq!(
-            bench.ack(1, vec![(KEY.id, Some(Zxid(20)))]).renewal().seen,
-            Zxid(20)
+fn r58_a_server_behind_its_client_reads_again() {
+    let mut bench = Bench::default();
+    bench.beat_of_member(1).frame(map(None, 20, false));
+    let seen = Some(bench.ack(1, vec![(KEY.id, Some(Zxid(20)))]).renewal().seen);
+    let (members, grants) = (vec![member()], Vec::new());
+    bench.ask(Ask::Heartbeat(Interests {
+        members,
+        grants,
+        seen,
+    }));
+    for (read, zxid, is_sent) in [(3, 19, false), (4, 20, true)] {
+        assert!(
+            matches!(&bench.outputs[..], [Output::Send(_, ClientFrame::Read(read))] if !read.linearizable)
         );
-        let (members, grants, seen) = (vec![member()], Vec::new(), Some(Zxid(seen)));
-        let waits = |bench: &Bench| matches!(&bench.outputs[..], [Output::Send(_, ClientFrame::Read(read))] if read.linearizable);
-        assert!(!waits(bench.ask(Ask::Heartbeat(Interests {
-            members,
-            grants,
-            seen
-        }))));
-        let path = String::new();
+        let (id, zxid, path) = (ReadId(read), Zxid(zxid), String::new());
+        let result = Err(ReadRefusal::NoNode { path });
+        bench.frame(ServerFrame::ReadReply { id, zxid, result });
         assert_eq!(
-            waits(bench.read(3, Err(ReadRefusal::NoNode { path }))),
-            is_behind
+            matches!(bench.outputs.last(), Some(Output::Control(_))),
+            is_sent
         );
+        bench.pass(25);
     }
 }
 

@@ -147,6 +147,27 @@ fn r58_a_write_takes_effect_once_and_a_wait_survives_the_death_of_its_server() {
 }
 
 #[test]
+fn r58_a_server_behind_its_client_reports_no_grant_as_lost() {
+    let cluster = with_lock(cluster(1));
+    let mut holder = Session::open(&Http::of(&cluster, 1), 30_000);
+    let granted = holder.lock("acquire", json!({"name": "a"}));
+    let zxid = granted.body["zxid"].as_u64().unwrap();
+    assert_eq!(granted.headers.get("folkmoot-seen"), Some(&zxid.into()));
+    let grants = json!([{"path": "/locks/holders/b", "token": zxid}]);
+    for (seen, lost) in [(zxid, &grants), (zxid + 1_000, &json!([]))] {
+        let http = holder.http().with("folkmoot-seen", seen);
+        let renewed = repeat(
+            &http,
+            "POST",
+            "/v1/session/heartbeat",
+            &json!({"grants": grants}),
+        );
+        assert!(renewed.headers.contains_key("folkmoot-seen"));
+        assert_eq!(&renewed.ok()["lost"], lost);
+    }
+}
+
+#[test]
 fn r58_a_session_lives_only_by_the_heartbeats_of_its_client() {
     let cluster = with_lock(cluster(1));
     let http = Http::of(&cluster, 1);

@@ -7,7 +7,7 @@ use folkmoot_proto::partition::{PartitionId, PartitionKey};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::{RequestId, Tick, Zxid};
 use folkmoot_relay::{
-    Ask, Call, CallId, Duty, Holding, Leases, Member, Output, Partition, Relay, Renewal,
+    Ask, Call, CallId, Duty, Holding, Interests, Leases, Member, Output, Partition, Relay, Renewal,
     SessionKey, StreamKey, Terms, Write,
 };
 
@@ -91,6 +91,39 @@ pub(super) fn a_relay_refuses_a_number_only_after_a_quorum_round() -> Result<(),
         Some(Output::Send(_, ClientFrame::Read(read))) if read.linearizable => Ok(()),
         _ => Err(format!("the relay does not wait for a read: {outputs:?}")),
     }
+}
+
+/// The position in an acknowledgement would not cover what a member has given up through another server.
+pub(super) fn a_relay_behind_its_client_holds_the_heartbeat() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let client = leader.open(1)?;
+    let (mut relay, key) = relay_with(&mut leader, &client, RequestId(1))?;
+    let (group, id) = ("g".to_owned(), "a".to_owned());
+    let interests = Interests {
+        members: vec![Member { group, id }],
+        grants: Vec::new(),
+        seen: Some(Zxid(leader.state().zxid().0 + 10)),
+    };
+    let (id, secret) = (client.session, client.secret);
+    relay.submit(
+        Tick::ZERO,
+        CallId(2),
+        Call::Session(SessionKey { id, secret }, Ask::Heartbeat(interests)),
+    );
+    for _ in 0..3 {
+        for frame in leader.frames(STREAM) {
+            relay.handle_frame(Tick::ZERO, key, frame);
+        }
+        while let Some(output) = relay.poll_output() {
+            match output {
+                Output::Send(_, frame) => leader.frame(STREAM, frame),
+                Output::Control(heartbeat) => return Err(format!("the relay sends {heartbeat:?}")),
+                _ => {}
+            }
+        }
+        leader.run()?;
+    }
+    Ok(())
 }
 
 /// A relay sends no heartbeat for a client whose last request has ended.

@@ -111,6 +111,6 @@ pub(super) fn a_fault_that_follows_the_lead_moves_it_ever_more_rarely() -> Resul
     };
     check(&plan, |it| {
         let early = it.elections_ms.partition_point(|millis| *millis < 30_000);
-        early >= 3 && it.elections_ms.len() - early <= 3
+        (3..=9).contains(&early) && it.elections_ms.len() - early <= 3
     })
 }
