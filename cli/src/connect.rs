@@ -156,11 +156,13 @@ pub(crate) async fn with_session_or_stale<T>(
     body: impl AsyncFnOnce(&Session, Output) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let config = config(global)?;
-    let explain = |failure: Failure| match is_local_read && failure.code == Code::NoLeader {
+    let explain = |failure: Failure| {
+        match is_local_read && failure.code == Code::NoLeader {
         true => {
-            failure.and("A restarted server answers local reads only after it has had a leader")
+            failure.and("Raise --timeout for slow disks. If the server has restarted, it needs a leader once before it answers local reads")
         }
         false => failure,
+    }
     };
     let opening = async {
         tokio::select! {

@@ -247,11 +247,15 @@ impl Health {
         let is_leaderless = self.age(Some(self.led_at)) > LEADERLESS_MS;
         // Without a leader, a server falls behind, but can still serve local reads.
         let counts = |fault| fault != Fault::Behind || !is_leaderless;
-        self.fault = (hangs.then_some(Fault::Network))
-            .or(delays
+        let first_beyond = |limit_ms| {
+            delays
                 .iter()
                 .find(|(fault, millis)| *millis > limit_ms && counts(*fault))
-                .map(|it| it.0))
+        };
+        // The causes come first, but their effects can seem to begin a moment earlier.
+        let cause = first_beyond(limit_ms).and(first_beyond(limit_ms - REPORT_EVERY_MS));
+        self.fault = (hangs.then_some(Fault::Network))
+            .or(cause.map(|it| it.0))
             .or(is_leaderless.then_some(Fault::NoLeader));
         let delay_ms = delays.iter().map(|it| it.1).max().unwrap_or(0);
         if delay_ms > WELL_MS {

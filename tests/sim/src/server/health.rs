@@ -40,11 +40,12 @@ pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {
         real.execution.set_sends_away(verdict.service.sends_away());
     }
     let actions = drain(consensus).collect();
-    if ctx.services.insert(own, verdict.service) != Some(verdict.service) {
+    let before = ctx.services.insert(own, verdict.service);
+    if before != Some(verdict.service) {
         ctx.trace
             .note(ctx.now, "health", [own.0], || format!("{own}: {verdict:?}"));
         server.give_gateway(ctx, ToGateway::Service(verdict.service));
-        if verdict.service.refuses() {
+        if verdict.service.refuses() && !before.is_some_and(|it| it.refuses()) {
             ctx.seen.count(Event::ClientsSentAway);
         }
     }
