@@ -62,10 +62,12 @@ pub(crate) struct Client {
     /// Whether this connection has opened the session, which has had no role so far and thus holds nothing.
     is_unused: bool,
     phase: Phase,
+    /// Whether its hello has an answer. For a slow move, that comes before the attachment.
+    is_greeted: bool,
     pub(crate) is_read_only: bool,
     sasl: Exchange,
     pub(crate) traffic: Traffic,
-    /// The session, once the kernel has attached it.
+    /// The session, once the kernel has attached it, or has accepted its secret.
     session: Option<(SessionId, ConnEpoch)>,
     password: [u8; 16],
     lease: Lease,
@@ -188,6 +190,7 @@ impl Client {
             login: None,
             is_unused: false,
             phase: Phase::New,
+            is_greeted: false,
             is_read_only: false,
             sasl: Exchange::default(),
             traffic: Traffic::new(now),
@@ -215,7 +218,7 @@ impl Client {
         }
     }
 
-    /// Returns the session, if the kernel has attached it.
+    /// Returns the session, if heartbeats can renew it.
     pub(crate) fn session(&self) -> Option<(SessionId, ConnEpoch)> {
         self.session
     }
@@ -246,8 +249,8 @@ impl Client {
     }
 
     /// Returns whether the client waits for the answer to its hello. It sends no pings meanwhile.
-    pub(crate) fn is_attaching(&self) -> bool {
-        matches!(self.phase, Phase::Attaching(..))
+    pub(crate) fn awaits_greeting(&self) -> bool {
+        matches!(self.phase, Phase::Attaching(..)) && !self.is_greeted
     }
 
     /// Describes the connection for operators.
@@ -286,7 +289,10 @@ impl Client {
         let phase = match self.phase {
             Phase::Ended => return None,
             Phase::New => return Some(self.heard.plus_millis(HELLO_MS)),
-            Phase::Attaching(_, until) => Some(until),
+            Phase::Attaching(_, until) => {
+                let lease = self.lease.timeout().filter(|_| self.is_greeted);
+                Some(lease.map_or(until, |at| at.min(until)))
+            }
             Phase::Open if self.is_read_only => Some(self.read_only_deadline()),
             Phase::Open => self.lease.timeout(),
         };
@@ -315,12 +321,12 @@ impl Client {
             Phase::Open if self.is_read_only && self.read_only_deadline() <= now => {
                 return self.close(cx);
             }
-            Phase::Open => match self.lease.take_due(now) {
+            _ if self.is_greeted => match self.lease.take_due(now) {
                 Some(Due::GivenUp) => return self.close(cx),
                 Some(Due::Silence) => cx.act(Action::Silence { client: self.id }),
                 None => {}
             },
-            Phase::New | Phase::Attaching(..) => {}
+            Phase::New | Phase::Attaching(..) | Phase::Open => {}
         }
         self.review_turn(now, cx);
         if let Some((at, from)) = self.writes.again
@@ -368,7 +374,6 @@ impl Client {
                     self.negotiate(now, xid, token, random, cx);
                     return Ok(());
                 }
-                self.traffic.requested(now, kind);
                 let request = records::read_request(kind, frame, &self.named);
                 let malformed = Request::Local(Local::Fails(errors::MARSHALLING));
                 let mut request = request.unwrap_or(malformed);
@@ -379,10 +384,19 @@ impl Client {
                     request = Request::Local(Local::LacksSasl);
                 }
                 // Without a leader, no confirmation comes, and the reply lets the client stay longer.
-                let is_confirmable = self.phase == Phase::Open && cx.leader.is_some();
-                if is_confirmable && matches!(request, Request::Local(Local::Ping)) {
+                let is_ping = self.is_greeted && matches!(request, Request::Local(Local::Ping));
+                if is_ping && cx.leader.is_some() {
                     self.lease.pinged(now);
                 }
+                if let (true, Phase::Attaching(hello, _)) = (is_ping, self.phase) {
+                    self.send(
+                        now,
+                        records::reply(records::PING, hello.last_seen, 0, &[]),
+                        cx,
+                    );
+                    return Ok(());
+                }
+                self.traffic.requested(now, kind);
                 // Entries for `auth` can make a write far larger than its frame.
                 let size = bytes.len().max(request.written_bytes());
                 self.outstanding_bytes += size;
@@ -546,6 +560,7 @@ impl Client {
                 );
                 if let Phase::Attaching(hello, _) = self.phase
                     && has_ended
+                    && !self.is_greeted
                 {
                     let bytes = hello.answer(0, 0, &[0; 16], false);
                     let client = self.id;

@@ -129,7 +129,7 @@ impl Lease {
         is_over.then_some(Due::Silence)
     }
 
-    fn is_open(&self, now: Tick) -> bool {
+    pub(crate) fn is_open(&self, now: Tick) -> bool {
         self.confirmed.is_some_and(|at| now < self.after(at, 1, 3))
     }
 

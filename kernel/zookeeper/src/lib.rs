@@ -194,7 +194,7 @@ pub struct Gateway {
     shared: Shared,
     /// Boxed, because half of the places in the nodes of the map stay empty.
     clients: BTreeMap<StreamId, Box<Client>>,
-    by_session: BTreeMap<SessionId, StreamId>,
+    by_session: BTreeSet<(SessionId, StreamId)>,
     /// When each client has something to do.
     due: BTreeSet<(Tick, StreamId)>,
     /// Clients that have sent something since the last touch that was acknowledged.
@@ -224,7 +224,7 @@ impl Gateway {
                 actions: VecDeque::new(),
             },
             clients: BTreeMap::new(),
-            by_session: BTreeMap::new(),
+            by_session: BTreeSet::new(),
             due: BTreeSet::new(),
             heard: BTreeSet::new(),
             touch_at: None,
@@ -323,10 +323,8 @@ impl Gateway {
                 self.due.remove(&(due, id));
             }
             client.change_turn(Turn::None, &mut self.shared);
-            if let Some((session, _)) = client.session()
-                && self.by_session.get(&session) == Some(&id)
-            {
-                self.by_session.remove(&session);
+            if let Some((session, _)) = client.session() {
+                self.by_session.remove(&(session, id));
             }
             client.close_unused_session(&mut self.shared);
             let closed = ClientEvent::StreamClosed {
@@ -350,10 +348,16 @@ impl Gateway {
                 };
                 let is_urgent = client.is_urgent(now) && self.heard.contains(&stream);
                 if let Some((session, _)) = client.session().filter(|_| is_attached) {
-                    self.by_session.insert(session, stream);
+                    self.by_session.insert((session, stream));
                 }
                 if is_urgent {
                     self.touch_within(now, URGENT_TOUCH_MS);
+                }
+            }
+            ExecutionAction::Resuming { stream, timeout_ms } => {
+                let client = self.clients.get_mut(&stream);
+                if let Some(session) = client.and_then(|it| it.begin_move(timeout_ms)) {
+                    self.by_session.insert((session, stream));
                 }
             }
             ExecutionAction::CloseStream { stream } => {
@@ -494,15 +498,22 @@ impl Gateway {
 
     /// Handles the acknowledgement of a session's touch.
     fn confirmed(&mut self, now: Tick, session: SessionId, sent: Tick) {
-        let Some(&id) = self.by_session.get(&session) else {
-            return;
-        };
+        // A connection that its client has given up can arrive after the present one.
+        let all = self
+            .by_session
+            .range((session, StreamId(0))..=(session, StreamId(u64::MAX)));
+        for id in Vec::from_iter(all.map(|(_, id)| *id)) {
+            self.confirm_client(now, id, sent);
+        }
+    }
+
+    fn confirm_client(&mut self, now: Tick, id: StreamId, sent: Tick) {
         self.with_client(id, |client, shared| {
             client.confirm(now, sent, shared);
             client.shrink();
         });
         if self.clients.get(&id).is_none_or(|client| {
-            client.heard <= sent && !client.awaits_turn() && !client.is_attaching()
+            client.heard <= sent && !client.awaits_turn() && !client.awaits_greeting()
         }) {
             self.heard.remove(&id);
         }

@@ -130,6 +130,41 @@ fn a_client_can_wait_one_timeout_for_a_slow_commit() {
     }
 }
 
+#[test]
+fn a_slow_move_keeps_its_client_while_the_session_is_confirmed() {
+    let mut gateway = Gateway::new(GatewayConfig::new(ConnectionId(1)), NOW);
+    gateway.connected(NOW, CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
+    let mut hello = vec![0; 44];
+    hello[23] = 7;
+    gateway.received(NOW, CLIENT, &hello, || [1; 16]);
+    let (stream, timeout_ms) = (CLIENT, 9_900);
+    gateway.handle_execution(NOW, ExecutionAction::Resuming { stream, timeout_ms });
+    // The timeout in the answer to a hello, or the id of a reply.
+    let answers = |gateway: &mut Gateway, at: usize| -> Vec<i32> {
+        let number = |action| match action {
+            Action::Send { bytes, .. } => Some(i32::from_be_bytes(*bytes[at..].first_chunk()?)),
+            _ => None,
+        };
+        std::iter::from_fn(|| gateway.poll_action())
+            .filter_map(number)
+            .collect()
+    };
+    for (millis, expected) in [(0, vec![]), (1_000, vec![9_000]), (2_000, vec![])] {
+        let now = NOW.plus_millis(millis);
+        gateway.confirmed(now, SessionId(7), now);
+        assert_eq!(answers(&mut gateway, 8), expected);
+    }
+    let ping = [-2_i32, 11].map(i32::to_be_bytes).concat();
+    for (millis, expected) in [(3_000, vec![-2]), (5_000, vec![])] {
+        gateway.received(NOW.plus_millis(millis), CLIENT, &ping, || [1; 16]);
+        assert_eq!(answers(&mut gateway, 4), expected);
+    }
+    // The client would take a second answer to its hello for a reply.
+    let ended = ServerFrame::AttachRefused(folkmoot_proto::client::AttachRefused::UnknownSession);
+    from_kernel(&mut gateway, NOW.plus_millis(5_000), ended);
+    assert!(answers(&mut gateway, 8).is_empty() && gateway.clients[&CLIENT].is_closed());
+}
+
 fn from_kernel(gateway: &mut Gateway, now: Tick, frame: ServerFrame) {
     let stream = CLIENT;
     gateway.handle_execution(now, ExecutionAction::ToStream { stream, frame });

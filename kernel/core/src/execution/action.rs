@@ -180,6 +180,9 @@ pub enum ExecutionAction {
     },
     /// Close a session's stream after the frames before have been sent.
     CloseStream { stream: StreamId },
+    /// Tell a listener with a subscription that its stream has shown the secret of a session with this
+    /// timeout. Heartbeats can renew it from now on (rule R15).
+    Resuming { stream: StreamId, timeout_ms: u32 },
     /// Pass a listener the changes of an applied transaction in the subtree of its subscription.
     /// They come before the reply of that transaction, and after all frames that reflect an earlier
     /// state. The changes in a snapshot are missing; it closes the streams of all sessions.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::access::Access;
 
-use super::ExecutionAction;
 use super::context::Context;
+use super::{ExecutionAction, StreamId};
 use crate::state::{NodeChange, State, View, is_within};
 
 /// The number of bits of an id that a listener chooses. The others name the listener.
@@ -44,9 +44,9 @@ impl ExecutionAction {
     #[must_use]
     pub const fn recipient(&self) -> Recipient {
         match self {
-            Self::ToStream { stream, .. } | Self::CloseStream { stream } => {
-                Recipient::Listener(ListenerId::owning(stream.0))
-            }
+            Self::ToStream { stream, .. }
+            | Self::CloseStream { stream }
+            | Self::Resuming { stream, .. } => Recipient::Listener(ListenerId::owning(stream.0)),
             Self::ToControl { connection, .. } => {
                 Recipient::Listener(ListenerId::owning(connection.0))
             }
@@ -82,6 +82,16 @@ impl Subscriptions {
 
     pub(super) fn add(&mut self, listener: ListenerId, subtree: &str) {
         self.subtrees.push((listener, subtree.to_owned()));
+    }
+
+    pub(super) fn report_resuming(&self, cx: &mut Context, stream: StreamId, timeout_ms: u32) {
+        if self
+            .subtrees
+            .iter()
+            .any(|(listener, _)| *listener == ListenerId::owning(stream.0))
+        {
+            cx.act(ExecutionAction::Resuming { stream, timeout_ms });
+        }
     }
 
     /// Reports the document of an entry that has changed it.

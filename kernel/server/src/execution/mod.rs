@@ -252,6 +252,7 @@ impl ExecutionThread {
                 | ExecutionAction::CloseStream { .. }
                 | ExecutionAction::NodesChanged { .. }
                 | ExecutionAction::AccessChanged { .. }
+                | ExecutionAction::Resuming { .. }
                 | ExecutionAction::ToControl { .. }
                 | ExecutionAction::ToAllControls { .. } => panic!("an action was not routed"),
             }

@@ -1,7 +1,8 @@
 //! The beginning of a connection, until the client is served.
 
 use folkmoot_core::execution::ClientEvent;
-use folkmoot_proto::client::{ClientFrame, Operation, ReadOutcome, ReadRefusal};
+use folkmoot_mutation::{self as mutation, Mutation};
+use folkmoot_proto::client::{ClientFrame, MOVING, Operation, ReadOutcome, ReadRefusal};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper::{
@@ -14,6 +15,12 @@ use super::{ATTACH_MS, Client, Kind, Phase, RETRY_MS, UnderWay};
 use crate::lease::Lease;
 use crate::records::{Hello, OWN, RESULTS, kernel_path};
 use crate::{Action, Shared};
+
+/// A client that has waited for its timeout divided by this gets the answer to its hello before its session
+/// is attached. It tries another server after its timeout divided by their number.
+const GREETING_DIVISOR: u32 = 20;
+/// The longest wait for the attachment after that, in milliseconds.
+const COMMITS_MS_MAX: u64 = 60_000;
 
 impl Client {
     pub(super) fn attach(
@@ -145,19 +152,53 @@ impl Client {
         });
     }
 
-    /// Sends the answer to the client's hello, and then handles its requests.
-    pub(super) fn open(&mut self, now: Tick, cx: &mut Shared) {
+    /// Lets heartbeats renew a session that moves here, and returns it.
+    pub(crate) fn begin_move(&mut self, timeout_ms: u32) -> Option<SessionId> {
         let Phase::Attaching(hello, _) = self.phase else {
-            return;
+            return None;
         };
-        self.phase = Phase::Open;
+        self.lease.begin(timeout_ms);
+        Some(self.session.insert((SessionId(hello.session), MOVING)).0)
+    }
+
+    /// Keeps a client whose session is confirmed, while its move waits for slow commits (rule R15). Until
+    /// they end, only its pings are answered.
+    pub(super) fn greet_if_slow(&mut self, now: Tick, cx: &mut Shared) {
+        if let Phase::Attaching(hello, _) = self.phase
+            && !(hello.is_new || self.is_greeted)
+            && self.lease.is_open(now)
+            && now.millis_since(self.heard) >= u64::from(hello.timeout_ms / GREETING_DIVISOR)
+            && !mutation::is_on(Mutation::NoRenewalWhileMoving)
+        {
+            self.phase = Phase::Attaching(hello, now.plus_millis(COMMITS_MS_MAX));
+            self.greet(now, hello, cx);
+        }
+    }
+
+    /// Sends the answer to the client's hello, once.
+    fn greet(&mut self, now: Tick, hello: Hello, cx: &mut Shared) {
+        if core::mem::replace(&mut self.is_greeted, true) {
+            return;
+        }
         let session = self.session.map_or(hello.session, |(session, _)| session.0);
         let timeout_ms = self.lease.timeout_ms();
         let mut answer = hello.answer(timeout_ms, session, &hello.password, self.is_read_only);
         answer.append(&mut self.early);
         self.send(now, answer, cx);
         if self.is_refused {
-            return self.close_after_reply(now, cx);
+            self.close_after_reply(now, cx);
+        }
+    }
+
+    /// Begins to handle the client's requests.
+    pub(super) fn open(&mut self, now: Tick, cx: &mut Shared) {
+        let Phase::Attaching(hello, _) = self.phase else {
+            return;
+        };
+        self.phase = Phase::Open;
+        self.greet(now, hello, cx);
+        if self.is_closed() {
+            return;
         }
         for result in core::mem::take(&mut self.postponed) {
             self.keep(result, cx);

@@ -9,7 +9,7 @@ use folkmoot_proto::client::Operation;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::zookeeper::{self, Identity, SASL, SUPER};
 
-use super::{Answer, Client, Phase};
+use super::{Answer, Client};
 use crate::identity::Login;
 use crate::jute::Write as _;
 use crate::records::{self, Auth, Local};
@@ -217,15 +217,15 @@ impl Client {
     /// Sends the reply to an authentication, and closes the connection if it has failed.
     fn answer_at_once(&mut self, now: Tick, xid: i32, error: i32, body: &[u8], cx: &mut Shared) {
         let mut reply = records::reply(xid, 0, error, body);
-        match self.phase {
-            Phase::Open => self.send(now, reply, cx),
-            _ => self.early.append(&mut reply),
+        match self.is_greeted {
+            true => self.send(now, reply, cx),
+            false => self.early.append(&mut reply),
         }
         if error != 0 {
             cx.totals.failed_authentications += 1;
             self.is_refused = true;
             // Without the refusal, a client would connect again and again with the same credentials.
-            if self.phase == Phase::Open {
+            if self.is_greeted {
                 self.close_after_reply(now, cx);
             }
         }

@@ -57,6 +57,7 @@ impl Client {
     pub(crate) fn confirm(&mut self, now: Tick, sent: Tick, cx: &mut Shared) {
         let bytes = self.lease.confirm(now, sent);
         self.send_released(bytes, cx);
+        self.greet_if_slow(now, cx);
     }
 
     /// Closes the connection after its last reply, for which no further confirmation comes.

@@ -124,7 +124,9 @@ impl Server {
             Recipient::Listener(_) | Recipient::Server => {}
         }
         match action {
-            ExecutionAction::NodesChanged { .. } | ExecutionAction::AccessChanged { .. } => {
+            ExecutionAction::NodesChanged { .. }
+            | ExecutionAction::AccessChanged { .. }
+            | ExecutionAction::Resuming { .. } => {
                 panic!("only the gateway has subscribed")
             }
             ExecutionAction::Propose { batch } => {

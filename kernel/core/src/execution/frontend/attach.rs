@@ -81,6 +81,11 @@ impl Frontend {
             return self.refuse_stream(cx, id, reason);
         }
         self.ask_attachment(cx, id);
+        if let Some(timeout_ms) = cx.state().session(session).map(|open| open.timeout_ms)
+            && self.streams.resuming(session).contains(&id)
+        {
+            self.subscriptions.report_resuming(cx, id, timeout_ms);
+        }
     }
 
     /// Asks the leader to log the attachment of a stream.
