@@ -15,7 +15,7 @@ fn selected(name: &str) -> Vec<(String, Kind)> {
 fn a_name_selects_only_the_targets_that_have_such_a_test() {
     let core = [("folkmoot-core".to_owned(), Kind::Library)];
     assert_eq!(selected("r62_a_sum_that_is_too_small"), core);
-    assert_eq!(selected("tests::r62_recounts::"), core);
+    assert_eq!(selected("tests::recounts::"), core);
     assert_eq!(selected("builder::tests::the_sizes"), core);
     assert_eq!(
         selected("rights::document::"),

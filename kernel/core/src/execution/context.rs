@@ -11,10 +11,9 @@ use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::zookeeper::{AclEntry, Found};
 use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, SessionId, Tick, Ticket};
 
+use super::memory_limit::Room;
 use super::quotas::Quotas;
-use super::results;
-use super::room::Room;
-use super::{Bug, ExecutionAction, ExecutionConfig, StreamId};
+use super::{Bug, ExecutionAction, ExecutionConfig, StreamId, results};
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Discard, PluginRuntime};
 use crate::policy::client::Questions;

@@ -3,7 +3,7 @@
 use folkmoot_proto::partition::{OnLoss, PartitionId};
 use folkmoot_proto::{WallTime, Zxid};
 
-use crate::partitions::loss;
+use crate::partitions::requests::loss;
 use crate::state::{AppliedTxn, Notice, View};
 
 /// Partitions whose newest data a transaction has given up.

@@ -17,11 +17,11 @@ mod hashes;
 mod leader;
 mod listener;
 mod losses;
+mod memory_limit;
 mod quotas;
 mod recounts;
 mod request;
 mod results;
-mod room;
 mod rotation;
 pub mod testbed;
 #[cfg(test)]

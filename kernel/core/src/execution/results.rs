@@ -6,7 +6,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::zookeeper::CALL_RESULTS;
 
-use super::room::{Room, SMALL_REPLY_BYTES};
+use super::memory_limit::{Room, SMALL_REPLY_BYTES};
 use crate::access::team_of;
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};

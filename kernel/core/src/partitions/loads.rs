@@ -18,8 +18,8 @@ use folkmoot_proto::peer::{FrontendMessage, RecordingReader};
 use folkmoot_proto::{Digest, MapId, SessionId, Tick, Zxid};
 
 use super::Maps;
-use super::plan_input::Rows;
-use super::range_loads::{EARLIER, Load, RangeLoads, Sample};
+use super::plan::input::Rows;
+use super::ranges::loads::{EARLIER, Load, RangeLoads, Sample};
 use crate::policy::{Cells, Table};
 use crate::state::{Key, Value, View};
 
@@ -407,8 +407,8 @@ fn incarnation_of(
 
 #[cfg(test)]
 mod tests {
-    use super::super::range_loads::PAUSE_MS;
     use super::*;
+    use crate::partitions::ranges::loads::PAUSE_MS;
 
     /// Returns the newest earlier loads of three partitions, of which only the second can have a load.
     fn earlier(load: Option<Load>, are_wanted: bool, active: Tick) -> Option<Cells> {

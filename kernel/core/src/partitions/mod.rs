@@ -26,37 +26,14 @@
 //! Assignments, moves, budgets and permits are replicated.
 
 mod assignment;
-mod births;
-mod comparison;
-pub(crate) mod creation;
-mod decliners;
-pub(crate) mod declines;
-mod fallback;
 pub mod invariants;
 mod loads;
-pub(crate) mod loss;
-pub(crate) mod merges;
-pub(crate) mod names;
-mod operations;
-mod outcomes;
-mod permits;
-mod places;
+mod moves;
 mod plan;
-mod plan_check;
-mod plan_input;
-mod preview;
-mod proposals;
-mod range_loads;
-mod range_notes;
 pub(crate) mod ranges;
+pub(crate) mod requests;
 mod retention;
-mod room;
 mod roster;
-mod run;
-mod settings;
-mod stalls;
-mod standing;
-mod targets;
 pub mod transition;
 mod walks;
 
@@ -68,18 +45,18 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 
-use self::births::Births;
-pub(crate) use self::comparison::PlanQuestion;
 use self::loads::Loads;
-pub(crate) use self::operations::{execute, remove_group};
-use self::outcomes::{FailedMoves, UnderWay};
+use self::moves::capacity::Room;
+use self::moves::outcomes::{FailedMoves, UnderWay};
+use self::moves::targets::Targets;
+pub(crate) use self::plan::comparison::PlanQuestion;
+pub(crate) use self::plan::preview::Preview;
 use self::plan::{Planner, Target};
-pub(crate) use self::preview::Preview;
+use self::ranges::births::Births;
 pub use self::ranges::{merged_weight, weight_of_part};
+pub(crate) use self::requests::operations::{execute, remove_group};
 pub(crate) use self::retention::Retention;
-use self::room::Room;
 use self::roster::avoided_until;
-use self::targets::Targets;
 use self::walks::Unlisted;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
@@ -157,7 +134,7 @@ impl Controller {
         Self {
             pauses: names.filter_map(pause).collect(),
             declined: read_note(view, &declined_path(&record.group)),
-            on_loss: loss::setting(view, &record.group),
+            on_loss: requests::loss::setting(view, &record.group),
             room: Room::default(),
             note_at: None,
             lagging: BTreeSet::new(),
@@ -191,7 +168,10 @@ impl Controller {
         let before = core::mem::replace(&mut self.record, record.clone());
         let new = before.next_partition.0..record.next_partition.0;
         self.examine.extend(new.map(PartitionId));
-        let on_loss = core::mem::replace(&mut self.on_loss, loss::setting(view, &record.group));
+        let on_loss = core::mem::replace(
+            &mut self.on_loss,
+            requests::loss::setting(view, &record.group),
+        );
         if on_loss == self.on_loss
             && before.config == record.config
             && before.members == record.members

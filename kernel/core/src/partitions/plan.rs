@@ -5,6 +5,12 @@
 //! that keeps failing, or never stops moving partitions, is not asked again until an operator
 //! approves it. Meanwhile, the kernel's own plan finds owners for partitions that have none.
 
+pub(super) mod check;
+pub(super) mod comparison;
+pub(super) mod decliners;
+pub(super) mod fallback;
+pub(super) mod input;
+pub(super) mod preview;
 mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,15 +21,15 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{MapId, Tick, Zxid};
 
+use self::check::CheckedPlan;
+use self::input::{PlanInput, Rows};
 use self::turns::{Checking, FallingBack};
-use super::outcomes::FAILED_MOVE_MS;
-use super::plan_check::CheckedPlan;
-use super::plan_input::{PlanInput, Rows};
-use super::proposals::{self, Proposals};
-use super::range_notes::{self, RangeNotes};
-use super::standing::{Class, Members};
-use super::targets::Targets;
-use super::{Controller, STEPS_PER_TXN, plan_check};
+use super::moves::outcomes::FAILED_MOVE_MS;
+use super::moves::targets::Targets;
+use super::moves::urgency::{Class, Members};
+use super::ranges::notes::{self, RangeNotes};
+use super::ranges::proposals::{self, Proposals};
+use super::{Controller, STEPS_PER_TXN};
 use crate::policy::client::{Asker, BackOff};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld};
 use crate::state::{Speculative, View};
@@ -535,7 +541,7 @@ impl Controller {
         }
         self.adopt(plan);
         self.targets.dropped = dropped;
-        self.targets.unplaced = plan_check::unplaced(&tables);
+        self.targets.unplaced = check::unplaced(&tables);
         self.waits_changed(turn);
     }
 
@@ -608,7 +614,7 @@ fn change_map(turn: &mut impl Turn, map: MapId, change: impl FnOnce(&mut MapReco
         };
         change(&mut record);
         if record.breaker.is_some() {
-            range_notes::forget_hot_keys(draft, &record.group)?;
+            notes::forget_hot_keys(draft, &record.group)?;
         }
         put_map(draft, map, record)
     });

@@ -1,5 +1,11 @@
 //! Splits of ranges (rule R39), and the limits within which a policy changes ranges (rule R66).
 
+pub(super) mod births;
+pub(super) mod loads;
+pub(crate) mod merges;
+pub(super) mod notes;
+pub(super) mod proposals;
+
 use core::ops::ControlFlow;
 
 use folkmoot_proto::MapId;
@@ -12,8 +18,8 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::Refusal;
 
-use super::operations::{bad, busy, check_partitions, known_map, known_partition};
-use super::{declines, range_notes};
+use super::requests::declines;
+use super::requests::operations::{bad, busy, check_partitions, known_map, known_partition};
 use crate::mutation::{self, Mutation};
 use crate::state::{AppliedTxn, Key, Notice, Value, View};
 use crate::transaction::TransactionBuilder;
@@ -39,7 +45,7 @@ pub(crate) fn limit(
         }
         check_count("partitions of a map", max as usize, MAP_PARTITIONS_MAX)?;
     } else {
-        range_notes::forget_hot_keys(draft, group)?;
+        notes::forget_hot_keys(draft, group)?;
     }
     put_json(draft, &range_limits_path(group), limits.as_ref())?;
     // New limits are a reason for another plan.
@@ -225,7 +231,7 @@ pub(super) fn succeed(
     )?;
     let new = Vec::from_iter((first..).take(count).map(PartitionId));
     draft.effect(effect)?;
-    range_notes::put_origin(draft, &record.group, &new, origin)?;
+    notes::put_origin(draft, &record.group, &new, origin)?;
     declines::pass_on(draft, &record.group, &origin.from, &new)?;
     Ok(new)
 }

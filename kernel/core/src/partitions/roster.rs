@@ -10,8 +10,10 @@ use folkmoot_proto::{LogTime, MapId, Zxid};
 
 use super::assignment::holders;
 use super::invariants::MemberFacts;
+use super::moves::stalls;
+use super::plan::decliners;
+use super::requests::loss;
 use super::transition::{Presence, Situation};
-use super::{decliners, loss, stalls};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::failures::Conduct;

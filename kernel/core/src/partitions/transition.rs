@@ -31,7 +31,7 @@ use folkmoot_proto::{LogTime, Zxid};
 pub use self::events::Event;
 pub use self::situation::{Presence, Situation};
 use super::assignment::{owner_first, replica_on, revoking, timeout_ms};
-use super::stalls::overdue_from;
+use super::moves::stalls::overdue_from;
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_GROUP_CHANGES, LEVEL_OF_REPLICA_STATES};
 use crate::transaction::failures::Failure;

@@ -32,7 +32,7 @@ pub const EXCLUDED: &[Excluded] = &[
         name: "Refusal::OwnerSessionClosed",
         reason: "only a plugin gets it, for a node of another session",
         test: (
-            "kernel/core/src/execution/tests/r56_plugins/sessions.rs",
+            "kernel/core/src/execution/tests/plugin_rights/sessions.rs",
             "r56_a_session_of_another_team_looks_like_one_that_has_ended",
         ),
     },
@@ -48,7 +48,7 @@ pub const EXCLUDED: &[Excluded] = &[
         name: "ReadRefusal::InternalError",
         reason: "the worlds plant their bugs in the leader's effects, and none in reads",
         test: (
-            "kernel/core/src/execution/tests/r63_panics.rs",
+            "kernel/core/src/execution/tests/panics.rs",
             "r63_a_read_that_panics_is_refused",
         ),
     },

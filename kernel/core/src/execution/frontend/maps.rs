@@ -4,7 +4,9 @@
 //! a map as of some zxid gets all newer records, or else the whole map, and therefore never gets
 //! `compacted` (rule R67). The changes of an entry are encoded once for all clients.
 
+pub(super) mod loads;
 mod queue;
+pub(super) mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +19,7 @@ use folkmoot_proto::partition::{FullBody, MapDetail, MapUpdate, PartitionId, Rem
 use folkmoot_proto::{MapId, Zxid};
 
 use self::queue::Queue;
-use super::map_updates::{Encoded, Encoder};
+use self::updates::{Encoded, Encoder};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};

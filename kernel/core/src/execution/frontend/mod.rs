@@ -11,28 +11,11 @@
 //! - `publish`: replies, completions and events of applied transactions. `watching` and `maps`:
 //!   watches of nodes and of partition maps.
 
-mod activity;
-mod admission;
-mod announcements;
-mod attach;
-mod ended;
-mod forward;
-mod heartbeats;
-mod listings;
-mod loads;
-mod map_updates;
+mod connections;
 mod maps;
-mod publish;
 mod reads;
-mod recordings;
-mod refusals;
-mod rights;
-mod sessions;
-mod shared;
-mod streams;
-mod ttl;
 mod watching;
-mod zookeeper;
+mod writes;
 
 use std::collections::BTreeMap;
 
@@ -45,17 +28,17 @@ use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::{LogIndex, ServerId, SessionId, Term, Tick, Zxid};
 
-use self::activity::Activity;
-use self::admission::Unnamed;
-use self::announcements::Announcements;
-use self::ended::Ended;
-use self::heartbeats::Heartbeats;
-use self::listings::Listings;
-use self::loads::LoadsReported;
+use self::connections::admission::Unnamed;
+use self::connections::heartbeats::Heartbeats;
+use self::connections::streams::{Client, Phase, Streams};
+use self::maps::loads::LoadsReported;
 use self::maps::{MapWatches, Watcher};
 use self::reads::Reads;
-use self::recordings::Recordings;
-use self::streams::{Client, Phase, Streams};
+use self::reads::activity::Activity;
+use self::reads::ended::Ended;
+use self::reads::listings::Listings;
+use self::reads::recordings::Recordings;
+use self::writes::announcements::Announcements;
 use super::context::Context;
 use super::listener::Subscriptions;
 use super::watch::BufferFull;
@@ -199,7 +182,7 @@ impl Frontend {
                 let client = (connection, credential);
                 self.open_unchecked(cx, client, stream, (secret, timeout_ms), Some(process));
             }
-            ClientEvent::Reads(reads) => zookeeper::answer(cx, reads),
+            ClientEvent::Reads(reads) => reads::zookeeper::answer(cx, reads),
             ClientEvent::StreamClosed { stream, by_client } => {
                 self.stream_closed(cx, stream, by_client);
             }

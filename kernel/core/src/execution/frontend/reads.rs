@@ -2,6 +2,15 @@
 //! session is attached only after that was applied, and a read follows the replies before it. A
 //! linearizable read also waits for a quorum round that began after its arrival (rule R20).
 
+pub(super) mod activity;
+pub(super) mod ended;
+pub(super) mod listings;
+pub(super) mod recordings;
+pub(super) mod rights;
+pub(super) mod sessions;
+pub(super) mod ttl;
+pub(super) mod zookeeper;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::access::{AccessQuery, Credential, Pool, Team};
@@ -12,7 +21,7 @@ use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::session::SessionQuery;
 use folkmoot_proto::{LogIndex, NodePath, ReadId, RequestId, SessionId};
 
-use super::{Frontend, rights, sessions, ttl, zookeeper};
+use super::Frontend;
 use crate::access::{self, Permitted, Reader, Sight};
 use crate::execution::StreamId;
 use crate::execution::context::Context;

@@ -5,8 +5,8 @@ use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::{SessionId, WatchId};
 
 use super::Frontend;
-use super::activity::Activity;
 use super::maps::Watcher;
+use super::reads::activity::Activity;
 use crate::access::Reader;
 use crate::execution::context::Context;
 use crate::execution::{StreamId, Watches};

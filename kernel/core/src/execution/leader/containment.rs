@@ -3,8 +3,9 @@
 use folkmoot_proto::effect::WaitEndCause;
 use folkmoot_proto::reply::Refusal;
 
+use super::jobs::due;
 use super::suspensions::Change;
-use super::{Leader, Lives, PolicyRequests, due};
+use super::{Leader, Lives, PolicyRequests};
 use crate::execution::Bug;
 use crate::execution::context::Context;
 use crate::inspection::Shadow;

@@ -15,30 +15,15 @@
 //! - `containment`: what a panic costs. `suspensions`: the work that is left undone after it.
 //! - Failure detection, the controllers of partition maps and a shadow use only a [`Turn`].
 
-mod attachments;
 mod batch;
-mod calls;
 mod containment;
-mod due;
-mod endings;
-mod events;
-mod examinations;
 mod executor;
-mod expiry;
-mod handler_writes;
-mod health;
-mod hidden_maps;
-mod lives;
-mod openings;
-mod operations;
-mod policy_requests;
-mod queue;
-mod rates;
+mod jobs;
+mod mounts;
 mod requests;
+mod sessions;
 mod step;
 mod suspensions;
-mod touches;
-mod usage;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -52,22 +37,22 @@ use folkmoot_proto::{
     ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick, Ticket,
 };
 
-use self::endings::Endings;
-pub use self::events::FailingEvent;
-use self::examinations::Examinations;
 use self::executor::{Executor, LeaderTurn};
-pub(in crate::execution) use self::expiry::Bequest;
-use self::expiry::Deadlines;
-use self::handler_writes::HandlerWrites;
-use self::health::MountHealth;
-use self::hidden_maps::HiddenMaps;
-use self::lives::Lives;
-use self::openings::Openings;
-use self::policy_requests::PolicyRequests;
-use self::queue::{Pauses, Queue, QueuedCommand, Sender};
-use self::rates::Rates;
-use self::touches::Touches;
-use self::usage::{Ended, Usage};
+use self::jobs::hidden_maps::HiddenMaps;
+use self::jobs::node_expiry::Lives;
+use self::jobs::policy_requests::PolicyRequests;
+use self::jobs::session_cleanup::Endings;
+pub use self::mounts::events::FailingEvent;
+use self::mounts::examinations::Examinations;
+use self::mounts::handler_writes::HandlerWrites;
+use self::mounts::health::MountHealth;
+use self::mounts::usage::{Ended, Usage};
+use self::requests::queue::{Pauses, Queue, QueuedCommand, Sender};
+use self::requests::rates::Rates;
+pub(in crate::execution) use self::sessions::expiry::Bequest;
+use self::sessions::expiry::Deadlines;
+use self::sessions::rate_limiter::Openings;
+use self::sessions::touches::Touches;
 use super::context::Context;
 use crate::detection::{Arrival, Detection, DetectorStanding};
 use crate::inspection::Shadow;

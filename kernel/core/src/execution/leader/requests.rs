@@ -1,5 +1,9 @@
 //! The clients' requests: the check of each, and the transaction that executes it.
 
+pub(super) mod operations;
+pub(super) mod queue;
+pub(super) mod rates;
+
 use folkmoot_proto::access::Team;
 use folkmoot_proto::batch::Origin;
 use folkmoot_proto::client::{NotAdmitted, Operation, Request};
@@ -8,12 +12,13 @@ use folkmoot_proto::peer::FrontendMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{ConnEpoch, MapId, RequestId, SessionId};
 
-use super::attachments::{Attached, Attachments};
-use super::calls::awaits_compiler;
-use super::health::Account;
-use super::hidden_maps::KEYS_PER_PARTITION;
-use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, called_mount, calls_guest, keys_allowed};
-use super::{Leader, examinations, operations};
+use self::queue::{KEYS_PER_STEP, QueuedCommand, Sender, called_mount, calls_guest, keys_allowed};
+use super::Leader;
+use super::jobs::hidden_maps::KEYS_PER_PARTITION;
+use super::mounts::calls::awaits_compiler;
+use super::mounts::examinations;
+use super::mounts::health::Account;
+use super::sessions::attachments::{Attached, Attachments};
 use crate::access;
 use crate::audit::intent;
 use crate::execution::context::Context;
@@ -23,7 +28,7 @@ use crate::execution::request::{
 };
 use crate::execution::results::Excess;
 use crate::mutation::{self, Mutation};
-use crate::partitions::creation::{self, Creation};
+use crate::partitions::requests::creation::{self, Creation};
 use crate::plugin::PluginRuntime;
 use crate::state::{LEVEL_OF_ACCESS, Session, View};
 use crate::transaction::tree::check_guards;

@@ -2,9 +2,11 @@
 
 use folkmoot_proto::Tick;
 
+use super::Leader;
 use super::batch::Unproposable;
 use super::executor::LeaderTurn;
-use super::{Leader, due, endings, examinations};
+use super::jobs::{due, session_cleanup};
+use super::mounts::examinations;
 use crate::detection;
 use crate::execution::clock::{PULSE_MS, RECORD_MS};
 use crate::execution::context::Context;
@@ -61,7 +63,7 @@ impl Leader {
             .take_turn(&LeaderTurn::new(cx, &mut self.executor));
         if let Some(session) = ending {
             self.contain(cx, Work::SessionEnd { session }, |leader, cx| {
-                endings::step(&mut leader.turn(cx), session);
+                session_cleanup::step(&mut leader.turn(cx), session);
             });
         }
         self.run_part(cx, Work::Uploads, |leader, cx| {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::clients::{Client, create_ephemeral, join_at, local_read, member_write};
 use super::cluster::{Cluster, server};
-use super::r49_r50_revocations::{kernel, with_holder};
+use super::revocations::{kernel, with_holder};
 
 pub(super) const ALL: SessionQuery = SessionQuery::EndedBefore {
     zxid: Zxid(u64::MAX),

@@ -2,8 +2,7 @@
 
 use super::partitions::{merges, moves, names, plans, proposals, retention, updates};
 use super::{
-    bounds, r01_r09_log as log, r10_r13_waits as waits, r14_r16_sessions as sessions,
-    r16_expiry_under_load as load, r28_streams, r43_detectors::verdicts, r53_outages as outages,
+    bounds, detectors::verdicts, expiry_under_load as load, log, outages, sessions, streams, waits,
 };
 use crate::mutation::{Mutation, finds};
 
@@ -90,7 +89,7 @@ const TESTS: &[(Mutation, fn())] = &[
     ),
     (
         Mutation::ReplyBeforeEvents,
-        r28_streams::r28_events_come_before_the_reply_that_reflects_them,
+        streams::r28_events_come_before_the_reply_that_reflects_them,
     ),
     (
         Mutation::KeepToken,
@@ -222,27 +221,27 @@ const TESTS: &[(Mutation, fn())] = &[
     ),
     (
         Mutation::AnswersOvertakeWatches,
-        r28_streams::r28_a_grant_follows_the_events_that_a_resumed_watch_missed,
+        streams::r28_a_grant_follows_the_events_that_a_resumed_watch_missed,
     ),
     (
         Mutation::RenameKeepsUsage,
-        super::r56_plugins::names::r55_a_component_counts_for_each_team_that_has_named_it,
+        super::plugin_rights::names::r55_a_component_counts_for_each_team_that_has_named_it,
     ),
     (
         Mutation::KeepMiscount,
-        super::r62_recounts::r62_a_sum_that_is_too_small_stops_no_server,
+        super::recounts::r62_a_sum_that_is_too_small_stops_no_server,
     ),
     (
         Mutation::KeepHalfTransaction,
-        super::r63_panics::r63_a_request_that_panics_costs_only_itself,
+        super::panics::r63_a_request_that_panics_costs_only_itself,
     ),
     (
         Mutation::PanicUnanswered,
-        super::r63_panics::r63_a_request_that_panics_costs_only_itself,
+        super::panics::r63_a_request_that_panics_costs_only_itself,
     ),
     (
         Mutation::SuspensionUnlogged,
-        super::r63_panics::r63_no_later_leader_repeats_a_deletion_that_panics,
+        super::panics::r63_no_later_leader_repeats_a_deletion_that_panics,
     ),
 ];
 

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{Digest, LogTime, SessionId, Ticket};
 
-use crate::plugin::TxnView;
 use crate::plugin::{
     CallCost, CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
-    PluginRuntime, Rejection,
+    PluginRuntime, Rejection, TxnView,
 };
 
 /// Runs the recipes. The bytes of a component are the name of its recipe: `lock`, `census`, `probe`,
@@ -57,7 +56,7 @@ impl PluginRuntime for TestPlugins {
         }
         let result = match self.kinds[&key.digest].as_str() {
             "lock" => lock(&mut view, call),
-            "probe" => super::r56_plugins::probe(&mut view, call),
+            "probe" => super::plugin_rights::probe(&mut view, call),
             "census" => super::recordings::census(&mut view, config, call),
             name if name.starts_with("tally") => super::migrations::tally(name, &mut view, call),
             name if name.starts_with("memory") => self.memory(key, &mut view, &call),

@@ -1,5 +1,5 @@
 //! A candidate that runs beside the recipe of a mount. `partitions/shadow.rs` and
-//! `r43_detectors/shadow.rs` have the tests for policies.
+//! `detectors/shadow.rs` have the tests for policies.
 
 use folkmoot_proto::client::{Operation, ServerFrame};
 use folkmoot_proto::reply::{Outcome, Refusal};

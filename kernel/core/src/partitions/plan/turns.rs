@@ -5,12 +5,12 @@ use folkmoot_proto::MapId;
 use folkmoot_proto::partition::MapRecord;
 
 use super::super::Controller;
-use super::super::fallback::OwnPlan;
-use super::super::plan_check::{CheckedPlan, PlanCheck};
-use super::super::plan_input::Rows;
 use super::super::roster::MemberCache;
-use super::super::standing::{Class, Members};
+use super::check::{CheckedPlan, PlanCheck};
+use super::fallback::OwnPlan;
+use super::input::Rows;
 use super::{FinalReplan, held_back};
+use crate::partitions::moves::urgency::{Class, Members};
 use crate::policy::Table;
 use crate::state::View;
 use crate::turn::Turn;

@@ -1,0 +1,86 @@
+//! Heartbeats of clients. They are acknowledged once a quorum has confirmed the leader after it
+//! received them (rule R16).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use folkmoot_proto::{SessionId, Tick};
+
+use crate::execution::ConnectionId;
+
+/// Heartbeats that can wait for their acknowledgement. Beyond that, the oldest is dropped, as if it
+/// had been lost. After an election, each connection of a server can have one.
+const WAITING_MAX: usize = 64 * 1024;
+/// While this many wait, each source can have only two, so that a flood displaces nothing here or at
+/// the leader (rule R55).
+const CROWDED: usize = WAITING_MAX / 4;
+/// The age at which a heartbeat in such a crowd counts as lost, in milliseconds.
+const LOST_MS: u64 = 2_000;
+
+/// A connection, and the first of its sessions that a heartbeat names. HTTP sends a heartbeat for each
+/// session of a connection.
+type Source = (ConnectionId, Option<SessionId>);
+
+/// The source, sequence number and time of each heartbeat that waits for its acknowledgement, by the
+/// number that the leader receives.
+#[derive(Debug, Default)]
+pub(in crate::execution::frontend) struct Heartbeats {
+    waiting: BTreeMap<u64, (Source, u64, Tick)>,
+    by_source: BTreeSet<(Source, u64)>,
+    next: u64,
+}
+
+impl Heartbeats {
+    /// Returns whether another heartbeat of this source can wait.
+    pub(in crate::execution::frontend) fn admits(&self, source: Source, now: Tick) -> bool {
+        if self.waiting.len() < CROWDED {
+            return true;
+        }
+        let mut own = self.by_source.range((source, 0)..=(source, u64::MAX));
+        let before_last = own
+            .nth_back(1)
+            .and_then(|(_, number)| self.waiting.get(number));
+        before_last.is_none_or(|(_, _, sent)| now.millis_since(*sent) >= LOST_MS)
+    }
+
+    /// Adds a heartbeat, and returns its number for the leader.
+    pub(in crate::execution::frontend) fn push(
+        &mut self,
+        source: Source,
+        sequence: u64,
+        now: Tick,
+    ) -> u64 {
+        self.next += 1;
+        self.waiting.insert(self.next, (source, sequence, now));
+        self.by_source.insert((source, self.next));
+        if self.waiting.len() > WAITING_MAX
+            && let Some((number, (oldest, ..))) = self.waiting.pop_first()
+        {
+            self.by_source.remove(&(oldest, number));
+        }
+        self.next
+    }
+
+    /// Removes an acknowledged heartbeat, and returns its connection and sequence number.
+    pub(in crate::execution::frontend) fn acknowledged(
+        &mut self,
+        number: u64,
+    ) -> Option<(ConnectionId, u64)> {
+        let (source, sequence, _) = self.waiting.remove(&number)?;
+        self.by_source.remove(&(source, number));
+        Some((source.0, sequence))
+    }
+
+    pub(in crate::execution::frontend) fn forget(&mut self, connection: ConnectionId) {
+        let last = (connection, Some(SessionId(u64::MAX)));
+        let own = ((connection, None), 0)..=(last, u64::MAX);
+        for (_, number) in self.by_source.extract_if(own, |_| true) {
+            self.waiting.remove(&number);
+        }
+    }
+
+    /// Drops all waiting heartbeats, because they may be lost. The clients send new ones.
+    pub(in crate::execution::frontend) fn clear(&mut self) {
+        self.waiting.clear();
+        self.by_source.clear();
+    }
+}

@@ -1,0 +1,126 @@
+//! Forwards the loads and samples of clients to the leader. They have no reply and are not stored
+//! here: the client reports lost and rejected ones again.
+
+use folkmoot_proto::group::check_name;
+use folkmoot_proto::limits::MAP_NAMED_MAX;
+use folkmoot_proto::partition::{PartitionLoad, RangeSamples};
+use folkmoot_proto::peer::LeaderMessage;
+use folkmoot_proto::{SessionId, Tick};
+
+use crate::execution::StreamId;
+use crate::execution::context::Context;
+use crate::execution::frontend::Frontend;
+use crate::state::{LEVEL_OF_SAMPLES, View};
+
+/// Loads that a session can report in one burst, so that it cannot flood the stream to the leader.
+/// A client reports each of its partitions once in 10 s.
+const LOADS_MAX: u64 = 64 * 1024;
+/// A sample counts as a load. Samples are accepted only up to this sum, so they leave room for loads.
+const WITH_SAMPLES_MAX: u64 = LOADS_MAX / 2;
+/// Loads that a session can report per second.
+const LOADS_PER_S: u64 = 8 * 1024;
+/// The minimum that a frame counts for, in loads.
+const FRAME_LOADS: u64 = 64;
+/// A team can report as much at one server as this many sessions. That is enough for all partitions of
+/// a cluster.
+const SESSIONS_PER_TEAM: u64 = 16;
+
+/// The loads that a session or a team has reported recently.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::execution::frontend) struct LoadsReported {
+    /// The loads that still count towards the limit.
+    sum: u64,
+    at: Tick,
+}
+
+impl LoadsReported {
+    /// Counts a frame of loads. Returns false if it exceeds the limit of this many sessions.
+    fn take(&mut self, now: Tick, (loads, limit): (usize, u64), sessions: u64) -> bool {
+        let again = now
+            .millis_since(self.at)
+            .saturating_mul(sessions * LOADS_PER_S)
+            / 1000;
+        if again > 0 {
+            self.sum = self.sum.saturating_sub(again);
+            self.at = now;
+        }
+        let cost = u64::try_from(loads).unwrap_or(u64::MAX).max(FRAME_LOADS);
+        let has_room = self.sum.saturating_add(cost) <= sessions * limit;
+        if has_room {
+            self.sum += cost;
+        }
+        has_room
+    }
+}
+
+impl Frontend {
+    /// Handles the loads that a client has measured for its partitions.
+    pub(in crate::execution::frontend) fn report_loads(
+        &mut self,
+        cx: &mut Context,
+        (stream, session): (StreamId, SessionId),
+        group: String,
+        loads: Vec<PartitionLoad>,
+    ) {
+        if loads.len() > MAP_NAMED_MAX {
+            return self.close_stream(cx, stream, "the frame contains too many loads");
+        }
+        if self.admit_report(cx, (stream, session), &group, (loads.len(), LOADS_MAX)) {
+            let loads = LeaderMessage::Loads {
+                session,
+                group,
+                loads,
+            };
+            self.send_to_leader(cx, loads);
+        }
+    }
+
+    /// Handles the samples of a client's ranges.
+    pub(in crate::execution::frontend) fn report_samples(
+        &mut self,
+        cx: &mut Context,
+        (stream, session): (StreamId, SessionId),
+        group: String,
+        ranges: Vec<RangeSamples>,
+    ) {
+        if !RangeSamples::are_valid(&ranges) {
+            return self.close_stream(cx, stream, "the samples are too many, or not in order");
+        }
+        let count = ranges.iter().map(|it| it.samples.len()).sum();
+        // A leader of an earlier release cannot decode the message.
+        if cx.state().feature_level() >= LEVEL_OF_SAMPLES
+            && self.admit_report(cx, (stream, session), &group, (count, WITH_SAMPLES_MAX))
+        {
+            let samples = LeaderMessage::Samples {
+                session,
+                group,
+                ranges,
+            };
+            self.send_to_leader(cx, samples);
+        }
+    }
+
+    /// Returns whether to forward a report. `size` is its number of items, and the limit for them.
+    fn admit_report(
+        &mut self,
+        cx: &mut Context,
+        (stream, session): (StreamId, SessionId),
+        group: &str,
+        size: (usize, u64),
+    ) -> bool {
+        if check_name("group", group).is_err() {
+            self.close_stream(
+                cx,
+                stream,
+                "the group name of the reported loads is invalid",
+            );
+            return false;
+        }
+        let attachment = self.streams.attachment_mut(session);
+        attachment.is_some_and(|served| served.loads.take(cx.tick(), size, 1))
+            && self.streams.team(stream).is_none_or(|team| {
+                let reported = self.loads.entry(team.clone()).or_default();
+                reported.take(cx.tick(), size, SESSIONS_PER_TEAM)
+            })
+    }
+}

@@ -1,0 +1,92 @@
+//! Waits that end at a certain time, and timers that become events (rule R12).
+
+use folkmoot_proto::MountId;
+use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
+use folkmoot_proto::reply::Refusal;
+
+use crate::execution::leader::executor::LeaderTurn;
+use crate::state::{Due, View};
+use crate::transaction::TransactionBuilder;
+use crate::turn::{Turn, Work};
+
+/// Maximum number of waits and timers in one transaction.
+const DUE_PER_TXN: usize = 256;
+
+/// Ends the waits, and fires the timers, that are due at the log time of the transaction.
+pub(in crate::execution::leader) fn run(turn: &mut LeaderTurn<'_>) {
+    if !turn.may_execute() {
+        return;
+    }
+    let limit = DUE_PER_TXN + turn.suspended();
+    let mut due = turn.view().due(turn.log_time(), limit);
+    due.retain(|due| !turn.is_suspended(&work_of(due)));
+    // After a panic in a transaction of several, only single ones show which of them has caused it.
+    due.truncate(if turn.has_panicked(&Work::Deadlines) {
+        1
+    } else {
+        DUE_PER_TXN
+    });
+    let are_several = due.len() > 1;
+    let Some(first) = due.first().cloned() else {
+        return;
+    };
+    let mut draft = turn.begin();
+    let mark = draft.mark();
+    let done = draft.as_far_as_fits(due, |draft, due| {
+        turn.attempt(work_of(&due));
+        match due {
+            Due::Wait(ticket) => match draft.view().wait(ticket).cloned() {
+                Some(wait) => {
+                    draft.end_wait(&wait, WaitEndCause::Deadline, Refusal::DeadlineExceeded)
+                }
+                None => Ok(()),
+            },
+            Due::Timer(mount, name) => fire(draft, mount, name),
+        }
+    });
+    let done = match (done, first) {
+        (Err(_), Due::Timer(mount, name)) => replace_by_resync(&mut draft, mount, name),
+        (done, _) => done,
+    };
+    if are_several {
+        turn.attempt(Work::Deadlines);
+    }
+    if done.is_ok() && draft.len() > 0 {
+        return turn.commit(draft, None);
+    }
+    draft.roll_back(mark);
+    turn.abandon(draft);
+}
+
+fn work_of(due: &Due) -> Work {
+    match due.clone() {
+        Due::Wait(ticket) => Work::Wait { ticket },
+        Due::Timer(mount, name) => Work::Timer { mount, name },
+    }
+}
+
+fn fire(draft: &mut TransactionBuilder, mount: MountId, name: String) -> Result<(), Refusal> {
+    let Some(timer) = draft.view().timer(mount, &name).cloned() else {
+        return Ok(());
+    };
+    draft.effect(Effect::CancelTimer {
+        mount,
+        name: name.clone(),
+    })?;
+    let event = MountEvent::Timer {
+        name,
+        due: timer.due,
+        payload: timer.payload,
+    };
+    draft.queue_event(mount, event)
+}
+
+/// Replaces a timer that cannot fire: its mount gets a `resync` event instead.
+pub(in crate::execution::leader) fn replace_by_resync(
+    draft: &mut TransactionBuilder,
+    mount: MountId,
+    name: String,
+) -> Result<(), Refusal> {
+    draft.effect(Effect::CancelTimer { mount, name })?;
+    draft.queue_event(mount, MountEvent::Resync)
+}

@@ -1,0 +1,78 @@
+//! The further steps of sessions whose end does not fit into one transaction (rule R32).
+
+use core::ops::ControlFlow;
+
+use folkmoot_proto::SessionId;
+use folkmoot_proto::access::Team;
+use folkmoot_proto::batch::Origin;
+use folkmoot_proto::reply::Outcome;
+
+use crate::access::team_of;
+use crate::execution::leader::executor::LeaderTurn;
+use crate::state::{Key, View};
+use crate::transaction::sessions::advance_end;
+use crate::turn::{Turn, Work};
+
+/// The order of these steps. Teams take turns, each with its oldest session (rule R55).
+#[derive(Debug, Default)]
+pub(in crate::execution::leader) struct Endings {
+    last_team: Option<Team>,
+    last_session: Option<SessionId>,
+}
+
+impl Endings {
+    /// Returns the session for the next step. The turn passes on once the last step is applied.
+    pub(in crate::execution::leader) fn take_turn(
+        &mut self,
+        turn: &impl Turn,
+    ) -> Option<SessionId> {
+        let (overlay, applied) = (turn.view(), turn.view().base());
+        let may_end = |session| !turn.is_suspended(&Work::SessionEnd { session });
+        let first = applied.first_ending(may_end)?;
+        let is_in_flight = |id| may_end(id) && applied.session(id) != overlay.session(id);
+        if !turn.may_execute() || self.last_session.is_some_and(is_in_flight) {
+            return None;
+        }
+        let mut waiting = Vec::new();
+        applied.scan(&Key::Ending(first), &mut |key, _| {
+            let &Key::Ending(session) = key else {
+                return ControlFlow::Break(());
+            };
+            if may_end(session) {
+                let team = team_of(applied, session);
+                waiting.push((team <= self.last_team, team, session));
+            }
+            ControlFlow::Continue(())
+        });
+        let (_, team, session) = waiting.into_iter().min()?;
+        (self.last_team, self.last_session) = (team, Some(session));
+        Some(session)
+    }
+}
+
+/// Takes the next step for a session, once the previous step is applied. Requests and heartbeats thus
+/// have their turn in between.
+pub(in crate::execution::leader) fn step(turn: &mut LeaderTurn<'_>, id: SessionId) {
+    let (overlay, applied) = (turn.view(), turn.view().base());
+    let (Some(session), Some(end)) = (overlay.session(id), overlay.ending(id)) else {
+        return;
+    };
+    if applied.session(id) != Some(session) {
+        return;
+    }
+    let origin = end.request.map(|request| Origin {
+        session: id,
+        request,
+        acked_up_to: session.acked_up_to,
+        reply: Ok(Outcome::SessionClosed),
+    });
+    let mut draft = turn.begin();
+    let mark = draft.mark();
+    if advance_end(&mut draft, id, end).is_err() {
+        // A step always fits. If one ever did not, stopping would stop each leader in turn.
+        draft.roll_back(mark);
+        return turn.abandon(draft);
+    }
+    let is_closed = draft.view().session(id).is_none();
+    turn.commit(draft, origin.filter(|_| is_closed));
+}

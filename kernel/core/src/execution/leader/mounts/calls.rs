@@ -1,0 +1,541 @@
+//! Guest calls: each runs inside a transaction, within limits, and leaves nothing behind if it
+//! fails.
+
+use std::collections::BTreeMap;
+
+use folkmoot_proto::access::{Target, shown_identity};
+use folkmoot_proto::client::{CalledPlugin, Operation, Request};
+use folkmoot_proto::effect::{Effect, MountEvent};
+use folkmoot_proto::limits::OPERATION_NAME_BYTES_MAX;
+use folkmoot_proto::reply::{NodeChanges, Outcome, Refusal};
+use folkmoot_proto::zookeeper::permission;
+use folkmoot_proto::{Digest, MountId, NodePath, RequestId, SessionId, Ticket, Zxid};
+
+use super::health::{Account, MOUNTING};
+use super::usage::Ended;
+use crate::access::{self, Permitted, identity_of};
+use crate::execution::ExecutionAction;
+use crate::execution::context::Context;
+use crate::execution::leader::Leader;
+use crate::execution::leader::requests::queue::called_mount;
+use crate::inspection::Done;
+use crate::mutation::{self, Mutation};
+use crate::plugin::{
+    Call, Called, Discard, FaultKind, GuestCall, GuestOutcome, PluginRuntime, RECIPE, refusal_of,
+};
+use crate::state::kernel_nodes::{self, is_reserved};
+use crate::state::{Mount, NodeLayout, View, reply_bytes};
+use crate::transaction::TransactionBuilder;
+use crate::transaction::shares::Demand;
+use crate::transaction::tree::{self, check_count, check_short, parse};
+use crate::transaction::zookeeper::check_permission;
+
+/// Maximum length of a fault in the server's log. A fault can contain a rejection of any length.
+const FAULT_BYTES_MAX: usize = 4096;
+
+/// The request of a call.
+#[derive(Clone, Copy)]
+struct Caller {
+    session: SessionId,
+    request: RequestId,
+    /// Whether the result is kept until the client has acknowledged it.
+    keeps_result: bool,
+}
+
+impl Leader {
+    /// Executes a request that calls a guest. After a refusal, the caller rolls the draft back.
+    pub(in crate::execution::leader) fn call_for(
+        &mut self,
+        cx: &mut Context,
+        mut draft: TransactionBuilder,
+        session: SessionId,
+        request: Permitted<Request>,
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Result<Outcome, Refusal>) {
+        let request = request.into_inner();
+        let caller = Caller {
+            session,
+            request: request.id,
+            keeps_result: false,
+        };
+        match request.operation {
+            Operation::Invoke {
+                mount,
+                operation,
+                payload,
+            } => {
+                let call = GuestCall::Invoke { operation, payload };
+                self.invoke(cx, draft, caller, &mount, call, plugins)
+            }
+            Operation::ZooKeeperCall(request) => {
+                let allowed = check_permission(
+                    &draft,
+                    &request.mount,
+                    &request.identities,
+                    permission::CREATE,
+                );
+                if let Err(refusal) = allowed {
+                    return (draft, Err(refusal));
+                }
+                let call = GuestCall::Invoke {
+                    operation: request.operation,
+                    payload: request.argument,
+                };
+                let caller = Caller {
+                    keeps_result: true,
+                    ..caller
+                };
+                self.invoke(cx, draft, caller, &request.mount, call, plugins)
+            }
+            Operation::Mount {
+                path,
+                digest,
+                config,
+            } => {
+                let plugin = (digest, config);
+                let (draft, mounted) = self.mount(cx, draft, session, &path, plugin, plugins);
+                let reply = mounted.map(|()| Outcome::Mounted);
+                let fits = cx.check_fits(&draft, session, &reply);
+                if fits.is_err() {
+                    // An instance may remember the configuration, or the converted nodes.
+                    plugins.discard(Discard::All);
+                }
+                (draft, fits.and(reply))
+            }
+            Operation::CheckMount {
+                path,
+                digest,
+                config,
+            } => self.check_mount(cx, draft, session, &path, (digest, config), plugins),
+            Operation::Shadow {
+                mount,
+                digest,
+                millis,
+            } => {
+                let (waiter, candidate) = ((session, request.id), (digest, millis));
+                let begun = self
+                    .shadow
+                    .begin(cx.tick(), &mut draft, waiter, &mount, candidate);
+                (draft, begun)
+            }
+            other => panic!("{other:?} does not call a guest"),
+        }
+    }
+
+    fn invoke(
+        &mut self,
+        cx: &mut Context,
+        draft: TransactionBuilder,
+        caller: Caller,
+        path: &str,
+        call: GuestCall,
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Result<Outcome, Refusal>) {
+        let Caller {
+            session, request, ..
+        } = caller;
+        let mount = match callable(&draft, path, &call, plugins) {
+            Ok(mount) => mount,
+            Err(refusal) => return (draft, Err(refusal)),
+        };
+        let account = Account::new(draft.view(), mount.id, &mount.path);
+        if self.is_throttled(
+            cx,
+            &account,
+            shown_identity(identity_of(draft.view(), session)),
+        ) {
+            return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
+        }
+        let call = Call {
+            term: self.term(),
+            mount: &mount,
+            session: Some(session),
+            function: call,
+            recorded: None,
+        };
+        let (mut draft, called) = self.call_recipe(cx, draft, call, plugins);
+        let (result, cost) = (called.result, called.cost);
+        let faulted = result.is_err();
+        let charged = (&account, shown_identity(identity_of(draft.view(), session)));
+        self.health.called(charged, cx.tick(), cost, faulted);
+        // The guest instance may remember the effects of a successful call, which can still be
+        // refused below.
+        let succeeded = matches!(result, Ok(Ok(_)));
+        let reply = match result {
+            Ok(Ok(GuestOutcome::Reply(bytes))) => Ok(Outcome::Invoked(bytes)),
+            Ok(Ok(GuestOutcome::Wait { deadline, memo })) => draft
+                .check_wait_share(session, mount.id)
+                .and_then(|()| draft.begin_wait(session, request, mount.id, deadline, memo))
+                .map(|()| Outcome::Waiting(Ticket(draft.stamp().zxid.0))),
+            Ok(Ok(GuestOutcome::Done)) => Err(fault_refusal(
+                FaultKind::Contract,
+                "the call returned no outcome".to_owned(),
+            )),
+            Ok(Err(rejection)) => Err(refusal_of(rejection)),
+            Err(fault) => Err(fault_refusal(fault.kind, fault.message)),
+        };
+        let limit = u64::from(draft.view().limits().value_bytes_max);
+        let too_large = |message| Err(fault_refusal(FaultKind::TooLarge, message));
+        let reply = match draft.check_reply(&reply) {
+            _ if reply_bytes(&reply) > limit => {
+                too_large(format!("the reply is larger than {limit} bytes"))
+            }
+            Err(refusal) if reply.is_ok() => too_large(refusal.to_string()),
+            _ => reply,
+        };
+        let reply = match reply {
+            Ok(Outcome::Invoked(result)) if caller.keeps_result => {
+                draft.complete_now(session, request, mount.id, result)
+            }
+            reply => reply,
+        };
+        let (before, after) = draft.state_bytes();
+        let reply = match self.takes_writes || (reply.is_ok() && after < before) {
+            true => cx.check_call_fits(&draft, session, &reply).and(reply),
+            false => Err(Refusal::DiskFull),
+        };
+        let ended = match &reply {
+            Ok(_) => Ended::Well,
+            Err(Refusal::PluginFault { .. }) => Ended::Faulted,
+            Err(_) => Ended::Rejected,
+        };
+        let plugin = CalledPlugin::Mount(mount.id);
+        self.usage.called(plugin, cost, ended);
+        let rolled_back = reply.is_err() && (called.wrote || faulted || succeeded);
+        if rolled_back && !mutation::is_on(Mutation::KeepInstanceAfterRejection) {
+            plugins.discard(Discard::Mount(mount.id));
+        }
+        (draft, reply)
+    }
+
+    /// Returns whether an identity's calls on this account are refused for now (rule R7).
+    fn is_throttled(&self, cx: &Context, account: &Account, identity: &str) -> bool {
+        self.health.is_throttled(account, identity, cx.tick())
+            && !mutation::is_on(Mutation::NoThrottle)
+    }
+
+    /// Calls a mount's recipe for a request or an event. A shadow and a recording see this call.
+    pub(super) fn call_recipe(
+        &mut self,
+        cx: &mut Context,
+        draft: TransactionBuilder,
+        call: Call<'_>,
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Called) {
+        let (draft, candidates) = self
+            .shadow
+            .call_candidates(cx.tick(), draft, &call, plugins);
+        let recorder = &mut self.executor.recorder;
+        let is_recorded = recorder.calling(draft.view(), &call);
+        let is_inspected = is_recorded || !candidates.is_empty();
+        let inspected = is_inspected.then(|| call.clone());
+        let (draft, called) = call_and_log(cx, draft, call, plugins);
+        if let Some(call) = inspected {
+            let done = Done::new(&called, &draft);
+            self.shadow.compare(&call.function, &done, &candidates);
+            recorder.called(&draft, call, done, &called.seen);
+        }
+        (draft, called)
+    }
+
+    /// Creates a mount, or changes the component or configuration of one, and undoes everything.
+    fn check_mount(
+        &mut self,
+        cx: &mut Context,
+        mut draft: TransactionBuilder,
+        session: SessionId,
+        path: &str,
+        plugin: (Digest, Vec<u8>),
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Result<Outcome, Refusal>) {
+        let mark = draft.mark();
+        let (mut draft, mounted) = self.mount(cx, draft, session, path, plugin, plugins);
+        let accepted = mounted.map(|()| Outcome::MountAccepted(node_changes(draft.written().0)));
+        draft.roll_back(mark);
+        (draft, accepted)
+    }
+
+    /// Creates a mount, or changes the component or configuration of one. First, plugins check the
+    /// configuration, and convert the nodes to another state version. Their writes and the mount's
+    /// new version are one transaction.
+    fn mount(
+        &mut self,
+        cx: &mut Context,
+        mut draft: TransactionBuilder,
+        session: SessionId,
+        path: &str,
+        (digest, config): (Digest, Vec<u8>),
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Result<(), Refusal>) {
+        let mount = match mountable(&draft, path, digest, config) {
+            Ok(mount) => mount,
+            Err(refusal) => return (draft, Err(refusal)),
+        };
+        let calls = takeover(&draft, &mount);
+        if !calls
+            .iter()
+            .all(|(callee, _)| plugins.is_ready(callee.digest))
+        {
+            return (draft, Err(Refusal::PluginLoading { mount: mount.path }));
+        }
+        let account = Account::new(draft.view(), MOUNTING, &mount.path);
+        if self.is_throttled(
+            cx,
+            &account,
+            shown_identity(identity_of(draft.view(), session)),
+        ) {
+            return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
+        }
+        let id = mount.id;
+        let mut wrote = false;
+        let mut reply = Ok(());
+        for (mount, function) in calls {
+            let call = Call {
+                term: self.term(),
+                mount: &mount,
+                session: Some(session),
+                function,
+                recorded: None,
+            };
+            let called;
+            (draft, called) = call_and_log(cx, draft, call, plugins);
+            let charged = (&account, shown_identity(identity_of(draft.view(), session)));
+            self.health.called(charged, cx.tick(), called.cost, false);
+            wrote |= called.wrote;
+            reply = match called.result {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(rejection)) => Err(refusal_of(rejection)),
+                Err(fault) => Err(fault_refusal(fault.kind, fault.message)),
+            };
+            if reply.is_err() {
+                break;
+            }
+        }
+        let reply = reply.and_then(|()| put_mount(&mut draft, mount));
+        // A candidate beside this mount has instances with the old configuration, and those of the
+        // mount may remember writes that are undone (rule R14).
+        if reply.is_ok() || wrote {
+            plugins.discard(Discard::Mount(id));
+        }
+        (draft, reply)
+    }
+}
+
+/// Returns whether a request needs a component that this server still compiles. The request then
+/// consumes no id, so every client sends it again, in the session's order (rule R31).
+pub(in crate::execution::leader) fn awaits_compiler(
+    view: &impl View,
+    session: SessionId,
+    request: &Request,
+    plugins: &dyn PluginRuntime,
+) -> bool {
+    let (path, new) = match &request.operation {
+        Operation::Mount { path, digest, .. } | Operation::CheckMount { path, digest, .. } => {
+            let is_installed = view.component(*digest).is_some();
+            (Some(path.as_str()), is_installed.then_some(*digest))
+        }
+        other => (called_mount(other), None),
+    };
+    let mounted = path.and_then(|path| Some(view.mount_at(path)?.digest));
+    let mut needed = mounted.into_iter().chain(new);
+    needed.any(|digest| plugins.is_compiling(digest))
+        && !mutation::is_on(Mutation::CallLoading)
+        && !mutation::is_on(Mutation::RefuseWhileCompiling)
+        // A late denial would reveal the mount (rule R54).
+        && access::write(view, session, request.clone()).is_ok()
+}
+
+/// Returns the mount at `path`, if it is ready for this call.
+fn callable(
+    draft: &TransactionBuilder,
+    path: &str,
+    call: &GuestCall,
+    plugins: &dyn PluginRuntime,
+) -> Result<Mount, Refusal> {
+    let path = parse(path)?;
+    let Some(mount) = draft.view().mount_at(path.as_str()).cloned() else {
+        return Err(Refusal::UnknownMount {
+            mount: path.to_string(),
+        });
+    };
+    if let GuestCall::Invoke { operation, .. } = call {
+        let what = "bytes of an operation's name";
+        check_count(what, operation.len(), OPERATION_NAME_BYTES_MAX)?;
+    }
+    if !plugins.is_ready(mount.digest) && !mutation::is_on(Mutation::CallLoading) {
+        return Err(Refusal::PluginLoading { mount: mount.path });
+    }
+    Ok(mount)
+}
+
+/// Makes a call, and passes its lines to the server's log.
+fn call_and_log(
+    cx: &mut Context,
+    draft: TransactionBuilder,
+    call: Call<'_>,
+    plugins: &mut dyn PluginRuntime,
+) -> (TransactionBuilder, Called) {
+    let path = &call.mount.path;
+    let (draft, mut called) = call.make(draft, plugins);
+    // The caller gets the fault too, but a fault in the handler of an event has no caller.
+    if let Err(fault) = &called.result {
+        let mut line = format!("plugin fault: {fault}");
+        line.truncate(line.floor_char_boundary(FAULT_BYTES_MAX));
+        called.lines.push(line);
+    }
+    for line in called.lines.drain(..) {
+        let mount = path.clone();
+        cx.act(ExecutionAction::GuestLog { mount, line });
+    }
+    (draft, called)
+}
+
+/// Returns the mount to create or change. Its path cannot be above or below that of another mount.
+fn mountable(
+    draft: &TransactionBuilder,
+    path: &str,
+    digest: Digest,
+    config: Vec<u8>,
+) -> Result<Mount, Refusal> {
+    let path = parse(path)?;
+    if path.is_root() || is_reserved(path.as_str()) {
+        return Err(Refusal::Reserved {
+            path: path.to_string(),
+        });
+    }
+    check_short(&path, "a mount's path")?;
+    let limits = draft.view().limits();
+    let value_max = usize::try_from(limits.value_bytes_max).unwrap_or(usize::MAX);
+    check_count("bytes of a configuration", config.len(), value_max)?;
+    check_recipe(draft, digest)?;
+    let zxid = draft.stamp().zxid;
+    let id = match draft.view().mount_at(path.as_str()) {
+        Some(mount) => mount.id,
+        None => new_mount(draft, &path, zxid)?,
+    };
+    let mount = Mount {
+        id,
+        path: path.to_string(),
+        digest,
+        config,
+        version: zxid,
+    };
+    // Clients can read the mount as a node, which has the usual limit.
+    let bytes = kernel_nodes::mount_bytes(&mount);
+    check_count("bytes of a mount's node", bytes, value_max)?;
+    Ok(mount)
+}
+
+/// Checks that a component is installed and can be mounted.
+fn check_recipe(draft: &TransactionBuilder, digest: Digest) -> Result<(), Refusal> {
+    let Some(component) = draft.view().component(digest) else {
+        return Err(Refusal::UnknownComponent {
+            digest: digest.to_string(),
+        });
+    };
+    if let Some(world) = component.world().filter(|world| world != RECIPE) {
+        let reason = format!("it is a {world}, but only a {RECIPE} can be mounted");
+        return Err(Refusal::ComponentRefused { reason });
+    }
+    Ok(())
+}
+
+fn new_mount(draft: &TransactionBuilder, path: &NodePath, zxid: Zxid) -> Result<MountId, Refusal> {
+    let view = draft.view();
+    let above = view.mount_covering(path.as_str());
+    if let Some(mount) = above.or_else(|| view.mount_within(path.as_str())) {
+        return Err(Refusal::MountExists {
+            mount: mount.path.clone(),
+        });
+    }
+    let mounts_max = u64::from(view.limits().mounts_max);
+    tree::check_limit(
+        "mounts of the cluster",
+        view.counters().mounts + 1,
+        mounts_max,
+    )?;
+    let demand = Demand::one("mounts", view.counters().mounts, mounts_max);
+    demand.check_target(view, Target::Path(path.as_str()), |is_own| {
+        let mounts = view.mounts().into_iter();
+        mounts.filter(|it| is_own(Target::Path(&it.path))).count()
+    })?;
+    if view
+        .node(path.as_str())
+        .is_some_and(|node| node.is_ephemeral())
+    {
+        return Err(Refusal::EphemeralParent {
+            path: path.to_string(),
+        });
+    }
+    Ok(MountId(zxid.0))
+}
+
+/// Returns the calls with which a mount gets its component and configuration. If the state version
+/// changes, either the present component converts the nodes back, or the new one migrates them.
+fn takeover(draft: &TransactionBuilder, mount: &Mount) -> Vec<(Mount, GuestCall)> {
+    let layout = |digest| NodeLayout::installed(draft.view(), digest);
+    let new = (mount.clone(), GuestCall::Configure);
+    let Some(present) = draft.view().mount(mount.id) else {
+        return vec![new];
+    };
+    let (from, to) = (layout(present.digest), layout(mount.digest));
+    let migrate = GuestCall::Migrate {
+        from_state_version: from.state_version,
+    };
+    if from.state_version == to.state_version {
+        vec![new]
+    } else if from.converts_back_to(to) {
+        vec![(present.clone(), migrate), new]
+    } else {
+        vec![(mount.clone(), migrate)]
+    }
+}
+
+/// Counts the nodes that differ after these effects.
+fn node_changes(effects: &[Effect]) -> NodeChanges {
+    // Whether each node existed before, and exists afterwards.
+    let mut nodes = BTreeMap::new();
+    for effect in effects {
+        let (path, existed, exists) = match effect {
+            Effect::CreateNode { path, .. } => (path, false, true),
+            Effect::SetNode { path, .. } => (path, true, true),
+            Effect::DeleteNode { path, .. } => (path, true, false),
+            _ => continue,
+        };
+        nodes.entry(path).or_insert((existed, exists)).1 = exists;
+    }
+    let count = |change| {
+        let nodes = nodes.values().filter(|node| **node == change);
+        u32::try_from(nodes.count()).unwrap_or(u32::MAX)
+    };
+    NodeChanges {
+        created: count((false, true)),
+        changed: count((true, true)),
+        deleted: count((true, false)),
+    }
+}
+
+/// Creates or changes a mount. An existing one gets an event, with which it can serve requests that
+/// wait for what only the new configuration or component permits.
+fn put_mount(draft: &mut TransactionBuilder, mount: Mount) -> Result<(), Refusal> {
+    if draft.view().node(&mount.path).is_none() {
+        tree::create(draft, &mount.path, Vec::new(), None, false)?;
+    }
+    let (id, exists) = (mount.id, draft.view().mount(mount.id).is_some());
+    draft.effect(Effect::PutMount {
+        mount: id,
+        path: mount.path,
+        digest: mount.digest,
+        config: mount.config,
+        version: mount.version,
+    })?;
+    if exists {
+        draft.queue_event(id, MountEvent::ConfigurationChanged)?;
+    }
+    Ok(())
+}
+
+fn fault_refusal(kind: FaultKind, message: String) -> Refusal {
+    let kind = kind.name().to_owned();
+    Refusal::PluginFault { kind, message }
+}

@@ -1,0 +1,9 @@
+//! The requests of members and operators about partition maps.
+
+pub(crate) mod creation;
+pub(crate) mod declines;
+pub(crate) mod loss;
+pub(crate) mod names;
+pub(super) mod operations;
+pub(super) mod permits;
+pub(super) mod settings;

@@ -1,0 +1,75 @@
+//! The operator's decisions about partitions whose newest data is missing (rule R38).
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::group_call::{AcceptLoss, Partitions, SetOnLoss};
+use folkmoot_proto::limits::MAP_NAMED_MAX;
+use folkmoot_proto::partition::{MapConfig, MapRecord, OnLoss, PartitionRecord, on_loss_path};
+use folkmoot_proto::reply::Refusal;
+
+use super::operations::{bad, known_map, known_partition, run};
+use crate::partitions::assignment::replica_on;
+use crate::partitions::transition::Event;
+use crate::state::View;
+use crate::transaction::TransactionBuilder;
+use crate::transaction::maps::{put_json, put_map, read_json};
+use crate::transaction::tree::check_count;
+
+pub(crate) fn setting(view: &impl View, group: &str) -> OnLoss {
+    read_json(view, &on_loss_path(group)).unwrap_or_default()
+}
+
+/// Checks that a map can do what the setting demands.
+pub(in crate::partitions) fn check(on_loss: OnLoss, config: &MapConfig) -> Result<(), Refusal> {
+    match on_loss == OnLoss::Wait && !config.readiness {
+        true => Err(bad(
+            "a map without readiness cannot wait for its data: use `--readiness true` or `--on-loss continue`",
+        )),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn set(draft: &mut TransactionBuilder, call: &SetOnLoss) -> Result<(), Refusal> {
+    let (map, record) = known_map(draft, &call.group)?;
+    check(call.on_loss, &record.config)?;
+    let stored = Some(&call.on_loss).filter(|it| **it != OnLoss::default());
+    put_json(draft, &on_loss_path(&call.group), stored)?;
+    // The map's controller and its watchers notice only its record.
+    put_map(draft, map, record)
+}
+
+/// Ends the wait of those partitions that still wait as the operator saw them, and returns them.
+pub(crate) fn accept(
+    draft: &mut TransactionBuilder,
+    call: &AcceptLoss,
+) -> Result<Partitions, Refusal> {
+    check_count(
+        "partitions of a request",
+        call.partitions.len(),
+        MAP_NAMED_MAX,
+    )?;
+    let (map, record) = known_map(draft, &call.group)?;
+    let (mut run, mut partitions) = (run(draft, map), Vec::new());
+    for &partition in &call.partitions {
+        let before = known_partition(draft, (map, &record), partition)?;
+        if holder_changed(draft.view(), &record, &before) <= call.seen
+            && run.change(draft, partition, &Event::AcceptLoss)?.is_taken
+        {
+            partitions.push(partition);
+        }
+    }
+    run.finish(draft)?;
+    Ok(Partitions { partitions })
+}
+
+/// Returns when the holder of the newest data was last promoted or returned. Other replicas do not count,
+/// because an operator often starts their members at the same time.
+fn holder_changed(view: &impl View, map: &MapRecord, partition: &PartitionRecord) -> Zxid {
+    let Some(holder) = partition.assignment.owner else {
+        // A failed replica leaves no token.
+        return partition.changed;
+    };
+    let name = map.members.get(holder.member.0 as usize);
+    let joined = name.and_then(|it| view.incarnation(&map.group, it));
+    let recorded = replica_on(&partition.assignment, holder.member).map(|it| it.incarnation);
+    holder.token.max(joined.or(recorded).unwrap_or(Zxid::ZERO))
+}
