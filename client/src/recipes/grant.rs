@@ -60,7 +60,7 @@ pub struct GrantRequest {
     mount: String,
     operation: String,
     arguments: Map<String, Value>,
-    turns: Option<Turns>,
+    turns: Option<GrantMutex>,
 }
 
 /// The turns in which the tasks of a session request the same grant.
@@ -68,10 +68,10 @@ pub struct GrantRequest {
 /// They are necessary if a session that asks again gets the same grant again, with the same token.
 /// One task has the turn from before its request until the reply to its release. Otherwise, the
 /// `acquire` of another task could overtake the release, which would then end the new grant.
-pub(crate) type Turns = Arc<Mutex<()>>;
+pub(crate) type GrantMutex = Arc<Mutex<()>>;
 
 /// The current turn, if there are turns.
-type Turn = Option<Arc<OwnedMutexGuard<()>>>;
+type GrantMutexGuard = Option<Arc<OwnedMutexGuard<()>>>;
 
 /// The reason something was not granted or not released.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -152,7 +152,7 @@ impl GrantRequest {
     }
 
     /// Lets the tasks of the session take turns.
-    pub(crate) fn in_turns(self, turns: Turns) -> Self {
+    pub(crate) fn in_turns(self, turns: GrantMutex) -> Self {
         Self {
             turns: Some(turns),
             ..self
@@ -243,7 +243,7 @@ impl GrantRequest {
 
     async fn acquire_in_turn(
         &self,
-        turn: Turn,
+        turn: GrantMutexGuard,
         patience: Duration,
     ) -> Result<Option<GrantGuard>, GrantError> {
         let obtain = Box::pin(self.obtain(Some(patience), turn));
@@ -268,7 +268,7 @@ impl GrantRequest {
     async fn obtain(
         &self,
         patience: Option<Duration>,
-        turn: Turn,
+        turn: GrantMutexGuard,
     ) -> Result<GrantGuard, CallError> {
         let (holders, begun) = (self.session.holders(), Instant::now());
         let left = || patience.map(|it| it.saturating_sub(begun.elapsed()));
@@ -318,7 +318,11 @@ impl GrantRequest {
     }
 
     /// Asks once, and waits in the cluster for at most `wait`.
-    async fn reply(&self, wait: Option<Duration>, turn: &Turn) -> Result<Vec<u8>, CallError> {
+    async fn reply(
+        &self,
+        wait: Option<Duration>,
+        turn: &GrantMutexGuard,
+    ) -> Result<Vec<u8>, CallError> {
         let Some(limit) = wait.filter(|_| self.operation != ACQUIRE) else {
             let millis = wait.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
             return self.ask(millis, turn).await?.reply().await;
@@ -354,7 +358,7 @@ impl GrantRequest {
 
     /// Sends the request. If the call is dropped and the request is granted nevertheless, the grant
     /// is released.
-    async fn ask(&self, wait_ms: Option<u64>, turn: &Turn) -> Result<Call, CallError> {
+    async fn ask(&self, wait_ms: Option<u64>, turn: &GrantMutexGuard) -> Result<Call, CallError> {
         let mut arguments = self.arguments.clone();
         if let Some(wait_ms) = wait_ms {
             arguments.insert("wait_ms".to_owned(), wait_ms.into());

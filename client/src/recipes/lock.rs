@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use crate::recipes::grant::{GrantError, GrantGuard, GrantRequest, Turns};
+use crate::recipes::grant::{GrantError, GrantGuard, GrantMutex, GrantRequest};
 use crate::session::Session;
 
 /// A named lock at a mount of the `lock` plugin. It is granted in the order of the requests.
@@ -97,7 +97,7 @@ pub(crate) struct LockTurns {
 }
 
 impl LockTurns {
-    fn for_lock(&mut self, mount: &str, name: &str) -> Turns {
+    fn for_lock(&mut self, mount: &str, name: &str) -> GrantMutex {
         let lock = (mount.to_owned(), name.to_owned());
         if let Some(turns) = self.by_lock.get(&lock).and_then(Weak::upgrade) {
             return turns;

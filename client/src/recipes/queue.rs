@@ -16,7 +16,7 @@ use crate::error::{CallError, WriteError};
 use crate::plugins::call::{json, parse};
 use crate::recipes::grant::{Grant, invoke, pause_before_repeat, within};
 use crate::session::Session;
-use crate::session::closing::{Place, Work, closed, refuse};
+use crate::session::closing::{CallSite, Work, closed, refuse};
 use crate::session::driver::Command;
 use crate::session::multi::{Multi, MultiResult};
 use crate::session::pending::{FollowUp, OnAbandoned, PendingRequest};
@@ -224,7 +224,7 @@ impl Queue {
             timeout_ms: self.ack_timeout.map(millis),
         });
         let closing = self.session.closing();
-        let work = closing.add(Place::current(), None);
+        let work = closing.add(CallSite::current(), None);
         // An acknowledgement still counts during a close.
         if closing.has_begun() && ack.is_none() {
             drop(work);
@@ -502,7 +502,7 @@ impl Drop for Delivery {
         let closing = self.queue.session.closing();
         let (operation, work) = match *self.is_seen.get_mut() {
             true => ("release", None),
-            false => ("return", Some(closing.add(Place::Background, None))),
+            false => ("return", Some(closing.add(CallSite::Background, None))),
         };
         let (mount, grants) = (self.queue.mount.clone(), vec![self.grant.clone()]);
         let Some(first) = give_all_back(mount, operation, grants, Duration::ZERO, work) else {

@@ -15,13 +15,13 @@ use crate::session::state::StateChanges;
 
 /// The place where work runs. A close cannot wait for work in its own place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum CallSite {
     Task(task::Id),
     Thread(thread::ThreadId),
     Background,
 }
 
-impl Place {
+impl CallSite {
     pub(crate) fn current() -> Self {
         task::try_id().map_or_else(|| Self::Thread(thread::current().id()), Self::Task)
     }
@@ -29,10 +29,10 @@ impl Place {
 
 /// Work that lasts until all clones are dropped. After the first drop, it runs in the background.
 #[derive(Clone, Debug)]
-pub(crate) struct Work(watch::Sender<Place>);
+pub(crate) struct Work(watch::Sender<CallSite>);
 
 impl Work {
-    pub(crate) fn move_to(&self, place: Place) {
+    pub(crate) fn move_to(&self, place: CallSite) {
         self.0
             .send_if_modified(|it| std::mem::replace(it, place) != place);
     }
@@ -40,13 +40,13 @@ impl Work {
 
 impl Drop for Work {
     fn drop(&mut self) {
-        self.move_to(Place::Background);
+        self.move_to(CallSite::Background);
     }
 }
 
 #[derive(Clone)]
 struct Entry {
-    place: watch::Receiver<Place>,
+    place: watch::Receiver<CallSite>,
     /// The lease of the grant, if this is its holder.
     grant: Option<StateChanges>,
 }
@@ -70,12 +70,12 @@ pub(crate) struct Closing {
     /// The end of all grants, once a close has begun. Heartbeats do not extend it.
     deadline: watch::Sender<Option<Tick>>,
     /// The places that have called a close. Two closing holders must not wait for each other.
-    closers: watch::Sender<Vec<Place>>,
+    closers: watch::Sender<Vec<CallSite>>,
 }
 
 impl Closing {
     /// Records work. Check [`Self::has_begun`] afterwards, because an earlier close may miss it.
-    pub(crate) fn add(&self, place: Place, grant: Option<StateChanges>) -> Work {
+    pub(crate) fn add(&self, place: CallSite, grant: Option<StateChanges>) -> Work {
         let (work, place) = watch::channel(place);
         let mut entries = self.entries();
         if entries.len() == entries.capacity() {
@@ -89,7 +89,7 @@ impl Closing {
     }
 
     /// Asks all work to end within `lease`.
-    pub(super) fn begin(&self, closer: Place, lease: Duration) {
+    pub(super) fn begin(&self, closer: CallSite, lease: Duration) {
         self.closers.send_modify(|it| it.push(closer));
         let millis = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let deadline = clock::now().plus_millis(millis);
@@ -179,9 +179,9 @@ mod tests {
     #[tokio::test]
     async fn work_that_never_ends_is_awaited_until_the_first_deadline() {
         let closing = Closing::default();
-        let _work = closing.add(Place::Background, None);
-        closing.begin(Place::current(), Duration::from_millis(20));
-        closing.begin(Place::current(), Duration::from_secs(60));
+        let _work = closing.add(CallSite::Background, None);
+        closing.begin(CallSite::current(), Duration::from_millis(20));
+        closing.begin(CallSite::current(), Duration::from_secs(60));
         let waiting = closing.wait(true);
         let waited = tokio::time::timeout(Duration::from_secs(5), waiting).await;
         assert!(waited.is_ok() && closing.time_left().is_zero());
@@ -190,9 +190,9 @@ mod tests {
     #[tokio::test]
     async fn a_close_stops_waiting_for_a_holder_that_closes_too() {
         let (closing, lease) = (Closing::default(), Duration::from_secs(60));
-        let other = Place::Task(tokio::spawn(async {}).id());
-        let _work = [Place::current(), other].map(|place| closing.add(place, None));
-        closing.begin(Place::current(), lease);
+        let other = CallSite::Task(tokio::spawn(async {}).id());
+        let _work = [CallSite::current(), other].map(|place| closing.add(place, None));
+        closing.begin(CallSite::current(), lease);
         assert!(closing.must_wait(true));
         let both = async {
             tokio::join!(closing.wait(true), async {

@@ -26,7 +26,7 @@ use crate::partitions::owner::{Handover, Owners};
 use crate::plugins::call::Call;
 use crate::recipes::grant::{Holders, TimedReplies};
 use crate::recipes::lock::LockTurns;
-use crate::session::closing::{Closing, Place};
+use crate::session::closing::{CallSite, Closing};
 use crate::session::driver::{BACKLOG_MAX, Command, Key, Opened, ReadResult, RequestResult};
 use crate::session::pending::{OnAbandoned, PendingRequest, ReplyHandle};
 use crate::session::state::StateChanges;
@@ -358,7 +358,7 @@ impl Session {
     }
 
     async fn hand_over(&self, awaits_holders: bool) -> Result<(), WriteError> {
-        let (session, place) = (self.clone(), Place::current());
+        let (session, place) = (self.clone(), CallSite::current());
         let close = move |is_idle| session.end(place, awaits_holders, is_idle);
         Handover::begin(self, None).then(close).await
     }
@@ -371,7 +371,7 @@ impl Session {
 
     async fn end(
         self,
-        place: Place,
+        place: CallSite,
         awaits_holders: bool,
         is_idle: bool,
     ) -> Result<(), WriteError> {

@@ -12,7 +12,7 @@ use axum::response::Response;
 use folkmoot_io::accept::next_connection;
 use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::Team;
-use folkmoot_server::{BeyondShare, Entrance, Handshakes, Places, Seat, team_at};
+use folkmoot_server::{BeyondShare, ConnectionPermits, Entrance, Handshakes, SharedPool, team_at};
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -51,15 +51,15 @@ pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     /// The client's certificate, which the handshake has verified.
     pub(crate) certificate: Option<Arc<CertificateDer<'static>>>,
-    standing: Arc<Standing>,
+    state: Arc<PeerState>,
 }
 
 #[derive(Debug, Default)]
-struct Standing {
-    seat: Seat,
+struct PeerState {
+    seat: ConnectionPermits,
     handshakes: Option<Arc<Handshakes>>,
     /// See [`STRANGERS_RESPONSES_MAX`].
-    strangers: Places,
+    strangers: SharedPool,
     has_credential: AtomicBool,
     admitted: Notify,
     refused: Notify,
@@ -69,18 +69,18 @@ impl Peer {
     /// Records a request with a valid credential, which keeps the connection open. A proxy's connection
     /// counts for the team of its last request. Beyond that team's share, it takes no further ones.
     pub(crate) fn admit(&self, team: Option<&Team>, urgency: Urgency) -> Result<(), BeyondShare> {
-        let standing = &self.standing;
-        standing.has_credential.store(true, Ordering::Relaxed);
-        let assigned = team.map_or(Ok(()), |team| standing.seat.assign(team, urgency));
+        let state = &self.state;
+        state.has_credential.store(true, Ordering::Relaxed);
+        let assigned = team.map_or(Ok(()), |team| state.seat.assign(team, urgency));
         match &assigned {
-            Ok(()) => standing.admitted.notify_one(),
+            Ok(()) => state.admitted.notify_one(),
             Err(refusal) => {
                 tracing::warn!(from = %self.address, "refused a connection: {refusal}");
-                standing
+                state
                     .handshakes
                     .as_deref()
                     .inspect(|all| all.refused_team());
-                standing.refused.notify_one();
+                state.refused.notify_one();
             }
         }
         assigned
@@ -88,10 +88,10 @@ impl Peer {
 
     /// Counts a response on a connection with HTTP/2. An error resets its stream.
     async fn count(&self, response: Response) -> io::Result<Response> {
-        if self.standing.has_credential.load(Ordering::Relaxed) {
+        if self.state.has_credential.load(Ordering::Relaxed) {
             return Ok(response);
         }
-        let (strangers, team) = (&self.standing.strangers, team_at(self.address.ip()));
+        let (strangers, team) = (&self.state.strangers, team_at(self.address.ip()));
         let place = strangers.take(Some(&team), STRANGERS_RESPONSES_MAX);
         let place = place.ok_or(io::ErrorKind::QuotaExceeded)?;
         Ok(keep_until_sent(response, place).await)
@@ -140,7 +140,7 @@ impl Listener {
 
     /// Serves connections until the runtime ends.
     pub(crate) async fn serve(self, router: Router) {
-        let (what, slots, strangers) = (self.what, Places::default(), Places::default());
+        let (what, slots, strangers) = (self.what, SharedPool::default(), SharedPool::default());
         let socket = match tokio::net::TcpListener::from_std(self.socket) {
             Ok(socket) => socket,
             Err(error) => return tracing::error!(%error, "cannot serve {what}.listen"),
@@ -176,14 +176,14 @@ impl Listener {
                 router.clone(),
             );
             let api = self.api.clone();
-            let standing = Standing {
-                seat: Seat::new([slot].into_iter().chain(counted.flatten())),
+            let state = PeerState {
+                seat: ConnectionPermits::new([slot].into_iter().chain(counted.flatten())),
                 handshakes: api.as_ref().map(|api| api.handshakes.clone()),
                 strangers: strangers.clone(),
-                ..Standing::default()
+                ..PeerState::default()
             };
             tokio::spawn(async move {
-                if let Err(error) = connect(stream, from, standing, tls, api, router).await {
+                if let Err(error) = connect(stream, from, state, tls, api, router).await {
                     tracing::debug!(%from, %error, "a connection at {what}.listen has failed");
                 }
             });
@@ -206,7 +206,7 @@ fn refuse(stream: TcpStream) {
 async fn connect(
     mut stream: TcpStream,
     address: SocketAddr,
-    standing: Standing,
+    state: PeerState,
     tls: Option<Arc<rustls::ServerConfig>>,
     api: Option<Api>,
     router: Router,
@@ -228,7 +228,7 @@ async fn connect(
     let mut peer = Peer {
         address,
         certificate: None,
-        standing: Arc::new(standing),
+        state: Arc::new(state),
     };
     let Some((tls, api)) = tls.zip(api) else {
         return answer(stream, peer, router).await;
@@ -250,8 +250,8 @@ async fn answer(
     peer: Peer,
     router: Router,
 ) -> io::Result<()> {
-    let (standing, router) = (peer.standing.clone(), TowerToHyperService::new(router));
-    let admitted = &standing.admitted;
+    let (state, router) = (peer.state.clone(), TowerToHyperService::new(router));
+    let admitted = &state.admitted;
     let service = hyper::service::service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(peer.clone());
         let multiplexed = (request.version() == hyper::Version::HTTP_2).then(|| peer.clone());
@@ -280,7 +280,7 @@ async fn answer(
     loop {
         tokio::select! {
             ended = &mut connection => return ended.map_err(io::Error::other),
-            () = standing.refused.notified() => break,
+            () = state.refused.notified() => break,
             request = timeout(within, admitted.notified()) => match request {
                 Ok(()) => within = IDLE_TIMEOUT,
                 Err(_) => break,
@@ -334,13 +334,13 @@ mod tests {
 
     #[tokio::test]
     async fn r55_strangers_at_one_address_leave_few_responses_unread() {
-        let strangers = Places::default();
+        let strangers = SharedPool::default();
         let [one, other] = [1, 2].map(|host| Peer {
             address: ([10, 0, 0, host], 1).into(),
             certificate: None,
-            standing: Arc::new(Standing {
+            state: Arc::new(PeerState {
                 strangers: strangers.clone(),
-                ..Standing::default()
+                ..PeerState::default()
             }),
         });
         let (response, mut unread) = (|| Response::new("text".into()), Vec::new());

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
-use crate::shares::{BeyondShare, Place, Places, too_many_connections, usable};
+use crate::shares::{BeyondShare, PoolPermit, SharedPool, too_many_connections, usable};
 
 /// The most connections that a server takes, whatever its memory.
 pub(crate) const CONNECTIONS_MAX: usize = 64 * 1024;
@@ -28,7 +28,7 @@ struct Budget {
     /// The sum of the accounts that are not evicted.
     bytes: AtomicUsize,
     accounts: Mutex<HashMap<u64, Weak<Account>>>,
-    connections: Places,
+    connections: SharedPool,
     /// The number of connections for which the server has memory.
     connections_max: AtomicUsize,
     /// Locked while a thread removes an excess, so that two do not evict for the same one.
@@ -42,7 +42,7 @@ struct Budget {
 pub(crate) struct Account {
     id: u64,
     budget: Buffers,
-    place: Mutex<Place>,
+    place: Mutex<PoolPermit>,
     /// `None` once the connection is evicted. Its buffers are about to be freed, and must not cost
     /// another connection its place meanwhile.
     bytes: Mutex<Option<usize>>,
@@ -55,7 +55,7 @@ impl Buffers {
             bytes_max,
             bytes: AtomicUsize::new(0),
             accounts: Mutex::default(),
-            connections: Places::default(),
+            connections: SharedPool::default(),
             connections_max: AtomicUsize::new(CONNECTIONS_MAX),
             evicting: Mutex::default(),
             next_id: AtomicU64::new(0),

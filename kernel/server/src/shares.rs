@@ -1,6 +1,6 @@
 //! The shares of teams in the pools of one server (rule R55).
 //!
-//! [`Places`] refuse a team beyond its share, and [`Lanes`] let it wait behind its own work. Until a
+//! [`SharedPool`] refuse a team beyond its share, and [`TeamSemaphores`] let it wait behind its own work. Until a
 //! client has proved an identity, its address can take the part of its team.
 
 use std::collections::HashMap;
@@ -29,11 +29,11 @@ pub fn team_at(address: IpAddr) -> Team {
     format!("at {}", address.to_canonical()).into()
 }
 
-/// A pool whose users hold a [`Place`]. Cheap to clone.
+/// A pool whose users hold a [`PoolPermit`]. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Places(Arc<Mutex<Pool>>);
+pub struct SharedPool(Arc<Mutex<Pool>>);
 
-impl Places {
+impl SharedPool {
     pub(crate) fn total(&self) -> usize {
         lock(&self.0).total() as usize
     }
@@ -46,8 +46,8 @@ impl Places {
 
     /// Returns a place that holds nothing yet, in a pool of the size `limit`.
     #[must_use]
-    pub fn empty(&self, team: Option<&Team>, limit: usize) -> Place {
-        Place {
+    pub fn empty(&self, team: Option<&Team>, limit: usize) -> PoolPermit {
+        PoolPermit {
             places: self.clone(),
             team: team.cloned(),
             amount: 0,
@@ -57,13 +57,13 @@ impl Places {
 
     /// Returns a place of the size one, unless the user has its share.
     #[must_use]
-    pub fn take(&self, team: Option<&Team>, limit: usize) -> Option<Place> {
+    pub fn take(&self, team: Option<&Team>, limit: usize) -> Option<PoolPermit> {
         let mut place = self.empty(team, limit);
         place.grow(1).then_some(place)
     }
 
     /// Returns such a place without a team, even beyond the limit.
-    pub(crate) fn force(&self, limit: usize) -> Place {
+    pub(crate) fn force(&self, limit: usize) -> PoolPermit {
         let mut place = self.empty(None, limit);
         lock(&self.0).add(None, 1);
         place.amount = 1;
@@ -73,14 +73,14 @@ impl Places {
 
 /// A part of a pool, until it is dropped.
 #[derive(Debug)]
-pub struct Place {
-    places: Places,
+pub struct PoolPermit {
+    places: SharedPool,
     team: Option<Team>,
     amount: u64,
     limit: usize,
 }
 
-impl Place {
+impl PoolPermit {
     pub(crate) fn team(&self) -> Option<&Team> {
         self.team.as_ref()
     }
@@ -112,7 +112,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for PoolPermit {
     fn drop(&mut self) {
         lock(&self.places.0).remove(self.team.as_ref(), self.amount);
     }
@@ -135,10 +135,10 @@ pub(crate) fn usable(limit: usize, urgency: Urgency) -> usize {
 
 /// The places of one socket, which it takes before its client has an identity. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Seat(Arc<Mutex<Vec<Place>>>);
+pub struct ConnectionPermits(Arc<Mutex<Vec<PoolPermit>>>);
 
-impl Seat {
-    pub fn new(places: impl IntoIterator<Item = Place>) -> Self {
+impl ConnectionPermits {
+    pub fn new(places: impl IntoIterator<Item = PoolPermit>) -> Self {
         Self(Arc::new(Mutex::new(Vec::from_iter(places))))
     }
 
@@ -157,12 +157,12 @@ impl Seat {
 /// A semaphore for each team, in front of a common queue. It limits the work of one team that
 /// another one can find before its own. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Lanes {
+pub struct TeamSemaphores {
     permits: usize,
     teams: Arc<Mutex<HashMap<Team, Weak<Semaphore>>>>,
 }
 
-impl Lanes {
+impl TeamSemaphores {
     #[must_use]
     pub fn new(permits: usize) -> Self {
         Self {
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn one_address_cannot_take_all_connections() {
-        let places = Places::default();
+        let places = SharedPool::default();
         let take_all = |last| {
             let from = team_at(IpAddr::from([10, 0, 0, last]));
             Vec::from_iter(std::iter::from_fn(|| places.take(Some(&from), 64)))
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn r55_a_team_waits_only_in_its_own_lane() {
-        let lanes = Lanes::new(1);
+        let lanes = TeamSemaphores::new(1);
         let turn = |team: &str| lanes.turn(Some(&team.into())).now_or_never();
         let first = turn("shop");
         assert!(turn("shop").is_none() && turn("pay").is_some());

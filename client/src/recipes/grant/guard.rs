@@ -9,12 +9,12 @@ use folkmoot_proto::client::{Guard, Operation};
 use tokio::sync::watch;
 
 use super::holders::Releasing;
-use super::{Grant, GrantError, Turn, release, release_again, release_of};
+use super::{Grant, GrantError, GrantMutexGuard, release, release_again, release_of};
 use crate::error::CallError;
 use crate::plugins::call::parse;
 use crate::session::Session;
 use crate::session::clock;
-use crate::session::closing::{Place, Work};
+use crate::session::closing::{CallSite, Work};
 use crate::session::driver::{Command, Following, Key};
 use crate::session::pending::PendingRequest;
 use crate::session::state::StateChanges;
@@ -56,7 +56,7 @@ use crate::session::state::StateChanges;
 /// ```
 #[derive(Debug)]
 pub struct GrantGuard {
-    turn: Turn,
+    turn: GrantMutexGuard,
     guard: Guard,
     session: Session,
     key: Key,
@@ -95,7 +95,7 @@ impl GrantGuard {
         session: &Session,
         mount: &str,
         reply: &[u8],
-        turn: Turn,
+        turn: GrantMutexGuard,
     ) -> Result<Self, CallError> {
         let grant: Grant = parse(reply)?;
         let guard = grant.guard(mount);
@@ -115,7 +115,7 @@ impl GrantGuard {
         });
         let changes = StateChanges::new(lease.clone());
         Ok(Self {
-            work: session.closing().add(Place::current(), Some(changes)),
+            work: session.closing().add(CallSite::current(), Some(changes)),
             is_repeat: session.holders().add(&guard),
             release,
             session: session.guarded_by(guard.clone()),
@@ -200,7 +200,7 @@ impl GrantGuard {
     }
 
     fn mark_used(&self) {
-        self.work.move_to(Place::current());
+        self.work.move_to(CallSite::current());
     }
 
     /// Stops following the grant, so that its release needs no watch.

@@ -11,7 +11,7 @@ use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::zookeeper::{AclEntry, Found};
 use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, SessionId, Tick, Ticket};
 
-use super::memory_limit::Room;
+use super::memory_limit::MemoryLimit;
 use super::quotas::Quotas;
 use super::{Bug, ExecutionAction, ExecutionConfig, StreamId, results};
 use crate::mutation::{self, Mutation};
@@ -46,7 +46,7 @@ pub(super) struct Context {
     barriers: u64,
     /// See [`super::Execution::observe_log_write`].
     pub(super) log_write_ms: u64,
-    pub(super) room: Room,
+    pub(super) room: MemoryLimit,
     pub(super) quotas: Quotas,
     /// The bytes of values in the replies to reads among the waiting actions.
     pub(super) read_bytes: usize,
@@ -78,7 +78,7 @@ impl Context {
             discards: Vec::new(),
             barriers: 0,
             log_write_ms: 0,
-            room: Room::default(),
+            room: MemoryLimit::default(),
             quotas: Quotas::default(),
             read_bytes: 0,
             search_bytes: 0,

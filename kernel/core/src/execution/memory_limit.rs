@@ -21,13 +21,13 @@ const RESULT_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The room for the state. It is not replicated, because it depends on the servers' hosts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Room {
+pub(super) struct MemoryLimit {
     limit: u64,
     /// The limit, or the smallest size of the state since the limit fell below it.
     reached: u64,
 }
 
-impl Default for Room {
+impl Default for MemoryLimit {
     fn default() -> Self {
         Self {
             limit: u64::MAX,
@@ -36,7 +36,7 @@ impl Default for Room {
     }
 }
 
-impl Room {
+impl MemoryLimit {
     /// Sets the limit, when the state has `size` bytes.
     pub(super) fn set_limit(&mut self, limit: u64, size: u64) {
         self.limit = limit;

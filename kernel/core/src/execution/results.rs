@@ -6,7 +6,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::zookeeper::CALL_RESULTS;
 
-use super::memory_limit::{Room, SMALL_REPLY_BYTES};
+use super::memory_limit::{MemoryLimit, SMALL_REPLY_BYTES};
 use crate::access::team_of;
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};
@@ -22,7 +22,7 @@ pub(super) struct Excess {
 
 impl Excess {
     /// Returns the excess of a session's team, if it has one.
-    pub(super) fn find(view: &impl View, room: Room, session: SessionId) -> Option<Self> {
+    pub(super) fn find(view: &impl View, room: MemoryLimit, session: SessionId) -> Option<Self> {
         if view.counters().team_sums == 0 || mutation::is_on(Mutation::ResultsUnshared) {
             return None;
         }
@@ -51,7 +51,7 @@ impl Excess {
 
 /// Checks a call that has succeeded. One with a small reply always passes, such as a release.
 pub(super) fn check_call(
-    room: Room,
+    room: MemoryLimit,
     draft: &TransactionBuilder,
     session: SessionId,
     reply: &Reply,
@@ -72,7 +72,7 @@ pub(super) fn check_call(
 
 /// Checks a write, which can create the node of a result.
 pub(super) fn check_write(
-    room: Room,
+    room: MemoryLimit,
     draft: &TransactionBuilder,
     session: SessionId,
 ) -> Result<(), Refusal> {

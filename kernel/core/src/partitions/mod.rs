@@ -46,7 +46,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 
 use self::loads::Loads;
-use self::moves::capacity::Room;
+use self::moves::capacity::Capacities;
 use self::moves::outcomes::{FailedMoves, UnderWay};
 use self::moves::targets::Targets;
 pub(crate) use self::plan::comparison::PlanQuestion;
@@ -100,7 +100,7 @@ struct Controller {
     /// revoke, on its active clock (rule R35).
     revoked: BTreeMap<PartitionId, (Zxid, Tick)>,
     targets: Targets,
-    room: Room,
+    room: Capacities,
     /// When to note what the targets wait for.
     note_at: Option<Tick>,
     /// The moves in progress, until their ends have been examined.
@@ -135,7 +135,7 @@ impl Controller {
             pauses: names.filter_map(pause).collect(),
             declined: read_note(view, &declined_path(&record.group)),
             on_loss: requests::loss::setting(view, &record.group),
-            room: Room::default(),
+            room: Capacities::default(),
             note_at: None,
             lagging: BTreeSet::new(),
             under_way: BTreeMap::new(),

@@ -16,7 +16,7 @@ use super::requests::loss;
 use super::transition::{Presence, Situation};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
-use crate::transaction::failures::Conduct;
+use crate::transaction::failures::FailureHistory;
 use crate::transaction::groups::StoredMember;
 
 /// The state of one member.
@@ -24,7 +24,7 @@ use crate::transaction::groups::StoredMember;
 pub(super) struct MemberView {
     pub(super) name: String,
     presence: Presence,
-    pub(super) conduct: Conduct,
+    pub(super) conduct: FailureHistory,
     /// Its zone, outermost part first.
     pub(super) zone: String,
     /// Its capacities; empty if it has no limit.

@@ -317,11 +317,11 @@ impl Change<'_> {
             self.clear_target();
         } else if is_recovery {
             // Members that began before the new owner were too slow.
-            let outrun = self.after.replicas.iter().filter(|it| it.state == Empty);
-            let outrun = outrun
+            let overtaken = self.after.replicas.iter().filter(|it| it.state == Empty);
+            let overtaken = overtaken
                 .map(|it| it.member)
                 .filter(|it| !self.target().contains(it));
-            self.blame(outrun.collect());
+            self.blame(overtaken.collect());
         }
         // Replicas that prepare have not copied from this owner, and would miss its writes.
         if !mutation::is_on(Mutation::PreparationOutlivesOwner) {

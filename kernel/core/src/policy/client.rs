@@ -75,11 +75,11 @@ pub(crate) struct Question {
 pub(crate) struct Questions {
     last: u64,
     open: BTreeMap<PolicyCallId, Question>,
-    lanes: BTreeMap<u8, Lane>,
+    threads: BTreeMap<u8, PolicyThread>,
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct PolicyThread {
     /// When it has last answered in order.
     free_at: Tick,
     /// The late questions that still occupy it, in their order.
@@ -128,10 +128,12 @@ impl Questions {
                 .is_none_or(|first| first.id > id)
         };
         let has_run = has_run && question.is_some_and(|question| is_next(question.asker));
-        let is_overdue = |lane: &Lane| lane.overdue.iter().any(|(late, _)| *late == id);
+        let is_overdue = |lane: &PolicyThread| lane.overdue.iter().any(|(late, _)| *late == id);
         let lane = match question {
-            Some(question) if has_run => Some(self.lanes.entry(question.asker.lane()).or_default()),
-            _ => self.lanes.values_mut().find(|lane| is_overdue(lane)),
+            Some(question) if has_run => {
+                Some(self.threads.entry(question.asker.lane()).or_default())
+            }
+            _ => self.threads.values_mut().find(|lane| is_overdue(lane)),
         };
         if let Some(lane) = lane {
             lane.free_at = now;
@@ -147,7 +149,7 @@ impl Questions {
     }
 
     fn began(&self, question: &Question) -> Tick {
-        let lane = self.lanes.get(&question.asker.lane());
+        let lane = self.threads.get(&question.asker.lane());
         lane.map_or(question.began, |lane| lane.free_at.max(question.began))
     }
 
@@ -169,7 +171,11 @@ impl Questions {
     pub(crate) fn take_late(&mut self, now: Tick) -> Option<(Question, PolicyFailure)> {
         let (_, id) = self.first_late().filter(|(late, _)| *late <= now)?;
         let question = self.remove(id)?;
-        let overdue = &mut self.lanes.entry(question.asker.lane()).or_default().overdue;
+        let overdue = &mut self
+            .threads
+            .entry(question.asker.lane())
+            .or_default()
+            .overdue;
         let is_own = overdue
             .first()
             .is_none_or(|(_, running)| *running == question.asker);

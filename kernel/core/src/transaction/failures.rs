@@ -69,7 +69,7 @@ pub(crate) enum Pace {
 
 /// What a map remembers of a member, across its incarnations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Conduct {
+pub(crate) struct FailureHistory {
     /// When it last joined or went.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) changed: Option<LogTime>,
@@ -83,7 +83,7 @@ pub(crate) struct Conduct {
     late_copy: Option<LateCopy>,
 }
 
-impl Conduct {
+impl FailureHistory {
     pub(crate) fn avoided_until(&self) -> Option<LogTime> {
         self.failed?.until
     }
@@ -235,7 +235,7 @@ mod tests {
         let config = MapConfig::default();
         for (later, moves_max) in [(LogTime(1), 8), (LogTime(config.prepare_timeout_ms), 2)] {
             for (first, second) in [(false, false), (false, true), (true, false), (true, true)] {
-                let mut conduct = Conduct::default();
+                let mut conduct = FailureHistory::default();
                 conduct.slow_down((32, first), &config, LogTime(0));
                 conduct.slow_down((8, second), &config, later);
                 let slowed = conduct.slowed(later).unwrap();

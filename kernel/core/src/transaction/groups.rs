@@ -18,7 +18,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, SessionId, SessionSecret};
 
 use super::TransactionBuilder;
-use super::failures::{Conduct, Failure, Pace};
+use super::failures::{Failure, FailureHistory, Pace};
 use super::group_pool::{count, make_group};
 use super::maps::{member_forgotten, member_joined};
 use super::sessions::end_session;
@@ -125,7 +125,7 @@ pub(crate) struct StoredMember {
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(crate) cordoned: bool,
     #[serde(flatten)]
-    pub(crate) conduct: Conduct,
+    pub(crate) conduct: FailureHistory,
 }
 
 impl StoredMember {
@@ -464,7 +464,7 @@ impl<'a> Member<'a> {
         &self,
         draft: &mut TransactionBuilder,
         record: &MemberRecord,
-        change: impl FnOnce(&mut Conduct, &MapConfig),
+        change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> Result<(), Refusal> {
         let before = StoredMember::at(draft.view(), &self.record);
         let (own_drain, cordoned, conduct) = before
@@ -482,15 +482,15 @@ impl<'a> Member<'a> {
     fn changed(
         &self,
         draft: &TransactionBuilder,
-        mut conduct: Conduct,
-        change: impl FnOnce(&mut Conduct, &MapConfig),
-    ) -> Conduct {
+        mut conduct: FailureHistory,
+        change: impl FnOnce(&mut FailureHistory, &MapConfig),
+    ) -> FailureHistory {
         let view = draft.view();
         match view.map_of(self.group) {
             Some((_, map)) if view.feature_level() >= LEVEL_OF_FAILURES => {
                 change(&mut conduct, &map.config)
             }
-            _ => conduct = Conduct::default(),
+            _ => conduct = FailureHistory::default(),
         }
         conduct
     }
@@ -498,7 +498,7 @@ impl<'a> Member<'a> {
     fn change_conduct(
         &self,
         draft: &mut TransactionBuilder,
-        change: impl FnOnce(&mut Conduct, &MapConfig),
+        change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> Result<(), Refusal> {
         let Some(mut stored) = StoredMember::at(draft.view(), &self.record) else {
             return Ok(());
@@ -532,7 +532,7 @@ impl<'a> Member<'a> {
         let mut bytes = json(&stored);
         // Only a zone that consists of quotes leaves no room.
         if bytes.len() > MEMBER_RECORD_BYTES_MAX {
-            stored.conduct = Conduct::default();
+            stored.conduct = FailureHistory::default();
             bytes = json(&stored);
         }
         assert!(

@@ -16,7 +16,7 @@ use folkmoot_io::pipes;
 use folkmoot_proto::access::{Proof, Team};
 use folkmoot_proto::{Digest, SecretHash};
 use folkmoot_relay::Limits;
-use folkmoot_server::{Admitted, Entrance, NotAdmitted, Place, Places, Report, config};
+use folkmoot_server::{Admitted, Entrance, NotAdmitted, PoolPermit, Report, SharedPool, config};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -49,7 +49,7 @@ type Key = (String, Option<Digest>, IpAddr);
 
 /// The caller whose relay has a session, and the time of its last request. A server has one stream for a
 /// session, which the relays of two load balancers would take from each other.
-type Homes = Mutex<BTreeMap<HomeKey, (Weak<State>, Instant, Place)>>;
+type Homes = Mutex<BTreeMap<HomeKey, (Weak<State>, Instant, PoolPermit)>>;
 type HomeKey = (String, Option<Digest>, SecretHash);
 
 /// The callers of a server.
@@ -61,7 +61,7 @@ pub(crate) struct Callers {
     pub(super) vital_pools: Pools,
     all: Mutex<HashMap<Key, Caller>>,
     homes: Arc<Homes>,
-    home_places: Places,
+    home_places: SharedPool,
     /// Becomes true when the server stops. Each watch has a receiver, until its session is closed.
     stopping: watch::Sender<bool>,
 }
@@ -75,7 +75,7 @@ impl Callers {
             vital_pools: Pools::new(BODIES_BYTES_MAX / 4),
             all: Mutex::default(),
             homes: Arc::default(),
-            home_places: Places::default(),
+            home_places: SharedPool::default(),
             stopping: watch::Sender::default(),
         }
     }
@@ -148,7 +148,7 @@ struct State {
     reader: tokio::sync::Mutex<Option<Session>>,
     relay: OnceLock<RelayHandle>,
     homes: Arc<Homes>,
-    home_places: Places,
+    home_places: SharedPool,
     lingering: Arc<Lingering>,
     used: Mutex<Instant>,
     stopping: watch::Sender<bool>,

@@ -16,7 +16,7 @@ use axum::response::Response;
 use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::{BearerToken, Team};
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
-use folkmoot_server::{BeyondShare, NotAdmitted, Place, Presented};
+use folkmoot_server::{BeyondShare, NotAdmitted, PoolPermit, Presented};
 use futures_util::StreamExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
@@ -278,7 +278,7 @@ async fn read_body<'a>(
     own: &'a Semaphore,
     pools: &Pools,
     team: Option<&Team>,
-) -> Result<(Vec<u8>, (SemaphorePermit<'a>, Place)), ApiError> {
+) -> Result<(Vec<u8>, (SemaphorePermit<'a>, PoolPermit)), ApiError> {
     let too_large = || {
         let message = format!("the body has more than {BODY_BYTES_MAX} bytes: send less at once");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)

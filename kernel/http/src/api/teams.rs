@@ -3,7 +3,7 @@
 use axum::body::HttpBody as _;
 use axum::response::Response;
 use folkmoot_proto::access::Team;
-use folkmoot_server::{BeyondShare, Lanes, Place, Places};
+use folkmoot_server::{BeyondShare, PoolPermit, SharedPool, TeamSemaphores};
 
 use crate::unsent::keep_until_sent;
 
@@ -17,26 +17,26 @@ const UNREAD_BYTES_MAX: usize = 128 << 20;
 const TURN_REQUESTS: usize = 16;
 
 pub(super) struct Pools {
-    pub(super) bodies: Places,
+    pub(super) bodies: SharedPool,
     pub(super) bodies_bytes_max: usize,
-    requests: Places,
-    unread: Places,
-    turns: Lanes,
+    requests: SharedPool,
+    unread: SharedPool,
+    turns: TeamSemaphores,
 }
 
 impl Pools {
     pub(super) fn new(bodies_bytes_max: usize) -> Self {
         Self {
-            bodies: Places::default(),
+            bodies: SharedPool::default(),
             bodies_bytes_max,
-            requests: Places::default(),
-            unread: Places::default(),
-            turns: Lanes::new(TURN_REQUESTS),
+            requests: SharedPool::default(),
+            unread: SharedPool::default(),
+            turns: TeamSemaphores::new(TURN_REQUESTS),
         }
     }
 
     /// Admits a request, and waits for its turn.
-    pub(super) async fn begin(&self, team: &Team) -> Result<Place, BeyondShare> {
+    pub(super) async fn begin(&self, team: &Team) -> Result<PoolPermit, BeyondShare> {
         self.unread_room(team)?;
         let place = self.requests.take(Some(team), REQUESTS_MAX);
         let place = place.ok_or_else(|| BeyondShare {
@@ -52,7 +52,7 @@ impl Pools {
     pub(super) async fn end(
         &self,
         team: &Team,
-        request: Place,
+        request: PoolPermit,
         is_read: bool,
         response: Response,
     ) -> Result<Response, BeyondShare> {

@@ -22,8 +22,8 @@ use tokio_rustls::server::TlsStream;
 use crate::buffers::Account;
 use crate::lock::lock;
 use crate::problems::ProblemKind;
-use crate::services::{Lane, Services};
-use crate::shares::{BeyondShare, Place, Seat, team_at, usable};
+use crate::services::{QueueShare, Services};
+use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, team_at, usable};
 use crate::transport::tcp::{OTHER_FILES, files};
 
 /// The most processor time that a new connection is assumed to take after the answer to its first packet.
@@ -202,9 +202,9 @@ pub struct Handshakes {
 }
 
 /// The permission to begin a handshake.
-pub(super) struct Turn<'a>(&'a Handshakes);
+pub(super) struct HandshakePermit<'a>(&'a Handshakes);
 
-impl Turn<'_> {
+impl HandshakePermit<'_> {
     /// Calls the function that answers the client's first packet, and measures it.
     pub(super) fn answer<T>(self, answer: impl FnOnce() -> T) -> T {
         let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
@@ -234,7 +234,7 @@ impl Handshakes {
     }
 
     /// Waits for the turn of a handshake. Returns none if the caller must refuse it.
-    pub(super) async fn turn(&self, urgency: Urgency) -> Option<Turn<'_>> {
+    pub(super) async fn turn(&self, urgency: Urgency) -> Option<HandshakePermit<'_>> {
         let (turn, given) = oneshot::channel();
         lock(&self.queue).push(urgency, turn, Instant::now());
         self.pushed.notify_one();
@@ -243,7 +243,7 @@ impl Handshakes {
     }
 
     /// Does the same, but refuses the handshake at once if others wait already.
-    pub(super) async fn turn_if_idle(&self, urgency: Urgency) -> Option<Turn<'_>> {
+    pub(super) async fn turn_if_idle(&self, urgency: Urgency) -> Option<HandshakePermit<'_>> {
         if lock(&self.queue).due().is_some() {
             return self.decide(urgency, false);
         }
@@ -251,7 +251,7 @@ impl Handshakes {
     }
 
     /// Counts a handshake, and reports its refusal.
-    fn decide(&self, urgency: Urgency, has_time: bool) -> Option<Turn<'_>> {
+    fn decide(&self, urgency: Urgency, has_time: bool) -> Option<HandshakePermit<'_>> {
         let has_room = self.has_room_for(urgency);
         if let Some(metrics) = &self.services.metrics {
             let mut figures = metrics.figures();
@@ -269,7 +269,7 @@ impl Handshakes {
                  let clients keep their connections, or add processors or observers",
             );
         }
-        (has_room && has_time).then_some(Turn(self))
+        (has_room && has_time).then_some(HandshakePermit(self))
     }
 
     /// Answers the first message of a client that has no mark of urgency, in its turn.
@@ -306,7 +306,7 @@ impl Handshakes {
     /// Counts a new connection over TCP. Returns none if the clients of all listeners have their share
     /// of the open files. Under an access document, each address has a share of these too.
     #[must_use]
-    pub fn count_socket(&self, from: IpAddr) -> Option<Place> {
+    pub fn count_socket(&self, from: IpAddr) -> Option<PoolPermit> {
         let limit = files(|files| files - OTHER_FILES.min(files / 4));
         let team = self.services.view.gate().access().map(|_| team_at(from));
         let counted = self.services.sockets.take(team.as_ref(), limit);
@@ -324,9 +324,9 @@ impl Handshakes {
         &self,
         team: Team,
         urgency: Urgency,
-        seat: &Seat,
+        seat: &ConnectionPermits,
         account: &Account,
-    ) -> Result<Lane, BeyondShare> {
+    ) -> Result<QueueShare, BeyondShare> {
         let assigned = seat.assign(&team, urgency);
         assigned
             .and_then(|()| account.assign(&team, urgency))

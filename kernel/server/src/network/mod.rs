@@ -5,11 +5,11 @@
 
 mod certificates;
 mod ensemble;
+mod health_monitor;
 mod metrics;
 mod operator;
 mod reports;
 mod revocations;
-mod standing;
 mod start;
 
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl NetworkThread {
         let mut state = Loop {
             peers,
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
-            standing: standing::Standing::new(
+            health_monitor: health_monitor::HealthMonitor::new(
                 self.own.server,
                 self.first_servers.voters(),
                 self.links.state_limit.clone(),
@@ -246,7 +246,11 @@ impl NetworkThread {
         match event {
             PeerEvent::Refused(address) => {
                 if let Some(peer) = state.peers.last_at(address) {
-                    state.standing.health.peers.ended(peer, clock::now().tick);
+                    state
+                        .health_monitor
+                        .health
+                        .peers
+                        .ended(peer, clock::now().tick);
                 }
                 if let Some(peer) = state.peers.at(address) {
                     tracing::info!(%peer, %address, "a peer's process has ended");
@@ -280,7 +284,11 @@ impl NetworkThread {
             PeerEvent::Messages(from, incarnation, messages) => {
                 let now = clock::now().tick;
                 for message in messages {
-                    state.standing.health.peers.received(from, &message, now);
+                    state
+                        .health_monitor
+                        .health
+                        .peers
+                        .received(from, &message, now);
                     match message {
                         PeerMessage::Consensus(message) => {
                             let input = ConsensusInput::Message(from, incarnation, message);
@@ -289,7 +297,10 @@ impl NetworkThread {
                         PeerMessage::Execution(ExecutionMessage::ToLeader(_))
                             if self.consensus.is_replaced(from, incarnation) => {}
                         PeerMessage::Room { state_bytes_max } => {
-                            state.standing.room.reported(from, state_bytes_max, now);
+                            state
+                                .health_monitor
+                                .room
+                                .reported(from, state_bytes_max, now);
                         }
                         PeerMessage::Fitness(_) | PeerMessage::Health(_) => {}
                         PeerMessage::Keys { own, revoked } => {
@@ -359,7 +370,7 @@ impl NetworkThread {
         let mut actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
         // The turn of consensus can have taken long.
         let now = clock::now().tick;
-        (state.standing).review(now, &mut self.consensus, &state.peers, state.role);
+        (state.health_monitor).review(now, &mut self.consensus, &state.peers, state.role);
         actions.extend(drain(&mut self.consensus));
         state.ensemble.update(&self.consensus, now);
         for change in self.consensus.take_role_changes() {
@@ -445,7 +456,7 @@ impl NetworkThread {
 
     /// Handles the end of a peer's process. None of its messages follow.
     fn peer_ended(&self, state: &mut Loop, peer: ServerId) {
-        state.standing.room.ended(peer);
+        state.health_monitor.room.ended(peer);
         let lost = ExecutionInput::PeerStreamLost(peer);
         state.execution.push(lost.into());
         if self.consensus.leader() == Some(peer) {
@@ -460,7 +471,7 @@ struct Loop {
     peers: dial::Peers,
     /// The time at which consensus begins to run, while it does not.
     held_until: Option<Instant>,
-    standing: standing::Standing,
+    health_monitor: health_monitor::HealthMonitor,
     round: reports::Round,
     ensemble: ensemble::Publisher,
     inbox: Vec<ConsensusInput>,

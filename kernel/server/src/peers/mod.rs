@@ -2,8 +2,8 @@
 //! opens those on which it sends.
 
 pub(crate) mod dial;
+pub(crate) mod memory_reports;
 mod processes;
-pub(crate) mod room;
 pub(crate) mod snapshots;
 pub(crate) mod socket;
 

@@ -14,14 +14,16 @@ use folkmoot_storage::LogService;
 use tokio::sync::watch;
 
 pub(crate) use self::expiring::Expiring;
-pub(crate) use self::queue::{Announce, ExecutionInbox, ExecutionQueue, Lane, Permit, ToExecution};
+pub(crate) use self::queue::{
+    Announce, ExecutionInbox, ExecutionQueue, Permit, QueueShare, ToExecution,
+};
 use self::state_access::StateAccess;
 use crate::buffers::Buffers;
 use crate::clock;
 use crate::fatal::Fatal;
 use crate::metrics::{Metrics, Sources};
 use crate::problems::Problems;
-use crate::shares::Places;
+use crate::shares::SharedPool;
 use crate::transport::tcp;
 use crate::views::{
     Elections, EnsembleView, ExecutionView, LastBackup, ServerKeys, Service, StateLimit, Watchdog,
@@ -44,7 +46,7 @@ pub(crate) struct Services {
     pub(crate) buffers: Buffers,
     pub(crate) tcp: tcp::Port,
     /// The connections over TCP of all listeners.
-    pub(crate) sockets: Places,
+    pub(crate) sockets: SharedPool,
     /// The incoming snapshots in a row for which the memory was too small.
     pub(crate) refused_snapshots: Arc<AtomicU32>,
     pub(crate) last_backup: LastBackup,
@@ -139,7 +141,7 @@ pub(crate) mod tests {
                 directories: Arc::default(),
                 buffers: Buffers::new(usize::MAX, Problems::default()),
                 tcp: tcp::Port::default(),
-                sockets: Places::default(),
+                sockets: SharedPool::default(),
                 refused_snapshots: Arc::default(),
                 last_backup: LastBackup::default(),
                 elections: Elections::default(),

@@ -12,7 +12,7 @@ use folkmoot_proto::intent::{Intent, Refused};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::state_access::StateRequest;
-use crate::shares::Lanes;
+use crate::shares::TeamSemaphores;
 
 /// Maximum bytes of client frames that wait for execution. Beyond it, their streams are not read,
 /// and QUIC's flow control slows the clients down.
@@ -34,7 +34,7 @@ pub(crate) struct Permit {
 
 /// The parts of the queue that the clients of one team share (rule R55). Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Lane {
+pub(crate) struct QueueShare {
     pub(crate) team: Team,
     requests: Arc<Semaphore>,
     heartbeats: Arc<Semaphore>,
@@ -129,7 +129,7 @@ impl ExecutionQueue {
     /// permit once they are handled. Returns none if the server stops.
     pub(crate) async fn admit(
         &self,
-        lane: Option<&Lane>,
+        lane: Option<&QueueShare>,
         frames: usize,
         bytes: usize,
     ) -> Option<Permit> {
@@ -142,7 +142,7 @@ impl ExecutionQueue {
     /// Does the same for a heartbeat.
     pub(crate) async fn admit_heartbeat(
         &self,
-        lane: Option<&Lane>,
+        lane: Option<&QueueShare>,
         bytes: usize,
     ) -> Option<Permit> {
         let lane = lane.map(|lane| &lane.heartbeats);
@@ -151,8 +151,8 @@ impl ExecutionQueue {
             .await
     }
 
-    pub(crate) fn lane(&self, team: Team) -> Lane {
-        Lane {
+    pub(crate) fn lane(&self, team: Team) -> QueueShare {
+        QueueShare {
             requests: self.budget.lanes.get(&team),
             heartbeats: self.heartbeat_budget.lanes.get(&team),
             team,
@@ -175,7 +175,7 @@ impl ExecutionQueue {
 struct Budget {
     bytes_max: usize,
     free: Arc<Semaphore>,
-    lanes: Lanes,
+    lanes: TeamSemaphores,
 }
 
 impl Budget {
@@ -183,7 +183,7 @@ impl Budget {
         Self {
             bytes_max,
             free: Arc::new(Semaphore::new(bytes_max)),
-            lanes: Lanes::new(bytes_max / PARTS),
+            lanes: TeamSemaphores::new(bytes_max / PARTS),
         }
     }
 

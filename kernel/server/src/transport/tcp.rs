@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::config::ServerConfig;
 use crate::lock::lock;
-use crate::shares::Places;
+use crate::shares::SharedPool;
 use crate::transport::canonical;
 
 /// The number of connections that wait to be accepted. All clients of a failed server arrive at once.
@@ -38,7 +38,7 @@ pub(crate) type Settings = Arc<Mutex<Arc<rustls::ServerConfig>>>;
 pub(crate) struct Port {
     /// The address, and the queue for the connections that HTTP has accepted.
     shared: Option<(SocketAddr, mpsc::Sender<std::net::TcpStream>)>,
-    pub(crate) open: Places,
+    pub(crate) open: SharedPool,
 }
 
 /// Returns a `part` of the limit of open files.
@@ -75,7 +75,7 @@ pub(crate) fn bind(config: &ServerConfig, address: SocketAddr) -> Bound {
     });
     let port = Port {
         shared: is_wanted.then_some((address, sender)),
-        open: Places::default(),
+        open: SharedPool::default(),
     };
     Bound {
         port,

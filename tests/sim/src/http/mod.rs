@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use folkmoot_proto::{ServerId, Tick};
 use folkmoot_relay::{Call, CallId, Failure, Response};
 
-use self::session::{Lane, Session};
+use self::session::{RequestKind, Session};
 use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
@@ -38,7 +38,7 @@ pub fn has_http_clients(seed: u64) -> bool {
 /// A request whose response the client still accepts.
 #[derive(Debug)]
 struct Attempt {
-    lane: Lane,
+    kind: RequestKind,
     call: Call,
     server: ServerId,
     /// The client's clock before it sent the request.
@@ -66,7 +66,7 @@ pub(crate) struct HttpClient {
     balancer: Option<BTreeMap<ServerId, Tick>>,
     session: Session,
     attempts: BTreeMap<CallId, Attempt>,
-    latest: [Latest; Lane::ALL.len()],
+    latest: [Latest; RequestKind::ALL.len()],
     paused_until: Moment,
     /// When the client last had a lease, and the outcomes of all its requests.
     pub(crate) settled_at: Moment,
@@ -119,7 +119,7 @@ impl HttpClient {
         let end = ctx.now.plus_millis(self.dice.below(4_000));
         let end = end.min(ctx.exchanges.calm_at);
         // The response to a heartbeat then waits for the end of the pause.
-        let is_beating = self.latest[Lane::Lease as usize].id.is_some();
+        let is_beating = self.latest[RequestKind::Lease as usize].id.is_some();
         match self.dice.below(1_000) {
             0..2 => self.crash(ctx),
             2..4 => ctx.send_to_relay(self.server, ToRelay::Stall(end)),
@@ -155,25 +155,25 @@ impl HttpClient {
 
     fn send_due(&mut self, ctx: &mut Ctx) {
         let tick = self.clock.tick(ctx.now);
-        for lane in Lane::ALL {
-            let latest = self.latest[lane as usize];
+        for kind in RequestKind::ALL {
+            let latest = self.latest[kind as usize];
             if tick < latest.until {
                 continue;
             }
-            if let Some(id) = self.latest[lane as usize].id.take() {
+            if let Some(id) = self.latest[kind as usize].id.take() {
                 self.give_up(ctx, id);
             }
-            let Some((call, patience_ms)) = self.session.request(lane, &mut self.dice, tick) else {
+            let Some((call, patience_ms)) = self.session.request(kind, &mut self.dice, tick) else {
                 continue;
             };
             let server = self.next_server(tick);
             let id = ctx.send_request(self.id, server, &call);
-            self.latest[lane as usize] = Latest {
+            self.latest[kind as usize] = Latest {
                 id: Some(id),
                 until: tick.plus_millis(patience_ms),
             };
             let attempt = Attempt {
-                lane,
+                kind,
                 call,
                 server,
                 sent: tick,
@@ -214,7 +214,7 @@ impl HttpClient {
             return Ok(());
         };
         let tick = self.clock.tick(ctx.now);
-        let latest = &mut self.latest[attempt.lane as usize];
+        let latest = &mut self.latest[attempt.kind as usize];
         if latest.id == Some(id) {
             // The next turn repeats a request that has failed.
             let until = tick.plus_millis(answer.is_err().into());

@@ -17,14 +17,14 @@ use crate::violation::{Checked, Violation, violation};
 
 /// A kind of request, of which a client repeats one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum RequestKind {
     /// Opening, heartbeats and closing.
     Lease,
     Write,
     Wait,
 }
 
-impl Lane {
+impl RequestKind {
     pub(super) const ALL: [Self; 3] = [Self::Lease, Self::Write, Self::Wait];
 }
 
@@ -155,7 +155,7 @@ impl Session {
     /// milliseconds.
     pub(super) fn request(
         &mut self,
-        lane: Lane,
+        kind: RequestKind,
         dice: &mut Dice,
         tick: Tick,
     ) -> Option<(Call, u64)> {
@@ -167,12 +167,12 @@ impl Session {
                 timeout_ms,
                 process: ClientProcess::default(),
             };
-            return (lane == Lane::Lease).then_some((call, patience_ms));
+            return (kind == RequestKind::Lease).then_some((call, patience_ms));
         };
-        let (ask, block_ms) = match lane {
-            Lane::Lease if open.is_closing => (Ask::Close, 0),
+        let (ask, block_ms) = match kind {
+            RequestKind::Lease if open.is_closing => (Ask::Close, 0),
             _ if open.is_closing => return None,
-            Lane::Lease => {
+            RequestKind::Lease => {
                 let mut interests = self.program.interests();
                 interests.seen = open.seen;
                 let is_extra = std::mem::take(&mut open.has_map_event);
@@ -181,11 +181,11 @@ impl Session {
                 }
                 (Ask::Heartbeat(interests), 0)
             }
-            Lane::Write => {
+            RequestKind::Write => {
                 let (number, write) = (open.number, open.unanswered.as_ref()?.write.clone());
                 (Ask::Write { number, write }, 0)
             }
-            Lane::Wait => {
+            RequestKind::Wait => {
                 let (number, block_ms) = (self.program.awaited()?, dice.between(100, 700));
                 (Ask::Wait { number, block_ms }, block_ms)
             }

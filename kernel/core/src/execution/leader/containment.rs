@@ -5,7 +5,7 @@ use folkmoot_proto::reply::Refusal;
 
 use super::jobs::due;
 use super::suspensions::Change;
-use super::{Leader, Lives, PolicyRequests};
+use super::{Leader, NodeExpiry, PolicyRequests};
 use crate::execution::Bug;
 use crate::execution::context::Context;
 use crate::inspection::Shadow;
@@ -85,7 +85,7 @@ impl Leader {
             }
             // A new search after each panic would keep all other nodes waiting.
             Work::Node { path } => self.lives.examine_again(path, cx.now().wall),
-            Work::Nodes => self.lives = Lives::default(),
+            Work::Nodes => self.lives = NodeExpiry::default(),
             Work::Map { map } => self.maps.forget(*map),
             Work::Maps => self.maps = Maps::default(),
             Work::Members { .. } | Work::Retention => self.retention = Retention::default(),

@@ -39,9 +39,9 @@ use folkmoot_proto::{
 
 use self::executor::{Executor, LeaderTurn};
 use self::jobs::hidden_maps::HiddenMaps;
-use self::jobs::node_expiry::Lives;
+use self::jobs::node_expiry::NodeExpiry;
 use self::jobs::policy_requests::PolicyRequests;
-use self::jobs::session_cleanup::Endings;
+use self::jobs::session_cleanup::SessionCleanup;
 pub use self::mounts::events::FailingEvent;
 use self::mounts::examinations::Examinations;
 use self::mounts::handler_writes::HandlerWrites;
@@ -51,7 +51,7 @@ use self::requests::queue::{Pauses, Queue, QueuedCommand, Sender};
 use self::requests::rates::Rates;
 pub(in crate::execution) use self::sessions::expiry::Bequest;
 use self::sessions::expiry::Deadlines;
-use self::sessions::rate_limiter::Openings;
+use self::sessions::rate_limiter::SessionRateLimiter;
 use self::sessions::touches::Touches;
 use super::context::Context;
 use crate::detection::{Arrival, Detection, DetectorStanding};
@@ -73,7 +73,7 @@ pub(in crate::execution) struct Leader {
     /// Whether a quorum has disk space for client writes.
     pub(in crate::execution) takes_writes: bool,
     rates: Rates,
-    openings: Openings,
+    openings: SessionRateLimiter,
     queue: Queue,
     /// Sessions that are paused after an expensive request.
     pauses: Pauses,
@@ -92,7 +92,7 @@ pub(in crate::execution) struct Leader {
     /// The circuit breakers and time shares of mounts.
     health: MountHealth,
     handler_writes: HandlerWrites,
-    endings: Endings,
+    endings: SessionCleanup,
     usage: Usage,
     shadow: Shadow,
     /// The mount after which the search for an event begins.
@@ -104,7 +104,7 @@ pub(in crate::execution) struct Leader {
     maps: Maps,
     hidden_maps: HiddenMaps,
     retention: Retention,
-    lives: Lives,
+    lives: NodeExpiry,
     last_revocation: LastDeadline,
     /// Whether the nodes of the servers may differ from the servers.
     servers_changed: bool,
@@ -139,7 +139,7 @@ impl Leader {
             executor,
             takes_writes: true,
             rates: Rates::default(),
-            openings: Openings::default(),
+            openings: SessionRateLimiter::default(),
             queue: Queue::default(),
             pauses: Pauses::default(),
             attempts: BTreeMap::new(),
@@ -150,7 +150,7 @@ impl Leader {
             detection: Detection::default(),
             health: MountHealth::default(),
             handler_writes: HandlerWrites::default(),
-            endings: Endings::default(),
+            endings: SessionCleanup::default(),
             usage: Usage::default(),
             shadow: Shadow::default(),
             last_event: MountId::ZERO,
@@ -159,7 +159,7 @@ impl Leader {
             maps: Maps::default(),
             hidden_maps: HiddenMaps::default(),
             retention: Retention::default(),
-            lives: Lives::default(),
+            lives: NodeExpiry::default(),
             last_revocation: LastDeadline::default(),
             servers_changed: true,
             policy_requests: PolicyRequests::default(),
@@ -503,7 +503,7 @@ impl Leader {
         // The controllers may hold state from the overlay: they start over.
         self.maps = Maps::default();
         self.retention = Retention::default();
-        self.lives = Lives::default();
+        self.lives = NodeExpiry::default();
         self.policy_requests = PolicyRequests::default();
         self.servers_changed = true;
     }

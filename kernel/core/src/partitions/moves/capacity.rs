@@ -27,12 +27,12 @@ pub(in crate::partitions) fn take(left: &mut Weights, weights: &Weights) -> bool
 
 /// Running sums, because a member can have too many replicas to count them for each move.
 #[derive(Debug, Default)]
-pub(in crate::partitions) struct Room {
+pub(in crate::partitions) struct Capacities {
     counted: BTreeMap<PartitionId, (Vec<MemberIndex>, Weights)>,
     carried: BTreeMap<MemberIndex, Weights>,
 }
 
-impl Room {
+impl Capacities {
     /// Counts a partition on these members. It must not be counted yet.
     pub(in crate::partitions) fn count(
         &mut self,

@@ -14,9 +14,9 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, Tick};
 
 use self::faults::Faults;
-use super::capacity::{self, Room};
+use super::capacity::{self, Capacities};
 use super::outcomes::UnderWay;
-use super::slots::Places;
+use super::slots::MoveSlots;
 use super::urgency::{Class, InFlight, Members};
 use crate::partitions::assignment::{replica_on, revoking};
 use crate::partitions::ranges::merges;
@@ -66,7 +66,7 @@ impl Controller {
         if self.examine.is_empty() && !planned && !polls {
             return;
         }
-        let elsewhere = Places::around(turn.view(), map);
+        let elsewhere = MoveSlots::around(turn.view(), map);
         let mut pending = Pending::No;
         turn.transact(|draft| {
             let Some(mut run) = Run::new(draft, map, elsewhere) else {
@@ -195,7 +195,7 @@ pub(in crate::partitions) struct Run {
     before: MapLedger,
     ledger: MapLedger,
     in_flight: InFlight,
-    elsewhere: Places,
+    elsewhere: MoveSlots,
     by_member: BTreeMap<MemberIndex, InFlight>,
     faults: Faults,
     losses: BTreeMap<Loss, Vec<PartitionId>>,
@@ -210,7 +210,7 @@ impl Run {
     pub(in crate::partitions) fn new(
         draft: &TransactionBuilder,
         map: MapId,
-        elsewhere: Places,
+        elsewhere: MoveSlots,
     ) -> Option<Self> {
         let view = draft.view();
         let record = view.map(map)?.clone();
@@ -309,7 +309,7 @@ impl Run {
         &mut self,
         draft: &TransactionBuilder,
         (partition, assignment): (PartitionId, &Assignment),
-        room: &mut Room,
+        room: &mut Capacities,
     ) {
         let (view, roster) = (draft.view(), &mut self.roster);
         let members = assignment.replicas.iter().map(|it| it.member);

@@ -18,14 +18,14 @@ const FOREIGN_MAX: u64 = PLACES - PLACES / 16;
 
 /// The moves in progress outside one map.
 #[derive(Debug, Default)]
-pub(in crate::partitions) struct Places {
+pub(in crate::partitions) struct MoveSlots {
     team: Option<Team>,
     /// The moves in the other maps of this team. Without an access document, these are all.
     own: InFlight,
     foreign: InFlight,
 }
 
-impl Places {
+impl MoveSlots {
     pub(in crate::partitions) fn around(view: &impl View, map: MapId) -> Self {
         let mut places = Self {
             team: team_on(view, map),
@@ -100,9 +100,9 @@ mod tests {
 
     #[test]
     fn r55_no_number_of_foreign_moves_takes_all_places() {
-        let mut places = Places {
+        let mut places = MoveSlots {
             team: Some("pay".into()),
-            ..Places::default()
+            ..MoveSlots::default()
         };
         places.foreign.add(Class::Recovery, 100_000);
         assert!(places.has_room(Class::Balance, 191));

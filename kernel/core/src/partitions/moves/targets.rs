@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, Waiting};
 
-use super::capacity::{self, Room, Weights};
+use super::capacity::{self, Capacities, Weights};
 use super::outcomes::UnderWay;
 use super::urgency::Class;
 use crate::partitions::VISITS_PER_TURN;
@@ -18,21 +18,21 @@ use crate::partitions::plan::{Plan, Planned};
 /// The most members of a cycle that the note names.
 const CYCLE_NAMES_MAX: usize = 16;
 
-type Place = (Reverse<u32>, PartitionId);
-type Queue = BTreeMap<Place, Planned>;
+type Rank = (Reverse<u32>, PartitionId);
+type Queue = BTreeMap<Rank, Planned>;
 /// The most urgent class comes first, and in it the lightest partition.
-type RoomQueue = BTreeMap<(Class, Weights, Place), Planned>;
+type RoomQueue = BTreeMap<(Class, Weights, Rank), Planned>;
 
 /// The reason why a move cannot begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::partitions) enum Blocker {
     /// These two hold back all moves of the class.
-    Places,
+    MoveSlots,
     Budget,
     /// This member has its maximum of moves in progress. The flag means that timeouts have lowered it.
     Member(MemberIndex, bool),
     /// This member has no room for these weights yet.
-    Room(MemberIndex, Weights),
+    Capacity(MemberIndex, Weights),
     Permit(LogTime),
     Residence(LogTime),
 }
@@ -57,7 +57,7 @@ pub(in crate::partitions) struct Targets {
     pub(in crate::partitions) unplaced: Vec<(String, u64)>,
 }
 
-fn place(planned: &Planned) -> Place {
+fn rank(planned: &Planned) -> Rank {
     (Reverse(planned.priority), planned.partition)
 }
 
@@ -116,7 +116,7 @@ impl Targets {
 
     fn push(&mut self, planned: Planned) {
         let queue = self.next.entry(planned.target.class).or_default();
-        queue.insert(place(&planned), planned);
+        queue.insert(rank(&planned), planned);
     }
 
     /// Takes the most urgent move of a class that is not set aside.
@@ -131,20 +131,20 @@ impl Targets {
     pub(super) fn postpone(&mut self, planned: Planned, blocker: Blocker) -> bool {
         let class = planned.target.class;
         match blocker {
-            Blocker::Places | Blocker::Budget => {
+            Blocker::MoveSlots | Blocker::Budget => {
                 self.blocked.insert(class, blocker);
                 self.push(planned);
                 return false;
             }
-            Blocker::Room(member, weights) => {
+            Blocker::Capacity(member, weights) => {
                 let queue = self.for_room.entry(member).or_default();
-                queue.insert((class, weights, place(&planned)), planned)
+                queue.insert((class, weights, rank(&planned)), planned)
             }
             Blocker::Permit(until) => self.for_permit.insert((until, planned.partition), planned),
             Blocker::Member(member, is_slowed) => {
                 self.slowed.extend(is_slowed.then_some(member));
                 let queue = self.for_member.entry((class, member)).or_default();
-                queue.insert(place(&planned), planned)
+                queue.insert(rank(&planned), planned)
             }
             Blocker::Residence(until) => self.resting.insert((until, planned.partition), planned),
         };
@@ -199,7 +199,7 @@ impl Targets {
     /// Returns the members that wait for room at each other, while no other move can make any.
     fn cycles(
         &self,
-        room: &Room,
+        room: &Capacities,
         under_way: &BTreeMap<PartitionId, UnderWay>,
     ) -> BTreeSet<MemberIndex> {
         let givers = |partition, target: &[MemberIndex]| {
@@ -241,7 +241,7 @@ impl Targets {
     pub(in crate::partitions) fn waiting(
         &self,
         record: &MapRecord,
-        (room, under_way): (&Room, &BTreeMap<PartitionId, UnderWay>),
+        (room, under_way): (&Capacities, &BTreeMap<PartitionId, UnderWay>),
     ) -> Vec<Waiting> {
         let name = |member: &MemberIndex| record.members.get(member.0 as usize).map_or("", |it| it);
         let cycles = self.cycles(room, under_way);
@@ -257,7 +257,7 @@ impl Targets {
         for class in Class::ALL {
             let next = self.next.get(&class).map_or(0, Queue::len) as u64;
             match self.blocked.get(&class) {
-                Some(Blocker::Places) => add(class.name(), "max-moves", "", next),
+                Some(Blocker::MoveSlots) => add(class.name(), "max-moves", "", next),
                 Some(Blocker::Budget) => add(class.name(), "budget", "", next),
                 _ => {}
             }
@@ -349,7 +349,7 @@ mod tests {
             };
             targets.postpone(
                 planned,
-                Blocker::Room(MemberIndex(0), capacity::weights(&[weight])),
+                Blocker::Capacity(MemberIndex(0), capacity::weights(&[weight])),
             );
         }
         targets.wake_for_room(|_| capacity::weights(&[1]));

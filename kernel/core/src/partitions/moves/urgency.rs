@@ -89,7 +89,7 @@ impl InFlight {
 
 /// The members that have a partition, by their states.
 #[derive(Debug, Default)]
-pub(in crate::partitions) struct Standing {
+pub(in crate::partitions) struct ReplicaCensus {
     /// The owner, if it is valid.
     pub(in crate::partitions) owner: Option<MemberIndex>,
     /// The live members that keep their replicas, and those that are draining. The owner comes first.
@@ -109,7 +109,7 @@ pub(in crate::partitions) struct Standing {
     late: Vec<MemberIndex>,
 }
 
-impl Standing {
+impl ReplicaCensus {
     /// Returns whether a live member has one of the places.
     pub(in crate::partitions) fn has(&self, member: MemberIndex) -> bool {
         self.staying.contains(&member) || self.draining.contains(&member)
@@ -150,13 +150,13 @@ impl<V: View> Members<'_, V> {
         &mut self,
         (partition, assignment): (PartitionId, &Assignment),
         now: LogTime,
-    ) -> Standing {
+    ) -> ReplicaCensus {
         let valid = self.owner(assignment);
-        let mut standing = Standing {
+        let mut standing = ReplicaCensus {
             owner: valid,
             decliners: self.roster.decliners(partition).to_vec(),
             stalled: self.roster.stalled(assignment, now),
-            ..Standing::default()
+            ..ReplicaCensus::default()
         };
         if valid.is_none() {
             let (map, time) = ((self.view, self.record), (self.view.zxid(), now));
@@ -187,7 +187,7 @@ impl<V: View> Members<'_, V> {
     /// repair or a drain with a move for balance, it returns only the first part.
     pub(in crate::partitions) fn admit(
         &mut self,
-        standing: &Standing,
+        standing: &ReplicaCensus,
         (planned, allowed): (&[MemberIndex], &[MemberIndex]),
     ) -> Option<(Class, Vec<MemberIndex>)> {
         let is_declined =
@@ -201,7 +201,7 @@ impl<V: View> Members<'_, V> {
         let Some(owner) = standing.owner else {
             return Some((Class::Recovery, planned.to_vec()));
         };
-        let Standing {
+        let ReplicaCensus {
             staying, draining, ..
         } = standing;
         let had = |member: &MemberIndex| standing.has(*member);
@@ -247,7 +247,7 @@ impl<V: View> Members<'_, V> {
     /// would then be less even than planned.
     fn urgent_part(
         &mut self,
-        standing: &Standing,
+        standing: &ReplicaCensus,
         planned: &[MemberIndex],
         new: &[MemberIndex],
         places: usize,

@@ -12,7 +12,7 @@ use folkmoot_proto::{LogTime, MapId, Zxid};
 use super::{Plan, Planned, Target};
 use crate::partitions::VISITS_PER_TURN;
 use crate::partitions::assignment::{holders, replica_on};
-use crate::partitions::moves::urgency::{Members, Standing};
+use crate::partitions::moves::urgency::{Members, ReplicaCensus};
 use crate::partitions::roster::{MemberCache, MemberView};
 use crate::partitions::walks::Walk;
 use crate::state::View;
@@ -140,7 +140,7 @@ fn planned(partition: PartitionId, target: Target) -> Planned {
 
 fn target(
     all: &mut Members<'_, impl View>,
-    (partition, standing): (&PartitionRecord, &Standing),
+    (partition, standing): (&PartitionRecord, &ReplicaCensus),
     facts: &BTreeMap<MemberIndex, MemberView>,
     counts: &mut Counts,
 ) -> Option<Target> {
@@ -261,7 +261,7 @@ impl Counts {
 /// replica if there is one.
 fn fewest(
     facts: &BTreeMap<MemberIndex, MemberView>,
-    (partition, standing): (&PartitionRecord, &Standing),
+    (partition, standing): (&PartitionRecord, &ReplicaCensus),
     members: &[MemberIndex],
     counts: &Counts,
 ) -> Option<MemberIndex> {

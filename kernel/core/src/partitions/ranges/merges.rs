@@ -17,7 +17,7 @@ use super::{merged_weight, succeed};
 use crate::mutation::{self, Mutation};
 use crate::partitions::assignment::owner_first;
 use crate::partitions::moves::run::Run;
-use crate::partitions::moves::slots::Places;
+use crate::partitions::moves::slots::MoveSlots;
 use crate::partitions::moves::urgency::Members;
 use crate::partitions::plan::check::same_members;
 use crate::partitions::requests::operations::{bad, busy, known_map, known_partition, run};
@@ -261,7 +261,7 @@ pub(crate) fn request(draft: &mut TransactionBuilder, call: &MergeRanges) -> Res
     let checked = pair.check_new(&mut run.members(draft.view()), &notes);
     checked.map_err(|(id, reason)| busy(&record, id, reason))?;
     if !pair.is_aligned() {
-        Places::check_request(draft.view(), map)?;
+        MoveSlots::check_request(draft.view(), map)?;
     }
     pair.begin(draft, &mut run, &call.group)?;
     run.finish(draft)
@@ -285,7 +285,7 @@ pub(in crate::partitions) fn advance(
     map: MapId,
     group: &str,
 ) -> Result<(), Refusal> {
-    let Some(mut run) = Run::new(draft, map, Places::default()) else {
+    let Some(mut run) = Run::new(draft, map, MoveSlots::default()) else {
         return Ok(());
     };
     let (notes, mut waiting) = (RangeNotes::read(draft.view(), group), Vec::new());

@@ -19,7 +19,7 @@ use super::notes::{RangeNotes, is_merging};
 use crate::mutation::{self, Mutation};
 use crate::partitions::assignment::{owner_first, replica_on};
 use crate::partitions::moves::run::Run;
-use crate::partitions::moves::slots::Places;
+use crate::partitions::moves::slots::MoveSlots;
 use crate::partitions::moves::urgency::{Class, Members};
 use crate::partitions::plan::check::CheckedPlan;
 use crate::partitions::plan::input::Rows;
@@ -322,7 +322,7 @@ impl Proposals {
         (map, group): (MapId, &str),
         parts: &mut Vec<Vec<PartitionId>>,
     ) -> Result<Option<&'static str>, Refusal> {
-        let Some(mut run) = Run::new(draft, map, Places::default()) else {
+        let Some(mut run) = Run::new(draft, map, MoveSlots::default()) else {
             return Ok(Some(GONE));
         };
         let mut obstacle = None;
@@ -351,7 +351,7 @@ impl Proposals {
         draft: &mut TransactionBuilder,
         (map, group): (MapId, &str),
     ) -> Result<(), Refusal> {
-        let Some(mut run) = Run::new(draft, map, Places::around(draft.view(), map)) else {
+        let Some(mut run) = Run::new(draft, map, MoveSlots::around(draft.view(), map)) else {
             return Ok(());
         };
         for merge in &self.merges {

@@ -14,7 +14,7 @@ use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 use super::{creation, loss, permits, settings};
 use crate::partitions::assignment::timeout_ms;
 use crate::partitions::moves::run::Run;
-use crate::partitions::moves::slots::Places;
+use crate::partitions::moves::slots::MoveSlots;
 use crate::partitions::plan::preview;
 use crate::partitions::ranges;
 use crate::partitions::ranges::{merges, notes};
@@ -275,7 +275,7 @@ pub(in crate::partitions) fn busy(
 }
 
 pub(in crate::partitions) fn run(draft: &TransactionBuilder, map: MapId) -> Run {
-    let Some(run) = Run::new(draft, map, Places::default()) else {
+    let Some(run) = Run::new(draft, map, MoveSlots::default()) else {
         panic!("map {map} does not exist");
     };
     run
@@ -336,7 +336,7 @@ fn move_partition(
     if before.spec.frozen {
         return Err(busy(record, partition, "it is frozen"));
     }
-    Places::check_request(draft.view(), map)?;
+    MoveSlots::check_request(draft.view(), map)?;
     merges::forget(draft, &record.group, partition)?;
     let reason = MoveReason::Request;
     if !run

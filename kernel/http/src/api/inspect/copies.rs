@@ -11,7 +11,7 @@ use folkmoot_admin::inspect::maps::{FullMap, MapHistory};
 use folkmoot_client::{Group, MapChanges, MapError, PartitionMap, Router, Session};
 use folkmoot_proto::limits::STREAM_MAPS_MAX;
 use folkmoot_proto::partition::MapDetail;
-use folkmoot_server::Lanes;
+use folkmoot_server::TeamSemaphores;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
@@ -28,7 +28,7 @@ const LINGER: Duration = Duration::from_secs(30);
 /// Lets one scan of a map run at a time, so that many requests take one core at most.
 static SCANS: Semaphore = Semaphore::const_new(1);
 /// Lets teams take turns at it.
-static SCANNERS: LazyLock<Lanes> = LazyLock::new(|| Lanes::new(1));
+static SCANNERS: LazyLock<TeamSemaphores> = LazyLock::new(|| TeamSemaphores::new(1));
 
 /// Returns an up-to-date copy of a group's map. The group need not have one.
 pub(super) async fn map(caller: &Caller, group: &str) -> Result<MapChanges, ApiError> {

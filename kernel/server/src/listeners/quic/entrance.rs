@@ -18,7 +18,7 @@ use super::{ClientsContext, Handle, audit, serve};
 use crate::listeners::admission::{Authenticated, Rejection, until_denied};
 use crate::listeners::handshakes::Handshakes;
 use crate::services::state_access::StateRequest;
-use crate::shares::{BeyondShare, Seat};
+use crate::shares::{BeyondShare, ConnectionPermits};
 use crate::transport::close::Close;
 use crate::views::Election;
 
@@ -196,7 +196,7 @@ impl Entrance {
         let proved = Some(client.authenticated.clone());
         let _entered = self.runtime.enter();
         let fatal = &self.context.services.fatal;
-        let arrival = (Urgency::Resuming, Seat::default());
+        let arrival = (Urgency::Resuming, ConnectionPermits::default());
         fatal.spawn(serve(handle, proved, arrival, self.context.clone()));
         theirs
     }

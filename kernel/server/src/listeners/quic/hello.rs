@@ -5,7 +5,7 @@ use folkmoot_proto::client::ControlRequest;
 
 use super::{Budget, Client, ClientsContext, Handle, audit};
 use crate::listeners::admission::{Authenticated, Rejection};
-use crate::shares::Seat;
+use crate::shares::ConnectionPermits;
 use crate::transport::close::Close;
 use crate::transport::stream::{FrameReader, Outgoing, Sink};
 
@@ -17,7 +17,7 @@ const HELLO_BYTES_MAX: usize = 1024;
 pub(super) async fn greet(
     connection: &Handle,
     proved: Option<Authenticated>,
-    (urgency, seat): (Urgency, Seat),
+    (urgency, seat): (Urgency, ConnectionPermits),
     budget: &Budget,
     context: &ClientsContext,
     identity: &mut Option<String>,
@@ -150,7 +150,7 @@ mod tests {
             let (ours, theirs) = tokio::join!(accepting, connecting);
             let (ours, theirs) = (Handle::Quic(ours), theirs.unwrap());
             let proved = Some(Authenticated::anonymous(identity, ours.address()));
-            let arrival = (urgency, Seat::default());
+            let arrival = (urgency, ConnectionPermits::default());
             let serving = tokio::spawn(serve(ours, proved, arrival, context.clone()));
             let (mut send, mut receive) = theirs.open_bi().await.unwrap();
             send.write_all(&hello).await.unwrap();

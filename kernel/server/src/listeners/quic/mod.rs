@@ -36,8 +36,8 @@ use crate::listeners::Ids;
 use crate::listeners::admission::{Authenticated, until_denied};
 use crate::listeners::handshakes::Handshakes;
 use crate::lock::lock;
-use crate::services::{Lane, Permit, Services};
-use crate::shares::{BeyondShare, Lanes, Place, Places, Seat};
+use crate::services::{Permit, QueueShare, Services};
+use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
 use crate::transport;
 use crate::transport::close::Close;
 use crate::transport::stream::{FrameReader, Outgoing, Sink, Source};
@@ -171,9 +171,9 @@ struct OwnCertificate {
 struct ClientsContext {
     events: mpsc::Sender<ClientsEvent>,
     operators: mpsc::Sender<OperatorEvent>,
-    operator_lanes: Lanes,
+    operator_lanes: TeamSemaphores,
     /// The streams of teams, beyond [`OWN_STREAMS`].
-    streams: Places,
+    streams: SharedPool,
     greeting: Arc<Greeting>,
     drained: Drained,
     handshakes: Arc<Handshakes>,
@@ -199,8 +199,8 @@ impl ClientsContext {
         Self {
             events,
             operators,
-            operator_lanes: Lanes::new(1),
-            streams: Places::default(),
+            operator_lanes: TeamSemaphores::new(1),
+            streams: SharedPool::default(),
             handshakes: Arc::new(handshakes),
             greeting: Arc::new(greeting),
             drained: Drained::default(),
@@ -251,7 +251,7 @@ async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
             let connected = tokio::time::timeout(HELLO_TIMEOUT, connecting).await;
             drop(handshake);
             if let Ok(Some(connection)) = connected {
-                let arrival = (urgency, Seat::default());
+                let arrival = (urgency, ConnectionPermits::default());
                 // In a box, so that a refused client does not cost its memory.
                 Box::pin(serve(Handle::Quic(connection), None, arrival, context)).await;
             }
@@ -292,7 +292,7 @@ struct Client {
     version: Version,
     authenticated: Authenticated,
     /// The lane of the team that the client had at its hello.
-    lane: Option<Lane>,
+    lane: Option<QueueShare>,
 }
 
 impl Client {
@@ -318,7 +318,7 @@ impl Client {
 async fn serve(
     connection: Handle,
     proved: Option<Authenticated>,
-    arrival: (Urgency, Seat),
+    arrival: (Urgency, ConnectionPermits),
     context: ClientsContext,
 ) {
     let services = context.services.clone();
@@ -413,7 +413,7 @@ fn charge_stream(
     client: &Client,
     budget: &Budget,
     context: &ClientsContext,
-) -> Result<Option<Place>, BeyondShare> {
+) -> Result<Option<PoolPermit>, BeyondShare> {
     let is_further = Arc::strong_count(&budget.streams) > OWN_STREAMS;
     let Some(team) = client.team().filter(|_| is_further) else {
         return Ok(None);

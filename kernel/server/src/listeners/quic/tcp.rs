@@ -22,7 +22,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::{Client, ClientsContext, HANDSHAKES_MAX, HELLO_TIMEOUT, Handle, serve};
-use crate::shares::Seat;
+use crate::shares::ConnectionPermits;
 use crate::transport::tcp::{Arrivals, files};
 use crate::transport::{CLIENT_WINDOW_BYTES_MIN, SESSION_STREAMS_MAX};
 
@@ -178,7 +178,10 @@ pub(super) async fn accept(mut arrivals: Arrivals, context: ClientsContext) {
         let is_crowded = strangers.available_permits() < HANDSHAKES_MAX / 4;
         let (tls, own) = (arrivals.tls(), context.clone());
         context.services.fatal.spawn(async move {
-            let (state, seat) = (watch::Sender::default(), Seat::new([counted, among_all]));
+            let (state, seat) = (
+                watch::Sender::default(),
+                ConnectionPermits::new([counted, among_all]),
+            );
             let ended = tokio::select! {
                 ended = connect((socket, &seat), from, (tls, is_crowded), &state, own) => ended,
                 () = stays_a_stranger(slot, &state) => Err(io::ErrorKind::TimedOut.into()),
@@ -210,7 +213,7 @@ async fn stays_a_stranger(slot: OwnedSemaphorePermit, state: &watch::Sender<Stat
 
 /// Runs a connection until it ends.
 async fn connect(
-    (socket, seat): (TcpStream, &Seat),
+    (socket, seat): (TcpStream, &ConnectionPermits),
     from: SocketAddr,
     (tls, is_crowded): (Arc<rustls::ServerConfig>, bool),
     state: &watch::Sender<State>,
@@ -271,7 +274,7 @@ async fn multiplex(
     tls: &mut TlsStream<Socket>,
     connection: &Arc<Connection>,
     routes: &Routes,
-    arrival: (Urgency, Seat),
+    arrival: (Urgency, ConnectionPermits),
     context: ClientsContext,
 ) -> Result<(), h2::Error> {
     let mut http: Http2<'_> = h2::server::Builder::new()

@@ -7,7 +7,7 @@ use folkmoot_proto::client::{ReadOutcome, ServerFrame};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::zookeeper::{Found, ROOT};
 
-use super::{Shared, Turn};
+use super::{ActionBatch, Shared};
 use crate::listeners::{Listener, mailbox};
 
 /// Counted for each action, change and entry of a list, in addition to its data.
@@ -15,19 +15,19 @@ const FIXED_BYTES: usize = 256;
 
 pub(crate) struct GatewayLink {
     shared: Arc<Shared>,
-    turns: mailbox::Sender<Turn>,
+    turns: mailbox::Sender<ActionBatch>,
     /// The actions of the present turn.
-    turn: Turn,
+    turn: ActionBatch,
     /// The number of turns that were queued.
     sent: u64,
 }
 
 impl GatewayLink {
-    pub(super) fn new(shared: Arc<Shared>, turns: mailbox::Sender<Turn>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, turns: mailbox::Sender<ActionBatch>) -> Self {
         Self {
             shared,
             turns,
-            turn: Turn::new(),
+            turn: ActionBatch::new(),
             sent: 0,
         }
     }

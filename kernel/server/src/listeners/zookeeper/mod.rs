@@ -44,7 +44,7 @@ use crate::listeners::handshakes::Handshakes;
 use crate::listeners::{Ids, mailbox};
 use crate::lock::lock;
 use crate::services::{Services, ToExecution};
-use crate::shares::Seat;
+use crate::shares::ConnectionPermits;
 use crate::transport::stream::Outgoing;
 use crate::views::Service;
 
@@ -71,12 +71,12 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 const PING: [u8; 12] = [0, 0, 0, 8, 255, 255, 255, 254, 0, 0, 0, 11];
 
 /// The actions of one turn of execution.
-type Turn = Vec<ExecutionAction>;
+type ActionBatch = Vec<ExecutionAction>;
 
 pub(crate) struct ZooKeeperThread {
     shared: Arc<Shared>,
     sockets: Vec<Socket>,
-    turns: mailbox::Receiver<Turn>,
+    turns: mailbox::Receiver<ActionBatch>,
 }
 
 /// Shared by the tasks of all connections, which run on one thread.
@@ -107,7 +107,7 @@ struct State {
 }
 
 impl State {
-    fn handle(&mut self, turn: Turn) {
+    fn handle(&mut self, turn: ActionBatch) {
         let now = clock::now().tick;
         for action in turn {
             if let ExecutionAction::ToStream { stream, frame } = &action
@@ -331,7 +331,7 @@ impl Shared {
             let _ = stream.set_nodelay(true);
             let (shared, tls) = (self.clone(), tls.as_ref().map(tls::Certificates::settings));
             self.services.fatal.spawn(async move {
-                let stream = (stream, Seat::new([counted]));
+                let stream = (stream, ConnectionPermits::new([counted]));
                 match tls {
                     // Otherwise, connections without TLS would need the same memory.
                     Some(tls) => {
@@ -345,7 +345,7 @@ impl Shared {
     }
 
     /// Passes the actions of a queued turn of execution to the gateway.
-    fn handle(&self, turn: Turn) {
+    fn handle(&self, turn: ActionBatch) {
         let mut state = self.state();
         state.turns += 1;
         state.handle(turn);
@@ -364,7 +364,7 @@ impl Shared {
     /// Serves a client with TLS.
     async fn secure(
         &self,
-        (stream, seat): (TcpStream, Seat),
+        (stream, seat): (TcpStream, ConnectionPermits),
         tls: Arc<tls::Settings>,
         address: SocketAddr,
     ) {
@@ -409,7 +409,10 @@ impl Shared {
     /// Serves a client until it has `expired`.
     async fn connected(
         &self,
-        (mut stream, seat): (impl AsyncRead + AsyncWrite + Send + Unpin, Seat),
+        (mut stream, seat): (
+            impl AsyncRead + AsyncWrite + Send + Unpin,
+            ConnectionPermits,
+        ),
         address: SocketAddr,
         certificate: Option<Certificate>,
         expired: impl Future<Output = Rejection>,

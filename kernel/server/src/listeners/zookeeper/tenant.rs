@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use super::{HELLO_TIMEOUT, OUTSTANDING_MAX, READ_BYTES, Shared};
 use crate::buffers::{Account, Buffers};
-use crate::services::Lane;
-use crate::shares::{BeyondShare, Seat};
+use crate::services::QueueShare;
+use crate::shares::{BeyondShare, ConnectionPermits};
 
 /// The position of the session's id in the first bytes of a connection.
 const SESSION_ID: std::ops::Range<usize> = 20..28;
 
 pub(super) struct Tenant {
-    seat: Seat,
+    seat: ConnectionPermits,
     account: Arc<Account>,
     urgency: Urgency,
     since: Instant,
@@ -25,11 +25,16 @@ pub(super) struct Tenant {
     /// The identity with which the client has connected, and the one whose team is charged.
     first: Option<String>,
     charged: Option<String>,
-    pub(super) lane: Option<Lane>,
+    pub(super) lane: Option<QueueShare>,
 }
 
 impl Tenant {
-    pub(super) fn new(shared: &Shared, seat: Seat, account: Arc<Account>, hello: &[u8]) -> Self {
+    pub(super) fn new(
+        shared: &Shared,
+        seat: ConnectionPermits,
+        account: Arc<Account>,
+        hello: &[u8],
+    ) -> Self {
         let urgency = match hello.get(SESSION_ID) {
             Some(id) if id == [0; 8] => Urgency::New,
             _ => Urgency::Resuming,

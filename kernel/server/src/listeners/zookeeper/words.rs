@@ -18,7 +18,7 @@ use super::{CLOSE_TIMEOUT, HELLO_TIMEOUT, Shared};
 use crate::clock;
 use crate::services::ToExecution;
 use crate::services::state_access::StateRequest;
-use crate::shares::{Lanes, team_at};
+use crate::shares::{TeamSemaphores, team_at};
 
 /// ZooKeeper's default.
 const TRACE_MASK: i64 = 306;
@@ -32,7 +32,7 @@ pub(super) struct Words {
     trace_mask: AtomicI64,
     /// Held while directories are measured, so that many commands need only one thread.
     measuring: Mutex<()>,
-    addresses: Lanes,
+    addresses: TeamSemaphores,
     /// The time from which the next listing may begin.
     free_at: Mutex<Instant>,
 }
@@ -55,7 +55,7 @@ impl Default for Words {
         Self {
             trace_mask: AtomicI64::new(TRACE_MASK),
             measuring: Mutex::default(),
-            addresses: Lanes::new(1),
+            addresses: TeamSemaphores::new(1),
             free_at: Mutex::new(Instant::now()),
         }
     }

@@ -59,7 +59,7 @@ pub(in crate::execution::frontend) fn find(
         path,
         kind,
     } = read;
-    let mut room = Room(bytes_max);
+    let mut room = ReplyBudget(bytes_max);
     if kind == ReadKind::Ephemerals && path == WAITING_REQUESTS {
         let tickets = cx.state().waits_of_session(session).into_iter();
         let waits = tickets.filter_map(|ticket| cx.state().wait(ticket));
@@ -143,7 +143,7 @@ fn ephemerals(
     state: &impl View,
     session: SessionId,
     prefix: &str,
-    mut room: Room,
+    mut room: ReplyBudget,
 ) -> Result<Found, ReadRefusal> {
     let mut paths = Vec::new();
     let mut copied = Ok(());
@@ -166,9 +166,9 @@ fn ephemerals(
 }
 
 /// The bytes that a reply can still get, as [`read_bytes`] counts them.
-struct Room(usize);
+struct ReplyBudget(usize);
 
-impl Room {
+impl ReplyBudget {
     fn take(&mut self, bytes: usize) -> Result<(), ReadRefusal> {
         self.0 = self.0.checked_sub(bytes).ok_or(ReadRefusal::TooManyReads)?;
         Ok(())

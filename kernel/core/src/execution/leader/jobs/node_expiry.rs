@@ -20,7 +20,7 @@ const EXAMINED_MAX: usize = 1000;
 
 /// The nodes whose life can end.
 #[derive(Debug, Default)]
-pub(in crate::execution::leader) struct Lives {
+pub(in crate::execution::leader) struct NodeExpiry {
     /// The end of the last search.
     searched: Option<Tick>,
     /// The last path that the present search has examined.
@@ -30,7 +30,7 @@ pub(in crate::execution::leader) struct Lives {
     queue: BTreeSet<(WallTime, PathKey)>,
 }
 
-impl Lives {
+impl NodeExpiry {
     /// Returns when the next search or deadline is due.
     pub(in crate::execution::leader) fn timeout(
         &self,

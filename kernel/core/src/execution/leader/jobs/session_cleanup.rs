@@ -15,12 +15,12 @@ use crate::turn::{Turn, Work};
 
 /// The order of these steps. Teams take turns, each with its oldest session (rule R55).
 #[derive(Debug, Default)]
-pub(in crate::execution::leader) struct Endings {
+pub(in crate::execution::leader) struct SessionCleanup {
     last_team: Option<Team>,
     last_session: Option<SessionId>,
 }
 
-impl Endings {
+impl SessionCleanup {
     /// Returns the session for the next step. The turn passes on once the last step is applied.
     pub(in crate::execution::leader) fn take_turn(
         &mut self,

@@ -10,7 +10,7 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, SecretHash, ServerId, SessionId};
 
-use super::rate_limiter::Openings;
+use super::rate_limiter::SessionRateLimiter;
 use crate::access;
 use crate::execution::context::Context;
 use crate::execution::leader::Attempt;
@@ -35,7 +35,7 @@ pub(in crate::execution::leader) struct Attached {
 /// The parts of the leader that attach sessions.
 pub(in crate::execution::leader) struct Attachments<'a> {
     pub(in crate::execution::leader) executor: &'a mut Executor,
-    pub(in crate::execution::leader) openings: &'a Openings,
+    pub(in crate::execution::leader) openings: &'a SessionRateLimiter,
     pub(in crate::execution::leader) attempts: &'a mut BTreeMap<SessionId, VecDeque<Attempt>>,
 }
 

@@ -21,9 +21,9 @@ const BURST_MS: u64 = 2000;
 
 /// For each role with a rate: the time at which it has paid for its brief sessions.
 #[derive(Debug, Default)]
-pub(in crate::execution::leader) struct Openings(BTreeMap<String, Tick>);
+pub(in crate::execution::leader) struct SessionRateLimiter(BTreeMap<String, Tick>);
 
-impl Openings {
+impl SessionRateLimiter {
     /// Returns whether the cluster, the identity's roles and its team have room for another session.
     pub(in crate::execution::leader) fn admits(
         &self,

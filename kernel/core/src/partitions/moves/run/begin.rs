@@ -10,7 +10,7 @@ use super::super::targets::Blocker;
 use super::{Pending, Run};
 use crate::mutation::{self, Mutation};
 use crate::partitions::assignment::{owner_first, replica_on};
-use crate::partitions::moves::capacity::{self, Room, Weights};
+use crate::partitions::moves::capacity::{self, Capacities, Weights};
 use crate::partitions::moves::urgency::Class;
 use crate::partitions::plan::Target;
 use crate::partitions::ranges::merges::Pair;
@@ -106,7 +106,7 @@ impl Run {
         controller.targets.wake_for_room(left);
     }
 
-    fn room_at(&mut self, view: &impl View, member: MemberIndex, room: &Room) -> Weights {
+    fn room_at(&mut self, view: &impl View, member: MemberIndex, room: &Capacities) -> Weights {
         room.left(
             member,
             &self.roster.member(view, &self.record, member).capacity,
@@ -117,7 +117,7 @@ impl Run {
         &mut self,
         draft: &mut TransactionBuilder,
         (partition, target): (PartitionId, &mut Target),
-        room: &Room,
+        room: &Capacities,
     ) -> Result<Begun, Refusal> {
         let Some(before) = self.assignment(draft, partition) else {
             return Ok(Begun::Stale);
@@ -141,7 +141,7 @@ impl Run {
         match target.members.iter().copied().find(is_full) {
             // An owner never waits for room. A later plan brings the followers.
             Some(_) if class == Class::Recovery => target.members.truncate(1),
-            Some(member) => return Ok(Begun::Later(Blocker::Room(member, weights))),
+            Some(member) => return Ok(Begun::Later(Blocker::Capacity(member, weights))),
             None => {}
         }
         // A stalled move has its place already.
@@ -203,7 +203,7 @@ impl Run {
             return None;
         }
         if is_new && !self.has_room(class) {
-            return Some(Blocker::Places);
+            return Some(Blocker::MoveSlots);
         }
         let owner = before.owner.map(|owner| owner.member).filter(|_| is_new);
         let gains = |member: &MemberIndex| replica_on(before, *member).is_none();

@@ -12,7 +12,7 @@ use crate::oracle::access::Rules;
 use crate::violation::{Checked, violation};
 
 /// The last transactions that a server has applied before and after a turn.
-type Turn = (Zxid, Zxid);
+type AppliedSpan = (Zxid, Zxid);
 
 impl Streams {
     /// Checks a frame that a server sends in a turn.
@@ -20,7 +20,7 @@ impl Streams {
         &self,
         oracle: &Oracle,
         key: (ServerId, StreamId),
-        turn: Turn,
+        turn: AppliedSpan,
         frame: &ServerFrame,
     ) -> Checked {
         let is_denial = match frame {
@@ -95,7 +95,7 @@ fn has_lost_right(
     oracle: &Oracle,
     rules: Rules<'_>,
     (session, identity): (SessionId, &str),
-    (from, to): Turn,
+    (from, to): AppliedSpan,
 ) -> bool {
     let waits = oracle.waits.iter().filter(|(ticket, wait)| {
         let lasts = wait.ended.as_ref().is_none_or(|(end, ..)| *end > from);

@@ -16,14 +16,14 @@ const EXCESS_LASTS_MS: (u64, u64) = (500, 10_000);
 const EXCESS_BYTES_MIN: u64 = 1024 * 1024;
 
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct MemoryReports {
     own: ServerId,
     /// The last report of each server, including this one.
     reports: BTreeMap<ServerId, (u64, Tick)>,
     exceeded_since: Option<Tick>,
 }
 
-impl Room {
+impl MemoryReports {
     pub(crate) fn new(own: ServerId) -> Self {
         Self {
             own,
@@ -99,8 +99,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     /// Returns the room of a server after these reports of servers 1, 2 and so on, in MiB.
-    fn room(own: u64, limits: &[u64]) -> Room {
-        let mut room = Room::new(ServerId(own));
+    fn room(own: u64, limits: &[u64]) -> MemoryReports {
+        let mut room = MemoryReports::new(ServerId(own));
         for (server, limit) in (1..).zip(limits) {
             room.reported(ServerId(server), limit * MIB, Tick::ZERO);
         }

@@ -12,17 +12,19 @@ use folkmoot_proto::{ServerId, Tick};
 
 use crate::error::RunError;
 use crate::peers::dial::Peers;
-use crate::peers::room::{REPORT_EVERY_MS, Room};
+use crate::peers::memory_reports::{MemoryReports, REPORT_EVERY_MS};
 use crate::problems::ProblemKind;
 use crate::services::Services;
 use crate::views::{Fault, Service, StateLimit};
 
+/// Operators filter their logs by this.
+const LOG_TARGET: &str = "folkmoot_server::network::standing";
 /// The snapshots in a row that lack memory before the server stops.
 const SNAPSHOTS_MAX: u32 = 2;
 
-pub(super) struct Standing {
+pub(super) struct HealthMonitor {
     pub(super) health: Health,
-    pub(super) room: Room,
+    pub(super) room: MemoryReports,
     own: ServerId,
     /// The voters at the start. Consensus knows none while a server has no data.
     first_voters: Vec<ServerId>,
@@ -39,7 +41,7 @@ pub(super) struct Standing {
     services: Services,
 }
 
-impl Standing {
+impl HealthMonitor {
     pub(super) fn new(
         own: ServerId,
         first_voters: Vec<ServerId>,
@@ -49,7 +51,7 @@ impl Standing {
         let now = crate::clock::now().tick;
         Self {
             health: Health::new(own, now),
-            room: Room::new(own),
+            room: MemoryReports::new(own),
             own,
             first_voters,
             own_limit,
@@ -137,7 +139,7 @@ impl Standing {
         let [former, fault] =
             [before, verdict].map(|it| it.fault.filter(|it| *it != Fault::NoLeader));
         if let (None, Some(fault), true) = (former, fault, self.has_state) {
-            tracing::warn!("this server is slow, because {fault}");
+            tracing::warn!(target: LOG_TARGET, "this server is slow, because {fault}");
         }
         let pending = &self.services.pending;
         match fault.filter(|_| service.reason().is_none()) {
@@ -158,11 +160,11 @@ impl Standing {
         // A server that starts has no clients to send away.
         match service.reason().filter(|_| self.has_state) {
             Some(reason) => {
-                tracing::warn!("{reason}");
+                tracing::warn!(target: LOG_TARGET, "{reason}");
                 problems.begin(ProblemKind::Unfit, "", reason);
             }
             None if problems.end(ProblemKind::Unfit, "") => {
-                tracing::info!("this server keeps its clients again");
+                tracing::info!(target: LOG_TARGET, "this server keeps its clients again");
             }
             None => {}
         }
