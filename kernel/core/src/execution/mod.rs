@@ -18,6 +18,7 @@ mod leader;
 mod listener;
 mod losses;
 mod memory_limit;
+mod properties;
 mod quotas;
 mod recounts;
 mod request;

@@ -3,13 +3,12 @@
 use folkmoot_proto::effect::WaitEndCause;
 use folkmoot_proto::reply::Refusal;
 
+use super::Leader;
 use super::jobs::due;
 use super::suspensions::Change;
-use super::{Leader, NodeExpiry, PolicyRequests};
 use crate::execution::Bug;
 use crate::execution::context::Context;
 use crate::inspection::Shadow;
-use crate::partitions::{Maps, Retention};
 use crate::state::View;
 use crate::turn::{Turn, Work};
 
@@ -30,7 +29,7 @@ impl Leader {
             .ok()
     }
 
-    /// The same for a part of the leader, which forgets its plans while it is suspended.
+    /// The same for a whole job, which forgets its plans while it is suspended.
     pub(super) fn run_part(
         &mut self,
         cx: &mut Context,
@@ -74,34 +73,13 @@ impl Leader {
             Work::Inspection => {
                 self.executor.recorder.overlay_dropped();
                 // The requests for the comparisons end, like those of a former leader.
-                if self.shadow.tickets().next().is_some() {
-                    self.shadow = Shadow::default();
+                if self.jobs.shadow.tickets().next().is_some() {
+                    self.jobs.shadow = Shadow::default();
                     self.restart(cx, &Work::PolicyRequests);
                     self.restart(cx, &Work::FailureDetection);
                 }
             }
-            Work::Wait { .. } | Work::PolicyRequests => {
-                self.policy_requests = PolicyRequests::default();
-            }
-            // A new search after each panic would keep all other nodes waiting.
-            Work::Node { path } => self.lives.examine_again(path, cx.now().wall),
-            Work::Nodes => self.lives = NodeExpiry::default(),
-            Work::Map { map } => self.maps.forget(*map),
-            Work::Maps => self.maps = Maps::default(),
-            Work::Members { .. } | Work::Retention => self.retention = Retention::default(),
-            Work::Servers => self.servers_changed = true,
-            Work::FailureDetection => {
-                let view = cx.overlay();
-                let exists = |session| view.session(session).is_some();
-                self.detection.overlay_dropped(view.zxid(), exists);
-            }
-            Work::Connection
-            | Work::SessionEnd { .. }
-            | Work::Timer { .. }
-            | Work::Deadlines
-            | Work::HiddenMaps
-            | Work::Uploads
-            | Work::Suspensions => {}
+            _ => self.jobs.restart(cx, work),
         }
     }
 

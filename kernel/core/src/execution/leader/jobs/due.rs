@@ -1,10 +1,14 @@
 //! Waits that end at a certain time, and timers that become events (rule R12).
 
-use folkmoot_proto::MountId;
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::{LogTime, MountId, Tick};
 
+use super::Job;
+use crate::execution::context::Context;
+use crate::execution::leader::Leader;
 use crate::execution::leader::executor::LeaderTurn;
+use crate::plugin::PluginRuntime;
 use crate::state::{Due, View};
 use crate::transaction::TransactionBuilder;
 use crate::turn::{Turn, Work};
@@ -12,8 +16,33 @@ use crate::turn::{Turn, Work};
 /// Maximum number of waits and timers in one transaction.
 const DUE_PER_TXN: usize = 256;
 
+#[derive(Debug, Default)]
+pub(super) struct WaitsAndTimers;
+
+impl Job for WaitsAndTimers {
+    const WORK: Option<Work> = Some(Work::Deadlines);
+
+    fn run(leader: &mut Leader, cx: &mut Context, _: &mut dyn PluginRuntime) {
+        run(&mut leader.turn(cx));
+    }
+
+    fn due(&self, leader: &Leader, cx: &Context) -> Option<Tick> {
+        leader.executor.tick_of(next(leader, cx)?)
+    }
+
+    fn needs_clock(&self, leader: &Leader, cx: &Context) -> bool {
+        next(leader, cx).is_some()
+    }
+}
+
+/// Returns the next deadline in the future. A suspended timer stays due, and must not hide the later ones.
+fn next(leader: &Leader, cx: &Context) -> Option<LogTime> {
+    let now = leader.executor.next_log_time(cx);
+    cx.overlay().next_due_from(now.plus_millis(1))
+}
+
 /// Ends the waits, and fires the timers, that are due at the log time of the transaction.
-pub(in crate::execution::leader) fn run(turn: &mut LeaderTurn<'_>) {
+fn run(turn: &mut LeaderTurn<'_>) {
     if !turn.may_execute() {
         return;
     }

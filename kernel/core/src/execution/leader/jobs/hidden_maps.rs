@@ -11,11 +11,16 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, SessionId, Zxid};
 
+use super::Job;
+use crate::execution::context::Context;
+use crate::execution::leader::Leader;
+use crate::execution::leader::executor::LeaderTurn;
 use crate::execution::leader::requests::queue::Sender;
 use crate::mutation::{self, Mutation};
 use crate::partitions::requests::creation::Creation;
+use crate::plugin::PluginRuntime;
 use crate::state::View;
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// The number of partitions that one step creates or deletes.
 const STEP_PARTITIONS: u32 = 1024;
@@ -41,6 +46,18 @@ impl Held {
     fn creation(&self) -> Option<Creation<'_>> {
         Creation::new(self.sender.session, &self.request)
     }
+}
+
+impl Job for HiddenMaps {
+    const WORK: Option<Work> = Some(Work::HiddenMaps);
+
+    fn run(leader: &mut Leader, cx: &mut Context, _: &mut dyn PluginRuntime) {
+        let turn = &mut LeaderTurn::new(cx, &mut leader.executor);
+        leader.jobs.hidden_maps.step(turn);
+    }
+
+    /// The requests cannot be derived from the state, and a step does not change them.
+    fn restart(&mut self, _: &Context, _: &Work) {}
 }
 
 impl HiddenMaps {
@@ -122,7 +139,7 @@ impl HiddenMaps {
 
     /// Takes a step once the previous one is applied, so that no write waits behind several. The maps
     /// take turns.
-    pub(in crate::execution::leader) fn step(&mut self, turn: &mut impl Turn) {
+    fn step(&mut self, turn: &mut impl Turn) {
         let (view, (last_map, last_zxid)) = (turn.view(), self.last);
         if !turn.may_execute() || view.base().zxid() < last_zxid {
             return;

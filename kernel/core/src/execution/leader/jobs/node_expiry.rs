@@ -8,10 +8,16 @@ use core::ops::ControlFlow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::client::ChangeKind;
+use folkmoot_proto::entry::Entry;
 use folkmoot_proto::zookeeper::Life;
 use folkmoot_proto::{Tick, WallTime, split_last};
 
-use crate::state::{AppliedTxn, Key, PathKey, Value, View};
+use super::Job;
+use crate::execution::context::Context;
+use crate::execution::leader::Leader;
+use crate::execution::leader::executor::LeaderTurn;
+use crate::plugin::PluginRuntime;
+use crate::state::{AppliedTxn, Key, PathKey, State, Value, View};
 use crate::transaction::{below_mounts, tree};
 use crate::turn::{Turn, Work};
 
@@ -20,7 +26,7 @@ const EXAMINED_MAX: usize = 1000;
 
 /// The nodes whose life can end.
 #[derive(Debug, Default)]
-pub(in crate::execution::leader) struct NodeExpiry {
+pub(super) struct NodeExpiry {
     /// The end of the last search.
     searched: Option<Tick>,
     /// The last path that the present search has examined.
@@ -30,15 +36,25 @@ pub(in crate::execution::leader) struct NodeExpiry {
     queue: BTreeSet<(WallTime, PathKey)>,
 }
 
-impl NodeExpiry {
-    /// Returns when the next search or deadline is due.
-    pub(in crate::execution::leader) fn timeout(
-        &self,
-        view: &impl View,
-        (tick, now): (Tick, WallTime),
-        interval_ms: u64,
-    ) -> Option<Tick> {
-        let search = self.searched.filter(|_| view.counters().attributes > 0);
+impl Job for NodeExpiry {
+    const WORK: Option<Work> = Some(Work::Nodes);
+
+    fn run(leader: &mut Leader, cx: &mut Context, _: &mut dyn PluginRuntime) {
+        let (now, interval_ms) = (cx.now().wall, cx.config.container_check_ms);
+        let turn = &mut LeaderTurn::new(cx, &mut leader.executor);
+        leader.jobs.node_expiry.delete_due(turn, now, interval_ms);
+    }
+
+    fn is_ready(&self, _: &Leader, cx: &Context, _: &dyn PluginRuntime) -> bool {
+        let now = cx.now().wall;
+        self.after.is_some() || self.queue.first().is_some_and(|(end, _)| *end <= now)
+    }
+
+    fn due(&self, _: &Leader, cx: &Context) -> Option<Tick> {
+        let (tick, now, interval_ms) = (cx.tick(), cx.now().wall, cx.config.container_check_ms);
+        let search = self
+            .searched
+            .filter(|_| cx.overlay().counters().attributes > 0);
         let search = search.map(|searched| searched.plus_millis(interval_ms));
         let left = self
             .queue
@@ -48,13 +64,7 @@ impl NodeExpiry {
         search.into_iter().chain(deadline).min()
     }
 
-    /// Returns whether a search has begun, or a deadline has passed.
-    pub(in crate::execution::leader) fn has_work(&self, now: WallTime) -> bool {
-        self.after.is_some() || self.queue.first().is_some_and(|(end, _)| *end <= now)
-    }
-
-    /// Updates the deadlines of the changed nodes, and of the parents that have lost a child.
-    pub(in crate::execution::leader) fn applied(&mut self, state: &impl View, txns: &[AppliedTxn]) {
+    fn applied(&mut self, state: &State, _: &Entry, txns: &[AppliedTxn]) {
         if state.counters().attributes == 0 && self.deadlines.is_empty() {
             return;
         }
@@ -68,13 +78,21 @@ impl NodeExpiry {
         }
     }
 
+    fn restart(&mut self, cx: &Context, work: &Work) {
+        match work {
+            // It comes after all that are due. A new search after each panic would keep these waiting.
+            Work::Node { path } => {
+                self.schedule(path, Some(WallTime(cx.now().wall.0.saturating_add(1))))
+            }
+            Work::Nodes => self.reset(cx.overlay()),
+            _ => {}
+        }
+    }
+}
+
+impl NodeExpiry {
     /// Continues the search if it is due, and deletes the nodes whose life has ended.
-    pub(in crate::execution::leader) fn run(
-        &mut self,
-        turn: &mut impl Turn,
-        now: WallTime,
-        interval_ms: u64,
-    ) {
+    fn delete_due(&mut self, turn: &mut impl Turn, now: WallTime, interval_ms: u64) {
         let tick = turn.tick();
         let is_due = |searched| tick.millis_since(searched) >= interval_ms;
         if self.searched.is_none_or(is_due) && turn.may_execute() {
@@ -92,11 +110,6 @@ impl NodeExpiry {
                 delete(turn, path.as_str());
             }
         }
-    }
-
-    /// Examines a node again, after all those that are due.
-    pub(in crate::execution::leader) fn examine_again(&mut self, path: &str, now: WallTime) {
-        self.schedule(path, Some(WallTime(now.0.saturating_add(1))));
     }
 
     fn search(&mut self, turn: &impl Turn, now: WallTime) {

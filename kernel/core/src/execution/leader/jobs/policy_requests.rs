@@ -10,7 +10,12 @@ use folkmoot_proto::access::Team;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Tick, Ticket};
 
+use super::Job;
+use crate::execution::context::Context;
+use crate::execution::leader::Leader;
+use crate::execution::leader::executor::LeaderTurn;
 use crate::partitions::{Maps, Preview};
+use crate::plugin::PluginRuntime;
 use crate::policy::client::{Asker, timeout};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure};
 use crate::state::View;
@@ -77,6 +82,33 @@ impl Default for PolicyRequests {
     }
 }
 
+impl Job for PolicyRequests {
+    const WORK: Option<Work> = Some(Work::PolicyRequests);
+
+    fn run(leader: &mut Leader, cx: &mut Context, _: &mut dyn PluginRuntime) {
+        let (turn, jobs) = (
+            &mut LeaderTurn::new(cx, &mut leader.executor),
+            &mut leader.jobs,
+        );
+        jobs.policy_requests
+            .advance_all(turn, &jobs.maps, jobs.shadow.tickets());
+    }
+
+    fn due(&self, _: &Leader, _: &Context) -> Option<Tick> {
+        let due = |waiting: &Waiting| match waiting.step {
+            Step::AskAt(at) => Some(at),
+            Step::Asked(..) | Step::Answered(..) => None,
+        };
+        self.in_progress.values().filter_map(due).min()
+    }
+
+    fn restart(&mut self, cx: &Context, work: &Work) {
+        if let Work::Wait { .. } | Work::PolicyRequests = work {
+            self.reset(cx.overlay());
+        }
+    }
+}
+
 impl PolicyRequests {
     /// Adds a wait, which may be for a policy or for something else.
     pub(in crate::execution::leader) fn began(&mut self, ticket: Ticket) {
@@ -99,18 +131,9 @@ impl PolicyRequests {
         }
     }
 
-    /// Returns when a policy is asked again.
-    pub(in crate::execution::leader) fn timeout(&self) -> Option<Tick> {
-        let due = |waiting: &Waiting| match waiting.step {
-            Step::AskAt(at) => Some(at),
-            Step::Asked(..) | Step::Answered(..) => None,
-        };
-        self.in_progress.values().filter_map(due).min()
-    }
-
     /// Starts waiting requests, and completes those whose answers have arrived.
     /// `shadows` are the waits for the comparisons in progress.
-    pub(in crate::execution::leader) fn run(
+    fn advance_all(
         &mut self,
         turn: &mut impl Turn,
         maps: &Maps,

@@ -7,9 +7,13 @@ use folkmoot_proto::access::Team;
 use folkmoot_proto::batch::Origin;
 use folkmoot_proto::reply::Outcome;
 
+use super::Job;
 use crate::access::team_of;
+use crate::execution::context::Context;
+use crate::execution::leader::Leader;
 use crate::execution::leader::executor::LeaderTurn;
-use crate::state::{Key, View};
+use crate::plugin::PluginRuntime;
+use crate::state::{Key, Speculative, View};
 use crate::transaction::sessions::advance_end;
 use crate::turn::{Turn, Work};
 
@@ -52,7 +56,7 @@ impl SessionCleanup {
 
 /// Takes the next step for a session, once the previous step is applied. Requests and heartbeats thus
 /// have their turn in between.
-pub(in crate::execution::leader) fn step(turn: &mut LeaderTurn<'_>, id: SessionId) {
+fn step(turn: &mut LeaderTurn<'_>, id: SessionId) {
     let (overlay, applied) = (turn.view(), turn.view().base());
     let (Some(session), Some(end)) = (overlay.session(id), overlay.ending(id)) else {
         return;
@@ -75,4 +79,20 @@ pub(in crate::execution::leader) fn step(turn: &mut LeaderTurn<'_>, id: SessionI
     }
     let is_closed = draft.view().session(id).is_none();
     turn.commit(draft, origin.filter(|_| is_closed));
+}
+
+impl Job for SessionCleanup {
+    const WORK: Option<Work> = None;
+
+    fn run(leader: &mut Leader, cx: &mut Context, _: &mut dyn PluginRuntime) {
+        let turn = LeaderTurn::new(cx, &mut leader.executor);
+        if let Some(session) = leader.jobs.session_cleanup.take_turn(&turn) {
+            leader.contain(cx, Work::SessionEnd { session }, |leader, cx| {
+                step(&mut leader.turn(cx), session)
+            });
+        }
+    }
+
+    /// It knows only applied sessions.
+    fn reset(&mut self, _: &Speculative) {}
 }

@@ -17,7 +17,7 @@ use crate::access::{self, Permitted, identity_of};
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
-use crate::execution::leader::requests::queue::called_mount;
+use crate::execution::properties::properties;
 use crate::inspection::Done;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{
@@ -113,9 +113,10 @@ impl Leader {
                 millis,
             } => {
                 let (waiter, candidate) = ((session, request.id), (digest, millis));
-                let begun = self
-                    .shadow
-                    .begin(cx.tick(), &mut draft, waiter, &mount, candidate);
+                let begun =
+                    self.jobs
+                        .shadow
+                        .begin(cx.tick(), &mut draft, waiter, &mount, candidate);
                 (draft, begun)
             }
             other => panic!("{other:?} does not call a guest"),
@@ -157,7 +158,7 @@ impl Leader {
         let (result, cost) = (called.result, called.cost);
         let faulted = result.is_err();
         let charged = (&account, shown_identity(identity_of(draft.view(), session)));
-        self.health.called(charged, cx.tick(), cost, faulted);
+        self.mounts.health.called(charged, cx.tick(), cost, faulted);
         // The guest instance may remember the effects of a successful call, which can still be
         // refused below.
         let succeeded = matches!(result, Ok(Ok(_)));
@@ -200,7 +201,7 @@ impl Leader {
             Err(_) => Ended::Rejected,
         };
         let plugin = CalledPlugin::Mount(mount.id);
-        self.usage.called(plugin, cost, ended);
+        self.mounts.usage.called(plugin, cost, ended);
         let rolled_back = reply.is_err() && (called.wrote || faulted || succeeded);
         if rolled_back && !mutation::is_on(Mutation::KeepInstanceAfterRejection) {
             plugins.discard(Discard::Mount(mount.id));
@@ -210,7 +211,9 @@ impl Leader {
 
     /// Returns whether an identity's calls on this account are refused for now (rule R7).
     fn is_throttled(&self, cx: &Context, account: &Account, identity: &str) -> bool {
-        self.health.is_throttled(account, identity, cx.tick())
+        self.mounts
+            .health
+            .is_throttled(account, identity, cx.tick())
             && !mutation::is_on(Mutation::NoThrottle)
     }
 
@@ -222,9 +225,10 @@ impl Leader {
         call: Call<'_>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Called) {
-        let (draft, candidates) = self
-            .shadow
-            .call_candidates(cx.tick(), draft, &call, plugins);
+        let (draft, candidates) =
+            self.jobs
+                .shadow
+                .call_candidates(cx.tick(), draft, &call, plugins);
         let recorder = &mut self.executor.recorder;
         let is_recorded = recorder.calling(draft.view(), &call);
         let is_inspected = is_recorded || !candidates.is_empty();
@@ -232,7 +236,7 @@ impl Leader {
         let (draft, called) = call_and_log(cx, draft, call, plugins);
         if let Some(call) = inspected {
             let done = Done::new(&called, &draft);
-            self.shadow.compare(&call.function, &done, &candidates);
+            self.jobs.shadow.compare(&call.function, &done, &candidates);
             recorder.called(&draft, call, done, &called.seen);
         }
         (draft, called)
@@ -300,7 +304,9 @@ impl Leader {
             let called;
             (draft, called) = call_and_log(cx, draft, call, plugins);
             let charged = (&account, shown_identity(identity_of(draft.view(), session)));
-            self.health.called(charged, cx.tick(), called.cost, false);
+            self.mounts
+                .health
+                .called(charged, cx.tick(), called.cost, false);
             wrote |= called.wrote;
             reply = match called.result {
                 Ok(Ok(_)) => Ok(()),
@@ -334,7 +340,7 @@ pub(in crate::execution::leader) fn awaits_compiler(
             let is_installed = view.component(*digest).is_some();
             (Some(path.as_str()), is_installed.then_some(*digest))
         }
-        other => (called_mount(other), None),
+        other => (properties(other).called_mount, None),
     };
     let mounted = path.and_then(|path| Some(view.mount_at(path)?.digest));
     let mut needed = mounted.into_iter().chain(new);

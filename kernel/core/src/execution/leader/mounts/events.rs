@@ -41,7 +41,8 @@ impl Leader {
     /// See [`Execution::failing_events`](crate::execution::Execution::failing_events).
     pub(in crate::execution) fn failing_events(&self, cx: &Context) -> Vec<FailingEvent> {
         let is_next = |failing: &&FailingEvent| !failing.is_past(cx);
-        self.failing_events
+        self.mounts
+            .failing_events
             .values()
             .filter(is_next)
             .cloned()
@@ -62,14 +63,14 @@ impl Leader {
         let Some(mount) = self.first_callable(cx, &mounts, plugins) else {
             // Mounts that have to wait must not hide those after them (rule R55).
             if let Some(&last) = mounts.get(MOUNTS_PER_STEP - 1) {
-                self.last_event = last;
+                self.mounts.last_event = last;
             }
             return false;
         };
         let Some(event) = cx.overlay().first_event(mount.id).cloned() else {
             return false;
         };
-        self.last_event = mount.id;
+        self.mounts.last_event = mount.id;
         self.contain(cx, Work::Events { mount: mount.id }, |leader, cx| {
             leader.call_handler(cx, &mount, event, plugins);
         });
@@ -105,9 +106,13 @@ impl Leader {
         }
         let suspensions = &self.executor.suspensions;
         let limit = MOUNTS_PER_STEP + suspensions.len();
-        let mut mounts = view.mounts_with_events(self.last_event, limit);
+        let mut mounts = view.mounts_with_events(self.mounts.last_event, limit);
         let before = view.mounts_with_events(MountId::ZERO, limit);
-        mounts.extend(before.into_iter().filter(|mount| *mount <= self.last_event));
+        mounts.extend(
+            before
+                .into_iter()
+                .filter(|mount| *mount <= self.mounts.last_event),
+        );
         mounts.retain(|&mount| !suspensions.contains(&Work::Events { mount }));
         mounts.truncate(MOUNTS_PER_STEP);
         mounts
@@ -142,14 +147,21 @@ impl Leader {
             || !cx.fits_event(&draft)
             || !matches!(result, Ok(Ok(GuestOutcome::Done)));
         let account = Account::new(draft.view(), mount.id, &mount.path);
-        self.health
+        self.mounts
+            .health
             .event_handled(&account, cx.tick(), cost, faulted);
         let ended = if faulted { Ended::Faulted } else { Ended::Well };
-        self.usage.event_delivered(mount.id, cost, ended);
+        self.mounts.usage.event_delivered(mount.id, cost, ended);
         if !faulted {
             let written = draft.written_bytes();
-            (self.handler_writes).charge(draft.view(), &mount.path, debt, written, cx.tick());
-            self.failing_events.remove(&mount.id);
+            (self.mounts.handler_writes).charge(
+                draft.view(),
+                &mount.path,
+                debt,
+                written,
+                cx.tick(),
+            );
+            self.mounts.failing_events.remove(&mount.id);
             return self.turn(cx).commit(draft, None);
         }
         let mut cause = match result {
@@ -161,7 +173,8 @@ impl Leader {
         plugins.discard(Discard::Mount(mount.id));
         draft.roll_back(mark);
         let view = draft.view();
-        self.failing_events
+        self.mounts
+            .failing_events
             .retain(|other, _| view.mount(*other).is_some());
         if let Some(event) = view.first_event(mount.id).cloned() {
             let mount = mount.id;
@@ -170,7 +183,7 @@ impl Leader {
                 event,
                 cause,
             };
-            self.failing_events.insert(mount, failing);
+            self.mounts.failing_events.insert(mount, failing);
         }
         if mutation::is_on(Mutation::FaultLosesEvent) {
             let _ = draft.effect(dequeue);
@@ -181,12 +194,12 @@ impl Leader {
 
     fn event_due(&self, cx: &Context, mount: &Mount) -> Tick {
         let account = Account::new(cx.overlay(), mount.id, &mount.path);
-        let failing = self.failing_events.get(&mount.id);
+        let failing = self.mounts.failing_events.get(&mount.id);
         let due = match failing.is_some_and(|failing| failing.is_past(cx)) {
-            true => self.health.new_event_due(&account, cx.tick()),
-            false => self.health.event_due(&account, cx.tick()),
+            true => self.mounts.health.new_event_due(&account, cx.tick()),
+            false => self.mounts.health.event_due(&account, cx.tick()),
         };
-        due.max(self.handler_writes.due(cx.overlay(), mount))
+        due.max(self.mounts.handler_writes.due(cx.overlay(), mount))
     }
 
     /// Returns when the next event can be delivered, or the search for one continues.

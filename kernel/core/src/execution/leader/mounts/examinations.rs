@@ -7,10 +7,13 @@ use folkmoot_proto::{Digest, Ticket};
 
 use crate::access::team_of;
 use crate::execution::context::Context;
+use crate::execution::leader::Leader;
+use crate::execution::leader::jobs::Job;
 use crate::mutation::{self, Mutation};
+use crate::plugin::PluginRuntime;
 use crate::state::View;
 use crate::transaction::components::{claimed_digest, finish_install};
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// The waits for the uploads that are being examined.
 #[derive(Debug, Default)]
@@ -47,8 +50,19 @@ impl Examinations {
     }
 }
 
+#[derive(Debug, Default)]
+pub(in crate::execution::leader) struct UploadExpiry;
+
+impl Job for UploadExpiry {
+    const WORK: Option<Work> = Some(Work::Uploads);
+
+    fn run(leader: &mut Leader, cx: &mut Context, _: &mut dyn PluginRuntime) {
+        drop_due_uploads(&mut leader.turn(cx));
+    }
+}
+
 /// Drops uploads without progress, and those for whose installation no request waits any longer.
-pub(in crate::execution::leader) fn drop_due_uploads(turn: &mut impl Turn) {
+fn drop_due_uploads(turn: &mut impl Turn) {
     if !turn.may_execute()
         || mutation::is_on(Mutation::UploadsStay)
         || turn.view().due_uploads(turn.log_time()).is_empty()

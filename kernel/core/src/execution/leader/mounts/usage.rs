@@ -14,7 +14,7 @@ const PUBLISH_EVERY_MS: u64 = 100;
 
 /// The use of each called plugin. It is only in the leader's memory.
 #[derive(Debug, Default)]
-pub(in crate::execution::leader) struct Usage {
+pub(super) struct Usage {
     plugins: BTreeMap<CalledPlugin, PluginUsage>,
     /// A copy for other threads, which is replaced from time to time. Every turn of execution
     /// passes it on.
@@ -24,7 +24,7 @@ pub(in crate::execution::leader) struct Usage {
 
 /// The end of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::execution::leader) enum Ended {
+pub(super) enum Ended {
     Well,
     Rejected,
     Faulted,
@@ -32,12 +32,7 @@ pub(in crate::execution::leader) enum Ended {
 
 impl Usage {
     /// Records a call for a client, or a question to a policy.
-    pub(in crate::execution::leader) fn called(
-        &mut self,
-        plugin: CalledPlugin,
-        cost: CallCost,
-        ended: Ended,
-    ) {
+    pub(super) fn called(&mut self, plugin: CalledPlugin, cost: CallCost, ended: Ended) {
         self.add(plugin, cost, ended).calls += 1;
     }
 
@@ -65,19 +60,19 @@ impl Usage {
     }
 
     /// Forgets the mounts that do not exist.
-    pub(in crate::execution::leader) fn retain_mounts(&mut self, exists: impl Fn(MountId) -> bool) {
+    pub(super) fn retain_mounts(&mut self, exists: impl Fn(MountId) -> bool) {
         self.plugins.retain(|plugin, _| match plugin {
             CalledPlugin::Mount(mount) => exists(*mount),
             CalledPlugin::Policy(_) => true,
         });
     }
 
-    pub(in crate::execution::leader) fn forget_policy(&mut self, digest: Digest) {
+    pub(super) fn forget_policy(&mut self, digest: Digest) {
         self.plugins.remove(&CalledPlugin::Policy(digest));
     }
 
     /// Updates the published figures, unless that was done recently.
-    pub(in crate::execution::leader) fn publish(&mut self, health: &MountHealth, now: Tick) {
+    pub(super) fn publish(&mut self, health: &MountHealth, now: Tick) {
         let is_empty = self.plugins.is_empty() && self.published.is_empty();
         if is_empty || now < self.published_at.plus_millis(PUBLISH_EVERY_MS) {
             return;
@@ -93,7 +88,7 @@ impl Usage {
         self.published = current.collect();
     }
 
-    pub(in crate::execution::leader) fn published(&self) -> Arc<[PluginUsage]> {
+    pub(super) fn published(&self) -> Arc<[PluginUsage]> {
         Arc::clone(&self.published)
     }
 }

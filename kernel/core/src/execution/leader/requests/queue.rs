@@ -12,6 +12,7 @@ use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick, T
 
 use crate::access::team_of;
 use crate::execution::leader::Attempt;
+use crate::execution::properties::properties;
 use crate::state::{State, View};
 
 /// Maximum size of all queued requests: about a second's worth of large values.
@@ -101,7 +102,7 @@ impl QueuedCommand {
     }
 
     fn calls_guest(&self) -> bool {
-        matches!(self, Self::Request { request, .. } if calls_guest(&request.operation))
+        matches!(self, Self::Request { request, .. } if properties(&request.operation).calls_guest)
     }
 
     /// Returns the session whose requests must keep their order. An attachment does not have to
@@ -136,7 +137,7 @@ impl QueuedCommand {
     /// Returns the path of the mount that a client calls.
     fn called_mount(&self) -> Option<&str> {
         match self {
-            Self::Request { request, .. } => called_mount(&request.operation),
+            Self::Request { request, .. } => properties(&request.operation).called_mount,
             _ => None,
         }
     }
@@ -323,27 +324,6 @@ impl Queue {
     }
 }
 
-/// Returns the path of the mount whose recipe an operation calls.
-pub(in crate::execution::leader) fn called_mount(operation: &Operation) -> Option<&str> {
-    match operation {
-        Operation::Invoke { mount, .. } => Some(mount),
-        Operation::ZooKeeperCall(call) => Some(&call.mount),
-        _ => None,
-    }
-}
-
-/// Returns whether an operation calls a plugin. A step executes at most one of these (rule R7).
-pub(super) fn calls_guest(operation: &Operation) -> bool {
-    matches!(
-        operation,
-        Operation::Invoke { .. }
-            | Operation::ZooKeeperCall(_)
-            | Operation::Mount { .. }
-            | Operation::CheckMount { .. }
-            | Operation::Shadow { .. }
-    )
-}
-
 /// Sessions whose last request touched a large part of the state, and until when their next one
 /// waits (rule R7). Their clients send it again; meanwhile, other sessions have their turn.
 #[derive(Debug, Default)]
@@ -356,12 +336,7 @@ pub(in crate::execution::leader) struct Pauses {
 
 /// Returns the keys that do not count towards a pause, because the request's size reflects them.
 pub(super) fn keys_allowed(operation: &Operation) -> u64 {
-    let operations = match operation {
-        Operation::Multi(operations) => operations.len(),
-        Operation::ZooKeeper(write) => write.operations.len(),
-        _ => 0,
-    };
-    operations as u64 * KEYS_PER_OPERATION
+    properties(operation).parts as u64 * KEYS_PER_OPERATION
 }
 
 fn pause_ms(keys: u64) -> u64 {

@@ -16,7 +16,7 @@ use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick};
 
 use super::queue::Sender;
 use crate::access::identity_of;
-use crate::execution::request::takes_room;
+use crate::execution::properties::properties;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 
@@ -46,7 +46,7 @@ impl Kind {
             Operation::Invoke { operation, .. } => RELEASES.contains(&operation.as_str()),
             Operation::ZooKeeperCall(call) => RELEASES.contains(&call.operation.as_str()),
             Operation::Sync => false,
-            other => !takes_room(other),
+            other => !properties(other).takes_room,
         };
         if removes { Self::Removal } else { Self::Write }
     }

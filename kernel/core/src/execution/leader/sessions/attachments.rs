@@ -26,22 +26,22 @@ const ATTEMPTS_MAX: usize = 8;
 
 /// A session that a transaction has opened or attached.
 #[derive(Clone, Copy)]
-pub(in crate::execution::leader) struct Attached {
-    pub(in crate::execution::leader) session: SessionId,
-    pub(in crate::execution::leader) server: ServerId,
-    pub(in crate::execution::leader) timeout_ms: u32,
+pub(super) struct Attached {
+    pub(super) session: SessionId,
+    pub(super) server: ServerId,
+    pub(super) timeout_ms: u32,
 }
 
 /// The parts of the leader that attach sessions.
-pub(in crate::execution::leader) struct Attachments<'a> {
-    pub(in crate::execution::leader) executor: &'a mut Executor,
-    pub(in crate::execution::leader) openings: &'a SessionRateLimiter,
-    pub(in crate::execution::leader) attempts: &'a mut BTreeMap<SessionId, VecDeque<Attempt>>,
+pub(super) struct Attachments<'a> {
+    pub(super) executor: &'a mut Executor,
+    pub(super) rate_limiter: &'a SessionRateLimiter,
+    pub(super) attempts: &'a mut BTreeMap<SessionId, VecDeque<Attempt>>,
 }
 
 impl Attachments<'_> {
     /// Opens a session, or attaches the one that has this secret (rule R10).
-    pub(in crate::execution::leader) fn open(
+    pub(super) fn open(
         &mut self,
         cx: &mut Context,
         attempt: Attempt,
@@ -57,7 +57,7 @@ impl Attachments<'_> {
         }
         let (server, _) = attempt;
         let identity = credential.as_ref().map(|named| named.identity.as_str());
-        if !self.openings.admits(cx.overlay(), cx.tick(), identity) {
+        if !self.rate_limiter.admits(cx.overlay(), cx.tick(), identity) {
             let reason = AttachRefused::TooManySessions;
             cx.send_to_frontend(server, FrontendMessage::OpenRefused { secret, reason });
             return None;
@@ -82,7 +82,7 @@ impl Attachments<'_> {
     /// Attaches a session that is open in the overlay, if the secret is right. In all other cases
     /// the client's server answers from its applied state: only a committed entry ends a session
     /// for its client (rule R15).
-    pub(in crate::execution::leader) fn attach(
+    pub(super) fn attach(
         &mut self,
         cx: &mut Context,
         attempt: Attempt,
@@ -129,11 +129,7 @@ impl Attachments<'_> {
     ///
     /// The name comes with a new attachment (rule R54). A server that replays its log gives the former
     /// one to any client with the secret, which must not write under this name.
-    pub(in crate::execution::leader) fn identify(
-        &mut self,
-        cx: &mut Context,
-        named: (SessionId, ConnEpoch, Credential),
-    ) {
+    pub(super) fn identify(&mut self, cx: &mut Context, named: (SessionId, ConnEpoch, Credential)) {
         let (id, epoch, credential) = named;
         let Some(session) = cx.overlay().session(id) else {
             return;

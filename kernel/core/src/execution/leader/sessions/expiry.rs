@@ -11,8 +11,10 @@ use crate::access;
 use crate::detection::CEILING_TIMEOUTS;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
+use crate::execution::leader::jobs::Job;
 use crate::execution::leader::requests::queue::KEYS_PER_STEP;
 use crate::mutation::{self, Mutation};
+use crate::plugin::PluginRuntime;
 use crate::state::{LEVEL_OF_CEILINGS, View};
 use crate::transaction::revocations;
 use crate::transaction::sessions::expire_session;
@@ -24,7 +26,7 @@ const CEILINGS_PER_MESSAGE: usize = 4096;
 
 /// The earliest time at which each session can expire, on the leader's active clock.
 #[derive(Debug, Default)]
-pub(in crate::execution::leader) struct Deadlines {
+pub(super) struct Deadlines {
     by_time: BTreeSet<(Tick, SessionId)>,
     by_session: BTreeMap<SessionId, Tick>,
     /// The sessions whose last expiry was the immediate repetition of a discarded one.
@@ -58,12 +60,7 @@ impl Bequest {
 
 impl Deadlines {
     /// Gives a session a timeout from `from` on.
-    pub(in crate::execution::leader) fn arm(
-        &mut self,
-        session: SessionId,
-        from: Tick,
-        timeout_ms: u32,
-    ) {
+    pub(super) fn arm(&mut self, session: SessionId, from: Tick, timeout_ms: u32) {
         self.start(session, from, timeout_ms, false);
     }
 
@@ -129,14 +126,14 @@ impl Deadlines {
     }
 
     /// Forgets sessions that only a discarded overlay contained: their ids can be used again.
-    pub(in crate::execution::leader) fn retain(&mut self, exists: impl Fn(SessionId) -> bool) {
+    pub(super) fn retain(&mut self, exists: impl Fn(SessionId) -> bool) {
         self.by_session.retain(|session, _| exists(*session));
         self.ceilings.retain(|session, _| exists(*session));
         self.repeated.retain(|session| exists(*session));
         self.by_time.retain(|(_, session)| exists(*session));
     }
 
-    pub(in crate::execution::leader) fn remove(&mut self, session: SessionId) {
+    pub(super) fn remove(&mut self, session: SessionId) {
         self.end(session);
         self.by_session.remove(&session);
         self.ceilings.remove(&session);
@@ -153,38 +150,47 @@ impl Deadlines {
         self.by_session.contains_key(&session)
     }
 
-    pub(in crate::execution::leader) fn is_armed(&self, session: SessionId) -> bool {
+    pub(super) fn is_armed(&self, session: SessionId) -> bool {
         let deadline = self.by_session.get(&session);
         deadline.is_some_and(|deadline| self.by_time.contains(&(*deadline, session)))
     }
 
     /// Returns the earliest deadline.
-    pub(in crate::execution::leader) fn next(&self) -> Option<Tick> {
+    pub(super) fn next(&self) -> Option<Tick> {
         self.by_time.first().map(|(deadline, _)| *deadline)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(in crate::execution::leader) struct SessionExpiry {
+    may_have_more: bool,
+}
+
+impl Job for SessionExpiry {
+    const WORK: Option<Work> = None;
+
+    fn run(leader: &mut Leader, cx: &mut Context, _: &mut dyn PluginRuntime) {
+        leader.jobs.session_expiry.may_have_more = leader.expire_sessions(cx);
+    }
+
+    fn is_ready(&self, _: &Leader, _: &Context, _: &dyn PluginRuntime) -> bool {
+        self.may_have_more
     }
 }
 
 impl Leader {
     /// Starts the timeout of a session that was opened or attached at a server.
-    pub(in crate::execution::leader) fn arm_deadline(
-        &mut self,
-        session: SessionId,
-        server: ServerId,
-        timeout_ms: u32,
-    ) {
+    pub(super) fn arm_deadline(&mut self, session: SessionId, server: ServerId, timeout_ms: u32) {
         let active = self.executor.active();
-        self.deadlines.arm(session, active, timeout_ms);
-        self.detection
+        self.sessions.deadlines.arm(session, active, timeout_ms);
+        self.jobs
+            .detection
             .attached(session, (server, active), timeout_ms);
     }
 
     /// Returns whether an operator's demand or the access document keeps a session from being extended
     /// (rules R49, R54).
-    pub(in crate::execution::leader) fn is_cut_off(
-        &self,
-        cx: &Context,
-        session: SessionId,
-    ) -> bool {
+    pub(super) fn is_cut_off(&self, cx: &Context, session: SessionId) -> bool {
         revocations::is_cut_off(cx.overlay(), session, self.executor.next_log_time(cx))
             || access::cut(cx.overlay(), session).is_some()
     }
@@ -194,14 +200,18 @@ impl Leader {
         let active = self.executor.active();
         for id in cx.state().sessions() {
             if let Some(session) = cx.state().session(id)
-                && !self.deadlines.is_armed(id)
+                && !self.sessions.deadlines.is_armed(id)
             {
-                if self.deadlines.is_known(id) {
-                    self.deadlines.repeat(id, active, session.timeout_ms);
+                if self.sessions.deadlines.is_known(id) {
+                    self.sessions
+                        .deadlines
+                        .repeat(id, active, session.timeout_ms);
                 } else {
                     let at = (session.server, active);
-                    self.detection.inherited(id, at, session.timeout_ms);
-                    self.deadlines.start(id, active, session.timeout_ms, true);
+                    self.jobs.detection.inherited(id, at, session.timeout_ms);
+                    self.sessions
+                        .deadlines
+                        .start(id, active, session.timeout_ms, true);
                 }
             }
         }
@@ -212,6 +222,7 @@ impl Leader {
     pub(in crate::execution) fn bequeath(self, cx: &Context) -> Option<Bequest> {
         let is_silent = |id| cx.state().session(id).is_some() && !self.is_awaiting(cx, id);
         let silent = self
+            .sessions
             .deadlines
             .ceilings
             .iter()
@@ -232,15 +243,16 @@ impl Leader {
         let is_previous = term.0.checked_add(1) == Some(self.term().0)
             || mutation::is_on(Mutation::SilenceOutlastsContact);
         if is_previous && !mutation::is_on(Mutation::SilenceForgotten) {
-            self.inherited.extend(sessions);
+            self.sessions.inherited.extend(sessions);
             self.adopt_ceilings();
         }
     }
 
     fn adopt_ceilings(&mut self) {
         if self.executor.has_started() {
-            for (session, left_ms) in core::mem::take(&mut self.inherited) {
-                self.deadlines
+            for (session, left_ms) in core::mem::take(&mut self.sessions.inherited) {
+                self.sessions
+                    .deadlines
                     .lower(session, self.executor.active().plus_millis(left_ms));
             }
         }
@@ -248,26 +260,26 @@ impl Leader {
 
     /// Expires sessions without heartbeats, as fast as batches have room for them. Returns whether
     /// more may be due.
-    pub(in crate::execution::leader) fn expire_sessions(&mut self, cx: &mut Context) -> bool {
+    fn expire_sessions(&mut self, cx: &mut Context) -> bool {
         let (silent, began) = (self.silent_sessions(cx), cx.overlay().touched());
         for &session in &silent {
             if cx.overlay().touched() - began >= KEYS_PER_STEP || !self.executor.may_execute(cx) {
                 break;
             }
             let Some(timeout_ms) = cx.overlay().session(session).map(|open| open.timeout_ms) else {
-                self.deadlines.remove(session);
+                self.sessions.deadlines.remove(session);
                 continue;
             };
             let active = self.executor.active();
             let is_rationed =
                 mutation::is_on(Mutation::ExpireSlowly) && silent.first() != Some(&session);
-            let hold = self.detection.hold(session, cx.tick(), active);
-            let hold = match self.deadlines.inherited_ceiling(session) {
+            let hold = self.jobs.detection.hold(session, cx.tick(), active);
+            let hold = match self.sessions.deadlines.inherited_ceiling(session) {
                 Some(ceiling) => hold.filter(|_| active < ceiling).map(|it| it.min(ceiling)),
                 None => hold,
             };
             if let Some(until) = hold.or(is_rationed.then(|| active.plus_millis(1))) {
-                self.deadlines.extend(session, until);
+                self.sessions.deadlines.extend(session, until);
                 continue;
             }
             self.expire(cx, session, timeout_ms);
@@ -275,27 +287,26 @@ impl Leader {
         !silent.is_empty()
     }
 
-    pub(in crate::execution::leader) fn expire(
-        &mut self,
-        cx: &mut Context,
-        session: SessionId,
-        timeout_ms: u32,
-    ) {
+    pub(super) fn expire(&mut self, cx: &mut Context, session: SessionId, timeout_ms: u32) {
         let work = Work::SessionEnd { session };
         let ended = self.contain(cx, work.clone(), |leader, cx| {
             let cause = leader.cause_of_expiry(cx, session, timeout_ms);
             let mut turn = leader.turn(cx);
             let ended = turn.transact(|draft| expire_session(draft, session, cause));
             if ended.is_some() {
-                leader.deadlines.end(session);
-                leader.detection.expired(session, leader.executor.active());
+                leader.sessions.deadlines.end(session);
+                leader
+                    .jobs
+                    .detection
+                    .expired(session, leader.executor.active());
             }
             ended.is_some()
         });
         // The transaction always fits (rule R32). If it ever did not, or while it is suspended, the
         // next timeout tries again.
         if ended == Some(false) || self.executor.suspensions.contains(&work) {
-            self.deadlines
+            self.sessions
+                .deadlines
                 .arm(session, self.executor.active(), timeout_ms);
         }
     }
@@ -309,7 +320,7 @@ impl Leader {
             let reason = shortened(&denial.to_string());
             return EndCause::CutOff { reason };
         }
-        let silence = self.detection.silence(session, self.executor.active());
+        let silence = self.jobs.detection.silence(session, self.executor.active());
         let EndCause::Silent { silent_ms, .. } = silence else {
             return silence;
         };
@@ -335,9 +346,9 @@ impl Leader {
         }
         let confirmed = match mutation::is_on(Mutation::ExpireUnconfirmed) {
             true => self.executor.active(),
-            false => self.touches.confirmed(),
+            false => self.sessions.touches.confirmed(),
         };
-        let due = self.deadlines.due(confirmed).take(DUE_PER_STEP);
+        let due = self.sessions.deadlines.due(confirmed).take(DUE_PER_STEP);
         due.filter(|session| !self.is_awaiting(cx, *session))
             .collect()
     }
@@ -345,9 +356,10 @@ impl Leader {
     /// Returns whether the client of a session waits for this leader: for the session to open, for a
     /// queued attachment, or for a touch.
     fn is_awaiting(&self, cx: &Context, session: SessionId) -> bool {
-        let attaches = self.queue.attaches(session) && !mutation::is_on(Mutation::ExpireAttaching);
+        let attaches =
+            self.requests.attaches(session) && !mutation::is_on(Mutation::ExpireAttaching);
         // The client of a session that is cut off could otherwise keep a touch waiting at all times.
-        let is_touched = self.touches.is_pending(session)
+        let is_touched = self.sessions.touches.is_pending(session)
             && (!self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedTouchDelays));
         session.0 > cx.state().zxid().0 || attaches || is_touched
     }

@@ -18,20 +18,20 @@ const WAITING_MAX: usize = 256 * 1024;
 
 /// Heartbeats of clients that one server forwards together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::execution::leader) struct Touch {
-    pub(in crate::execution::leader) arrival: Arrival,
+pub(super) struct Touch {
+    pub(super) arrival: Arrival,
     /// The server's number for the touch.
-    pub(in crate::execution::leader) sequence: u64,
+    pub(super) sequence: u64,
     /// The sessions, and the epochs of their attachments.
-    pub(in crate::execution::leader) sessions: Vec<(SessionId, ConnEpoch)>,
+    pub(super) sessions: Vec<(SessionId, ConnEpoch)>,
     /// The leader's active time when it received the touch: session deadlines count from it.
-    pub(in crate::execution::leader) at: Tick,
+    pub(super) at: Tick,
 }
 
 /// The leader's touches. A touch is accepted only by a quorum round that began after the leader
 /// received it, so that a leader that is cut off acknowledges nothing.
 #[derive(Debug)]
-pub(in crate::execution::leader) struct Touches {
+pub(super) struct Touches {
     waiting: Vec<Touch>,
     in_round: Vec<Touch>,
     /// The current round, and the leader's active time when it began.
@@ -46,7 +46,7 @@ pub(in crate::execution::leader) struct Touches {
 
 impl Touches {
     /// Creates an empty set; the first round can begin at `now`.
-    pub(in crate::execution::leader) fn starting(now: Tick) -> Self {
+    pub(super) fn starting(now: Tick) -> Self {
         Self {
             waiting: Vec::new(),
             in_round: Vec::new(),
@@ -128,12 +128,12 @@ impl Touches {
 
     /// Returns whether a touch of this session is waiting. It arrived before any expiry that is
     /// decided now.
-    pub(in crate::execution::leader) fn is_pending(&self, session: SessionId) -> bool {
+    pub(super) fn is_pending(&self, session: SessionId) -> bool {
         self.pending.contains_key(&session)
     }
 
     /// Returns when the next round is due.
-    pub(in crate::execution::leader) fn timeout(&self) -> Option<Tick> {
+    pub(super) fn timeout(&self) -> Option<Tick> {
         (self.round.is_none() && !self.waiting.is_empty()).then_some(self.next_round)
     }
 }
@@ -160,27 +160,32 @@ impl Leader {
         {
             return self.accept_touch(cx, touch);
         }
-        self.touches.receive(touch);
+        self.sessions.touches.receive(touch);
     }
 
     /// Returns whether heartbeats can be accepted: no entry that is still to be applied can have
     /// ended their sessions.
-    pub(in crate::execution::leader) fn may_accept_touches(&self, cx: &Context) -> bool {
+    pub(super) fn may_accept_touches(&self, cx: &Context) -> bool {
         self.executor.is_settled(cx) || mutation::is_on(Mutation::TouchUnsettled)
     }
 
     /// Begins a quorum round if touches are waiting, or a session may have to expire.
     pub(in crate::execution::leader) fn begin_touch_round(&mut self, cx: &mut Context) {
         let active = self.executor.active();
-        let is_due = self.deadlines.next().is_some_and(|next| next <= active);
-        if !self.may_accept_touches(cx) || !self.touches.wants_round(cx.tick(), is_due) {
+        let is_due = self
+            .sessions
+            .deadlines
+            .next()
+            .is_some_and(|next| next <= active);
+        if !self.may_accept_touches(cx) || !self.sessions.touches.wants_round(cx.tick(), is_due) {
             return;
         }
         let times = (cx.tick(), active);
         let interval_ms = cx.config.touch_round_ms;
         let revoked = cx.state().last_revoke();
         let context = cx.confirm_leadership();
-        self.touches
+        self.sessions
+            .touches
             .begin_round(context, times, interval_ms, revoked);
     }
 
@@ -195,7 +200,7 @@ impl Leader {
         if !self.may_accept_touches(cx) {
             return self.barrier_lost(context);
         }
-        let touches = self.touches.finish_round(context);
+        let touches = self.sessions.touches.finish_round(context);
         let is_round = touches.is_some();
         for touch in touches.into_iter().flatten() {
             self.accept_touch(cx, touch);
@@ -206,7 +211,7 @@ impl Leader {
     /// Moves the touches of a lost read barrier to the next round. Returns false if the barrier
     /// belongs to another read.
     pub(in crate::execution) fn barrier_lost(&mut self, context: ReadContext) -> bool {
-        self.touches.lose_round(context)
+        self.sessions.touches.lose_round(context)
     }
 
     /// Extends the deadlines of a touch's sessions: a quorum has confirmed this leader since the
@@ -232,15 +237,16 @@ impl Leader {
                 }
                 continue;
             }
-            self.deadlines.arm(id, touch.at, timeout_ms);
-            self.detection
+            self.sessions.deadlines.arm(id, touch.at, timeout_ms);
+            self.jobs
+                .detection
                 .touched(id, touch.arrival, touch.at, timeout_ms);
             accepted.push(id);
         }
         let ack = FrontendMessage::TouchAck {
             sequence: touch.sequence,
             sessions: accepted,
-            revoked: self.touches.revoked,
+            revoked: self.sessions.touches.revoked,
         };
         cx.send_to_frontend(touch.arrival.server, ack);
     }

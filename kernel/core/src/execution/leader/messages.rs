@@ -1,0 +1,152 @@
+//! Passes the messages of frontends to the parts of the leader.
+
+use folkmoot_proto::ServerId;
+use folkmoot_proto::peer::LeaderMessage;
+
+use super::Leader;
+use super::requests::queue::{QueuedCommand, Sender};
+use crate::detection::Arrival;
+use crate::execution::context::Context;
+use crate::state::View;
+
+impl Leader {
+    /// Handles a message from the frontend of a server.
+    pub(in crate::execution) fn handle_message(
+        &mut self,
+        cx: &mut Context,
+        from: ServerId,
+        message: LeaderMessage,
+    ) {
+        self.jobs.detection.reported(from, self.executor.active());
+        match message {
+            LeaderMessage::OpenSession {
+                secret,
+                timeout_ms,
+                attempt,
+            } => self.requests.enqueue(
+                cx,
+                QueuedCommand::Open {
+                    attempt: (from, attempt),
+                    secret,
+                    timeout_ms,
+                    process: None,
+                    credential: None,
+                },
+            ),
+            LeaderMessage::OpenSessionFor(open) => {
+                let command = QueuedCommand::Open {
+                    attempt: (from, open.attempt),
+                    secret: open.secret,
+                    timeout_ms: open.timeout_ms,
+                    process: open.process,
+                    credential: Some(Box::new(open.credential)),
+                };
+                self.requests.enqueue(cx, command);
+            }
+            LeaderMessage::AttachSessionFor(attach) => {
+                let (session, secret, attempt, credential) = *attach;
+                let command = QueuedCommand::Attach {
+                    attempt: (from, attempt),
+                    session,
+                    secret,
+                    credential: Some(Box::new(credential)),
+                };
+                self.requests.enqueue(cx, command);
+            }
+            LeaderMessage::IdentifySession(named) => {
+                self.requests.enqueue(cx, QueuedCommand::Identify(named))
+            }
+            LeaderMessage::AnnounceRefusal(it) => {
+                self.requests.enqueue(cx, QueuedCommand::Refusal(it))
+            }
+            LeaderMessage::Announce(request) => {
+                self.requests.enqueue(cx, QueuedCommand::Announce(request))
+            }
+            LeaderMessage::AttachSession {
+                session,
+                secret,
+                attempt,
+            } => self.requests.enqueue(
+                cx,
+                QueuedCommand::Attach {
+                    attempt: (from, attempt),
+                    session,
+                    secret,
+                    credential: None,
+                },
+            ),
+            LeaderMessage::Requests {
+                session,
+                epoch,
+                requests,
+            } => {
+                let sender = Sender {
+                    server: from,
+                    session,
+                    epoch,
+                };
+                self.requests.pace(cx, Some((sender, requests)));
+            }
+            LeaderMessage::Touch { .. } if message == LeaderMessage::REPORT => {}
+            LeaderMessage::Touch {
+                sequence,
+                arrived,
+                rtt_micros,
+                sessions,
+            } => {
+                let arrival = Arrival {
+                    server: from,
+                    at: arrived,
+                    rtt_micros,
+                };
+                self.touched(cx, sequence, arrival, sessions);
+            }
+            LeaderMessage::StreamEnded {
+                session,
+                epoch,
+                by_client,
+            } => {
+                // The session may have been attached again since.
+                let attached = cx.overlay().session(session).map(|open| open.epoch);
+                if attached == Some(epoch) {
+                    let active = self.executor.active();
+                    self.jobs.detection.stream_ended(session, by_client, active);
+                }
+            }
+            LeaderMessage::Loads {
+                session,
+                group,
+                loads,
+            } => {
+                let active = self.executor.active();
+                self.jobs
+                    .maps
+                    .loads_reported(cx.overlay(), active, session, &group, loads);
+            }
+            LeaderMessage::Samples {
+                session,
+                group,
+                ranges,
+            } => {
+                let active = self.executor.active();
+                self.jobs
+                    .maps
+                    .samples_reported(cx.overlay(), active, session, &group, &ranges);
+            }
+            LeaderMessage::Ceilings { term, sessions } => self.inherit(term, sessions),
+            LeaderMessage::ReadLoads(read) => {
+                let reply = self
+                    .jobs
+                    .maps
+                    .read_loads(cx.state(), self.executor.active(), &read);
+                cx.send_to_frontend(from, reply);
+            }
+            LeaderMessage::ReadRecording(read) => {
+                let recorder = &mut self.executor.recorder;
+                if let Some(refusal) = recorder.queue_read(cx.overlay(), from, *read) {
+                    cx.send_to_frontend(from, refusal);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The facts by which the leader treats an operation. No match has a default, so that a new operation
+//! cannot pass a check unnoticed.
+
+use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
+use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::partition::MapOperation;
+use folkmoot_proto::zookeeper::WriteOperation;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Properties<'a> {
+    /// Whether it needs room on the disks, in the memory and in the quotas.
+    pub(super) takes_room: bool,
+    /// Whether it can lead to a lock, a leadership or a partition (rule R61).
+    pub(super) can_grant: bool,
+    /// Whether it takes the one guest call of a step (rule R7).
+    pub(super) calls_guest: bool,
+    /// The mount whose recipe serves it.
+    pub(super) called_mount: Option<&'a str>,
+    /// The number of operations that it combines.
+    pub(super) parts: usize,
+    /// The group of which it visits all partitions.
+    pub(super) scanned_map: Option<&'a str>,
+    pub(super) new_partitions: usize,
+    /// The group whose map needs a new plan: after `MapChanged`, or after any success.
+    pub(super) changed_map: Option<&'a str>,
+    pub(super) always_replans: bool,
+}
+
+/// It removes something, or must work on full disks for another reason.
+const NEEDS_NO_ROOM: Properties<'static> = Properties {
+    takes_room: false,
+    can_grant: false,
+    calls_guest: false,
+    called_mount: None,
+    parts: 0,
+    scanned_map: None,
+    new_partitions: 0,
+    changed_map: None,
+    always_replans: false,
+};
+const WRITES: Properties<'static> = Properties {
+    takes_room: true,
+    ..NEEDS_NO_ROOM
+};
+const TRIES_PLUGIN: Properties<'static> = Properties {
+    calls_guest: true,
+    ..WRITES
+};
+
+impl<'a> Properties<'a> {
+    fn grants_if(self, can_grant: bool) -> Self {
+        Self { can_grant, ..self }
+    }
+
+    fn scans(mut self, group: &'a str) -> Self {
+        self.scanned_map = Some(group);
+        self
+    }
+
+    fn adds(mut self, partitions: usize) -> Self {
+        self.new_partitions = partitions;
+        self
+    }
+
+    fn replans(mut self, group: &'a str) -> Self {
+        (self.changed_map, self.always_replans) = (Some(group), true);
+        self
+    }
+}
+
+#[inline]
+pub(super) fn properties(operation: &Operation) -> Properties<'_> {
+    match operation {
+        Operation::Tree(operation) => of_node(operation),
+        Operation::Multi(operations) => combined(operations.iter().map(of_node)),
+        Operation::ZooKeeper(write) => combined(write.operations.iter().map(of_zookeeper)),
+        Operation::Invoke { mount, .. } => of_call(mount),
+        Operation::ZooKeeperCall(call) => of_call(&call.mount),
+        Operation::Mount { .. } | Operation::CheckMount { .. } => TRIES_PLUGIN,
+        Operation::Shadow { mount, .. } => TRIES_PLUGIN.scans(mount),
+        Operation::Sync
+        | Operation::CancelWait { .. }
+        | Operation::AcknowledgeCompletions { .. }
+        | Operation::CloseSession
+        | Operation::Unmount { .. }
+        | Operation::RemoveComponent { .. }
+        | Operation::SetDetector { choice: None, .. } => NEEDS_NO_ROOM,
+        Operation::SetDetector { .. }
+        | Operation::UploadChunk { .. }
+        | Operation::Install { .. }
+        | Operation::CheckPolicy { .. } => WRITES,
+        Operation::Group {
+            group, operation, ..
+        } => match operation {
+            GroupOperation::Join { .. } => WRITES.grants_if(true),
+            GroupOperation::Drain { .. } | GroupOperation::Report { .. } => WRITES,
+            GroupOperation::Leave => NEEDS_NO_ROOM,
+            GroupOperation::Forget => NEEDS_NO_ROOM.scans(group),
+        },
+        Operation::Map { group, operation } => Properties {
+            changed_map: Some(group),
+            ..of_map(group, operation)
+        },
+        Operation::Kernel(operation) => of_kernel(operation),
+    }
+}
+
+fn combined(parts: impl Iterator<Item = Properties<'static>>) -> Properties<'static> {
+    parts.fold(NEEDS_NO_ROOM, |all, one| Properties {
+        takes_room: all.takes_room || one.takes_room,
+        can_grant: all.can_grant || one.can_grant,
+        parts: all.parts + 1,
+        ..all
+    })
+}
+
+fn of_call(mount: &str) -> Properties<'_> {
+    Properties {
+        can_grant: true,
+        calls_guest: true,
+        called_mount: Some(mount),
+        ..WRITES
+    }
+}
+
+fn of_node(operation: &TreeOperation) -> Properties<'static> {
+    match operation {
+        TreeOperation::Create { kind, .. } => WRITES.grants_if(kind.ephemeral),
+        TreeOperation::Write(write) => {
+            WRITES.grants_if(matches!(write.mode, WriteMode::Create(kind) if kind.ephemeral))
+        }
+        TreeOperation::Set { .. } => WRITES,
+        TreeOperation::Check { .. } | TreeOperation::Delete { .. } => NEEDS_NO_ROOM,
+    }
+}
+
+fn of_zookeeper(operation: &WriteOperation) -> Properties<'static> {
+    match operation {
+        WriteOperation::Create(new) | WriteOperation::Copy(new) => WRITES.grants_if(new.ephemeral),
+        WriteOperation::Set { .. }
+        | WriteOperation::SetAcl { .. }
+        | WriteOperation::CountChildren { .. } => WRITES,
+        WriteOperation::Delete { .. }
+        | WriteOperation::Check { .. }
+        | WriteOperation::Refused(_) => NEEDS_NO_ROOM,
+    }
+}
+
+fn of_map<'a>(group: &'a str, operation: &MapOperation) -> Properties<'a> {
+    match operation {
+        MapOperation::Create { layout, .. } => WRITES.adds(layout.count()),
+        MapOperation::Plan { .. } => WRITES.scans(group),
+        MapOperation::Remove => NEEDS_NO_ROOM.scans(group),
+        // A partition whose reports are refused would remain without an owner.
+        MapOperation::Report { .. } | MapOperation::CancelMove { .. } => NEEDS_NO_ROOM,
+        MapOperation::Configure { .. }
+        | MapOperation::Change { .. }
+        | MapOperation::Move { .. }
+        | MapOperation::Freeze { .. }
+        | MapOperation::Approve
+        | MapOperation::Split { .. }
+        | MapOperation::Permit { .. }
+        | MapOperation::Label { .. } => WRITES,
+    }
+}
+
+fn of_kernel(operation: &KernelOperation) -> Properties<'_> {
+    match operation {
+        KernelOperation::AddPartitions(call) => WRITES
+            .adds(call.partitions.len())
+            .scans(&call.group)
+            .replans(&call.group),
+        KernelOperation::DropPartitions(call) => {
+            NEEDS_NO_ROOM.scans(&call.group).replans(&call.group)
+        }
+        KernelOperation::RemoveGroup(call) => NEEDS_NO_ROOM.scans(&call.group),
+        KernelOperation::SplitRange(call) => WRITES.replans(&call.group),
+        KernelOperation::MergeRanges(call) => NEEDS_NO_ROOM.replans(&call.group),
+        KernelOperation::LimitRanges(call) => NEEDS_NO_ROOM.replans(&call.group),
+        KernelOperation::SetOnLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
+        KernelOperation::AcceptLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
+        KernelOperation::ImportCopy(_)
+        | KernelOperation::ImportApply(_)
+        | KernelOperation::ConfigureGroup(_) => WRITES,
+        KernelOperation::Revoke(_)
+        | KernelOperation::Expire(_)
+        | KernelOperation::RemoveName(_)
+        | KernelOperation::SkipEvent(_)
+        | KernelOperation::SetAccess { .. }
+        | KernelOperation::DeclinePartitions(_)
+        | KernelOperation::CordonMember(_)
+        | KernelOperation::ImportAdvance(_)
+        | KernelOperation::ImportRemove(_)
+        | KernelOperation::ImportCompare(_)
+        | KernelOperation::Unknown { .. }
+        | KernelOperation::Malformed { .. } => NEEDS_NO_ROOM,
+    }
+}
