@@ -3,7 +3,7 @@
 pub(crate) use folkmoot_admin::errors::exit::*;
 use folkmoot_admin::inspect::sessions::upgrade_needed;
 pub(crate) use folkmoot_admin::{Code, Failure};
-use folkmoot_client::{CallError, Refusal};
+use folkmoot_client::{CallError, ReadError, ReadRefusal, Refusal};
 use folkmoot_io::escape;
 use folkmoot_server::StartError;
 use folkmoot_server::tls::CertificateError;
@@ -41,6 +41,11 @@ pub(crate) fn help() -> String {
          Results go to stdout, errors and notes to stderr.\n\
          With --output json, an error is one line of JSON."
     )
+}
+
+pub(crate) fn no_node(path: &str) -> Failure {
+    let path = path.to_owned();
+    ReadError::Refused(ReadRefusal::NoNode { path }).into()
 }
 
 /// Returns the failure of a call to the kernel's own mount, which earlier releases lack.

@@ -15,7 +15,7 @@ const SERVER: &str = "lock clock private_file problems error fatal store config 
 
 /// The modules of `cli/src/commands`, in the same way.
 const COMMANDS: &str = "usage manual audit bench group quota server cluster backup detector \
-    session auth mount node job member partition plugin";
+    session auth mount migration node job member partition plugin";
 
 const FILES_OF_A_TYPE_MAX: usize = 8;
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 pub(crate) use values::{
-    Moment, duration, for_plugin, json_error, plugin_text, seconds, size, whole_hours,
+    Moment, duration, for_plugin, guard, json_error, plugin_text, seconds, size, top, whole_hours,
     whole_seconds,
 };
 

@@ -1,4 +1,4 @@
-//! The values of options as people type them: durations, sizes, points in time, and JSON.
+//! The values of options as people type them: durations, sizes, guards, paths, points in time, and JSON.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -38,6 +38,23 @@ pub(crate) fn whole_hours<const MAX: u64>(text: &str) -> Result<u64, String> {
 
 pub(crate) fn size<T: TryFrom<u64>>(text: &str) -> Result<T, UnitError> {
     units::parse_size(text)
+}
+
+pub(crate) fn guard(text: &str) -> Result<folkmoot_client::Guard, String> {
+    let (path, token) = text.rsplit_once('=').ok_or("expected PATH=TOKEN")?;
+    let token = token
+        .parse()
+        .map_err(|_| format!("{token:?} is not a fencing token"))?;
+    Ok(folkmoot_client::Guard {
+        path: path.to_owned(),
+        token: folkmoot_client::Zxid(token),
+    })
+}
+
+/// Parses the top of a subtree, which can end with a slash.
+pub(crate) fn top(text: &str) -> Result<folkmoot_proto::NodePath, folkmoot_proto::PathError> {
+    let trimmed = text.strip_suffix('/').filter(|rest| rest.len() > 1);
+    trimmed.unwrap_or(text).parse()
 }
 
 /// Returns the arguments or the configuration of a plugin. JSON with a byte order mark or in UTF-16

@@ -11,6 +11,7 @@ pub(crate) mod group;
 pub(crate) mod job;
 pub(crate) mod manual;
 pub(crate) mod member;
+mod migration;
 pub(crate) mod mount;
 pub(crate) mod node;
 pub(crate) mod partition;

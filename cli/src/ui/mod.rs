@@ -216,6 +216,11 @@ pub(crate) fn note(text: impl std::fmt::Display) {
     log::line(tracing::Level::INFO, &text.to_string());
 }
 
+/// Returns "1 node" or "2 nodes".
+pub(crate) fn nodes(count: usize) -> String {
+    format!("{count} node{}", if count == 1 { "" } else { "s" })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

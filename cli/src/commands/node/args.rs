@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use folkmoot_io::units::{Unit, parse_duration};
 use folkmoot_proto::limits::TTL_MS_MAX;
 
-use super::import::Import;
-use super::to_snapshot::ToSnapshot;
 use super::watch::Watch;
-use crate::args::duration;
+use crate::args::{duration, guard};
+use crate::commands::migration::import::Import;
+use crate::commands::migration::to_snapshot::ToSnapshot;
 
 const TXN_EXAMPLE: &str = r#"Example of FILE:
   {"operations": [
@@ -146,17 +146,6 @@ pub(crate) struct Guards {
     pub(crate) guards: Vec<folkmoot_client::Guard>,
 }
 
-pub(super) fn guard(text: &str) -> Result<folkmoot_client::Guard, String> {
-    let (path, token) = text.rsplit_once('=').ok_or("expected PATH=TOKEN")?;
-    let token = token
-        .parse()
-        .map_err(|_| format!("{token:?} is not a fencing token"))?;
-    Ok(folkmoot_client::Guard {
-        path: path.to_owned(),
-        token: folkmoot_client::Zxid(token),
-    })
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// Path of the node.
@@ -220,10 +209,4 @@ fn ttl(text: &str) -> Result<Duration, String> {
         true => Ok(ttl),
         false => Err("expected 1 ms to 34 years".to_owned()),
     }
-}
-
-/// Parses the top of a subtree, which can end with a slash.
-pub(super) fn top(text: &str) -> Result<folkmoot_proto::NodePath, folkmoot_proto::PathError> {
-    let trimmed = text.strip_suffix('/').filter(|rest| rest.len() > 1);
-    trimmed.unwrap_or(text).parse()
 }

@@ -11,11 +11,11 @@ use futures_util::future::join_all;
 use serde::Serialize;
 
 use super::args::Delete;
-use super::progress::Progress;
 use super::subtree::{self, batches, operation_failure};
-use super::{nodes, txn};
+use super::txn;
 use crate::failure::{Code, Failure};
-use crate::ui::{Changed, Output};
+use crate::ui::progress::Progress;
+use crate::ui::{Changed, Output, nodes};
 
 /// The number of times that a subtree is read and deleted, while other clients add nodes to it.
 const ROUNDS_MAX: usize = 10;

@@ -12,9 +12,9 @@ use folkmoot_core::state::kernel_nodes::is_reserved;
 use folkmoot_io::escape;
 use serde::Serialize;
 
-use super::{no_node, nodes, subtree};
-use crate::failure::{Code, Failure};
-use crate::ui::{Output, json, note};
+use super::subtree;
+use crate::failure::{Code, Failure, no_node};
+use crate::ui::{Output, json, nodes, note};
 
 /// The version of the file.
 pub(super) const FORMAT: u32 = 1;

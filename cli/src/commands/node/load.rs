@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use clap::Args;
 use folkmoot_admin::inspect::unless_missing;
 use folkmoot_admin::multi::{present, value};
 use folkmoot_client::{NodeKind, NodePath, Session, Zxid};
@@ -18,14 +17,16 @@ use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 use super::export::FORMAT;
-use super::progress::Progress;
 use super::subtree::{batches, operation_failure};
 use super::write::parents;
-use super::{input, nodes, txn};
+use super::{input, txn};
 use crate::args::Global;
+use crate::commands::migration::files::is_config;
+use crate::commands::migration::import::Load;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
-use crate::ui::Output;
+use crate::ui::progress::Progress;
+use crate::ui::{Output, nodes};
 
 const EXAMPLE: &str = r#"{"path": "/a", "nodes": [{"path": "/a/b", "data": "1"}]}"#;
 /// The reads that are in flight together. Each can return a whole value.
@@ -34,27 +35,6 @@ const READS_MAX: usize = 128;
 const ROUNDS_MAX: usize = 5;
 /// The number of paths that an error lists.
 const LISTED_MAX: usize = 10;
-
-/// The options for a file.
-#[derive(Debug, Args)]
-pub(crate) struct Load {
-    /// Import at this path instead of the original one. For ZooKeeper's nodes, it is within /zk.
-    #[arg(long, value_name = "PATH", value_parser = super::args::top)]
-    pub(super) to: Option<NodePath>,
-    /// Replace existing nodes that differ from FILE. From ZooKeeper, also undo what clients or other
-    /// sources have written.
-    #[arg(long)]
-    pub(super) overwrite: bool,
-    /// Keep existing nodes that differ from FILE.
-    #[arg(long, conflicts_with = "overwrite", conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
-    keep_existing: bool,
-    /// Check the source and report the changes, but write nothing.
-    #[arg(long)]
-    pub(super) dry_run: bool,
-    /// Fail unless the node at PATH has the czxid TOKEN, a fencing token. Can be repeated.
-    #[arg(long = "guard", value_name = "PATH=TOKEN", value_parser = super::args::guard, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
-    guards: Vec<folkmoot_client::Guard>,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -115,7 +95,7 @@ pub(super) async fn run(
     out: Output,
 ) -> Result<(), Failure> {
     let export = input::document(file, EXAMPLE).map_err(|failure| {
-        if super::import::is_config(file) {
+        if is_config(file) {
             input::invalid(
                 file,
                 "the file is a configuration of ZooKeeper: pass it with --from-config",

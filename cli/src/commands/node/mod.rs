@@ -4,12 +4,9 @@ pub(crate) mod args;
 pub(crate) mod call;
 mod delete;
 mod export;
-mod import;
 mod input;
 mod load;
-mod progress;
 mod subtree;
-mod to_snapshot;
 mod txn;
 mod watch;
 mod write;
@@ -17,13 +14,14 @@ mod write;
 use std::time::Duration;
 
 use folkmoot_admin::nodes::{Children, Content, Metadata};
-use folkmoot_client::{ReadError, ReadRefusal, Session, Stat, WallTime};
+use folkmoot_client::{ReadError, Session, Stat, WallTime};
 use serde::Serialize;
 
 use crate::args::{Format, Global, for_plugin};
+use crate::commands::migration::{import, to_snapshot};
 use crate::commands::session::time;
 use crate::connect::{self, Interrupts, with_session_or_stale};
-use crate::failure::Failure;
+use crate::failure::{Failure, no_node};
 use crate::ui::{At, Changed, Output};
 use args::{Guards, Node, ReadOptions};
 use call::Call;
@@ -172,16 +170,6 @@ fn lines(stat: &Stat, ttl_ms: Option<u64>) -> [String; 11] {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn no_node(path: &str) -> Failure {
-    let path = path.to_owned();
-    ReadError::Refused(ReadRefusal::NoNode { path }).into()
-}
-
-/// Returns "1 node" or "2 nodes".
-fn nodes(count: usize) -> String {
-    format!("{count} node{}", if count == 1 { "" } else { "s" })
 }
 
 fn reader(session: &Session, options: ReadOptions) -> Session {

@@ -5,9 +5,8 @@ use folkmoot_admin::nodes::{Content, Data};
 use folkmoot_client::{Refusal, Session, Snapshot, SnapshotNode, WatchOptions, WriteError};
 use folkmoot_proto::client::TreeOperation;
 
-use super::{no_node, progress};
-use crate::failure::Failure;
-use crate::ui::{At, Changed, Output};
+use crate::failure::{Failure, no_node};
+use crate::ui::{At, Changed, Output, progress};
 
 /// The operations in a transaction. The leader executes that many within a few milliseconds.
 const OPERATIONS_MAX: usize = 1000;

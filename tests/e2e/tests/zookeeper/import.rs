@@ -9,7 +9,7 @@ use super::{EPHEMERAL, PERSISTENT, connect, start, with_gateways};
 
 pub(super) const FILES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../cli/src/commands/node/import/files/fixtures/3.9.5"
+    "/../../cli/src/commands/migration/files/fixtures/3.9.5"
 );
 
 /// Returns the replies to all reads of a node.

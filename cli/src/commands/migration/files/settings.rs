@@ -2,8 +2,8 @@
 
 use folkmoot_zookeeper::DigestAlgorithm;
 
-use super::Kind;
 use super::config::Setting;
+use crate::commands::migration::finding_kind::Kind;
 
 const PROVIDERS: &str = "org.apache.zookeeper.server.auth.";
 

@@ -12,12 +12,12 @@ use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, Identity};
 use folkmoot_zookeeper::source::{Error, Found, Read, Reply, Request, Stat};
 
-use super::check::OWN;
 use super::connection::Connection;
+use super::paths::OWN;
 use super::scope::{Scope, placeholder};
 use super::tree::{Tree, next_child};
-use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure};
+use crate::ui::progress::Progress;
 
 /// The number of nodes that are read together.
 const GROUP: usize = 8192;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use folkmoot_io::text;
 
-use super::{list, wrong};
+use super::reader::{list, wrong};
 use crate::failure::Failure;
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

@@ -6,16 +6,15 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use folkmoot_proto::NodePath;
 
-use super::files::Ensemble;
-use super::findings::Kind;
 use super::live::{Live, Marks};
 use super::scope::Scope;
 use super::tree::Tree;
-use crate::commands::node::args::top;
-use crate::commands::node::load::Load;
-use crate::commands::node::progress::Progress;
+use crate::args::{guard, top};
+use crate::commands::migration::files::Ensemble;
+use crate::commands::migration::finding_kind::Kind;
 use crate::failure::{Code, Failure};
 use crate::ui::note;
+use crate::ui::progress::Progress;
 
 /// The pause before another connection to ZooKeeper.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
@@ -69,6 +68,27 @@ pub(crate) struct Import {
     /// Change nothing, and list the differences between both trees.
     #[arg(long, conflicts_with_all = ["delete", "overwrite", "dry_run"])]
     pub(super) verify: bool,
+}
+
+/// The options for a file.
+#[derive(Debug, Args)]
+pub(crate) struct Load {
+    /// Import at this path instead of the original one. For ZooKeeper's nodes, it is within /zk.
+    #[arg(long, value_name = "PATH", value_parser = top)]
+    pub(crate) to: Option<NodePath>,
+    /// Replace existing nodes that differ from FILE. From ZooKeeper, also undo what clients or other
+    /// sources have written.
+    #[arg(long)]
+    pub(crate) overwrite: bool,
+    /// Keep existing nodes that differ from FILE.
+    #[arg(long, conflicts_with = "overwrite", conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
+    pub(crate) keep_existing: bool,
+    /// Check the source and report the changes, but write nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Fail unless the node at PATH has the czxid TOKEN, a fencing token. Can be repeated.
+    #[arg(long = "guard", value_name = "PATH=TOKEN", value_parser = guard, conflicts_with_all = ["from_zookeeper", "from_snapshot"])]
+    pub(crate) guards: Vec<folkmoot_client::Guard>,
 }
 
 impl Import {

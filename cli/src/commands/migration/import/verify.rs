@@ -9,11 +9,11 @@ use folkmoot_proto::zookeeper::Life;
 use folkmoot_proto::{WallTime, split_last};
 use serde::Serialize;
 
-use super::check::{Checked, LeftOut, OWN};
-use super::findings::Kind;
+use super::check::{Checked, LeftOut};
+use super::paths::{OWN, shown};
 use super::target;
-use super::tree::shown;
 use super::writer::probe;
+use crate::commands::migration::finding_kind::Kind;
 use crate::failure::Failure;
 
 #[derive(Debug, Serialize)]

@@ -6,9 +6,10 @@ use folkmoot_core::import_plan::{Conflict, Plan};
 use folkmoot_proto::import::Step;
 use serde::Serialize;
 
-use super::check::{Checked, OWN, QUOTA};
+use super::check::Checked;
 use super::findings::Finding;
-use super::tree::{Last, shown};
+use super::paths::{OWN, QUOTA, shown};
+use super::tree::Last;
 use crate::args::Format;
 use crate::failure::{Code, Failure, report_json};
 use crate::ui::{Output, note};

@@ -12,8 +12,8 @@ use folkmoot_proto::{WallTime, Zxid, split_last};
 
 use super::check::Checked;
 use super::target::{Calls, Target, compare};
-use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure, kernel_call_failure};
+use crate::ui::progress::Progress;
 
 /// Returns whether the leader has refused a step because a node has changed since the survey.
 pub(super) fn is_race(failure: &Failure) -> bool {

@@ -1,7 +1,12 @@
 //! Tests of several servers, and of their configuration.
 
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::servers::Ensemble;
 use super::tests::{copy, edit, fixture};
-use super::*;
+use crate::commands::migration::finding_kind::Kind;
+use crate::failure::Failure;
 
 const ALL: &[&str] = &["log.1", "log.33", "log.69", "snapshot.68"];
 

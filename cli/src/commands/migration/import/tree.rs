@@ -3,14 +3,13 @@
 use std::collections::HashMap;
 
 use folkmoot_proto::import::{CopiedNode, History, ZXID_MAX, floor_above};
-use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{WallTime, Zxid, split_last};
 use folkmoot_zookeeper::saved;
 use serde::Serialize;
 
-use super::files::Server;
-use super::findings::Kind;
 use super::scope::{Scope, placeholder};
+use crate::commands::migration::files::Server;
+use crate::commands::migration::finding_kind::Kind;
 use crate::commands::session::time;
 use crate::failure::{Code, Failure};
 
@@ -161,12 +160,6 @@ impl Tree {
 /// twice as much, less the number of children, as `cversion`.
 pub(super) fn next_child(cversion: u32, children: u32) -> u32 {
     cversion.wrapping_add(children) / 2
-}
-
-/// Returns the path that ZooKeeper's clients use.
-pub(super) fn shown(path: &str) -> &str {
-    let below = path.strip_prefix(ROOT).unwrap_or(path);
-    if below.is_empty() { "/" } else { below }
 }
 
 #[cfg(test)]

@@ -1,13 +1,5 @@
 //! Finds, opens and decompresses the snapshots and transaction logs of a ZooKeeper.
 
-mod config;
-#[cfg(test)]
-mod server_tests;
-mod servers;
-mod settings;
-#[cfg(test)]
-mod tests;
-
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -18,13 +10,11 @@ use std::time::{Duration, SystemTime};
 use flate2::bufread::MultiGzDecoder;
 use folkmoot_zookeeper::saved::{Error, Incomplete, Replay, Tree};
 
-pub(crate) use self::config::is_config;
-pub(crate) use self::servers::{Ensemble, Server};
-use super::findings::Kind;
+use crate::commands::migration::finding_kind::Kind;
 use crate::failure::{Code, Failure};
 
 /// The directory that ZooKeeper creates in `dataDir` and in `dataLogDir`.
-const VERSION: &str = "version-2";
+pub(super) const VERSION: &str = "version-2";
 const BUFFER_BYTES: usize = 256 * 1024;
 const GZIP: &[u8] = b"\x1f\x8b";
 const SNAPPY: &[u8] = b"\x82SNAPPY\0";
@@ -36,7 +26,7 @@ const FIRST_OF_ENSEMBLE: i64 = 0x1_0000_0001;
 const READS_MAX: u32 = 4;
 /// The time in which a running ZooKeeper usually finishes a write.
 const WRITE_TIME: Duration = Duration::from_millis(100);
-const OTHER_SERVER: &str = "use the files of another ZooKeeper server";
+pub(super) const OTHER_SERVER: &str = "use the files of another ZooKeeper server";
 const PASS_LOGS: &str =
     "pass ZooKeeper's dataLogDir with --data-log-dir, or its zoo.cfg with --from-config";
 
@@ -50,11 +40,11 @@ pub(crate) struct Report {
     /// Whether ZooKeeper has written to the files while they were read.
     pub(crate) has_changed: bool,
     /// The evidence that the last transactions are missing.
-    lost_end: Option<String>,
+    pub(super) lost_end: Option<String>,
 }
 
 impl Report {
-    fn is_whole(&self) -> bool {
+    pub(super) fn is_whole(&self) -> bool {
         !self.findings.iter().any(|(kind, _)| kind.is_loss())
     }
 }
@@ -64,7 +54,7 @@ impl Report {
 /// `directory` is ZooKeeper's `dataDir`, its `version-2`, or one snapshot. The logs are in
 /// `log_directory`, or else among the snapshots; one snapshot alone has none. `progress` receives
 /// the bytes that were read, and their total, which changes if a snapshot is damaged.
-pub(crate) fn read(
+pub(super) fn read(
     directory: &Path,
     log_directory: Option<&Path>,
     progress: &mut dyn FnMut(u64, u64),
@@ -162,7 +152,7 @@ fn read_listed(
 
 /// A snapshot or a log.
 #[derive(PartialEq)]
-struct Saved {
+pub(super) struct Saved {
     path: PathBuf,
     /// The zxid in the name.
     zxid: i64,
@@ -385,7 +375,7 @@ log.path.display())))
 }
 
 /// Returns the directory with the files, for a `dataDir`, a `dataLogDir`, or their `version-2`.
-fn inner(directory: &Path) -> PathBuf {
+pub(super) fn inner(directory: &Path) -> PathBuf {
     let inner = directory.join(VERSION);
     if inner.exists() {
         inner
@@ -395,7 +385,7 @@ fn inner(directory: &Path) -> PathBuf {
 }
 
 /// Returns the epoch of the last leader that a server has followed. A single server records none.
-fn current_epoch(data: &Path) -> Result<Option<i64>, Failure> {
+pub(super) fn current_epoch(data: &Path) -> Result<Option<i64>, Failure> {
     let path = match data.is_dir() {
         true => inner(data).join("currentEpoch"),
         false => data.with_file_name("currentEpoch"),
@@ -412,7 +402,7 @@ fn current_epoch(data: &Path) -> Result<Option<i64>, Failure> {
 }
 
 /// Returns the files of a kind, the oldest first.
-fn list(directory: &Path, kind: &str) -> Result<Vec<Saved>, Failure> {
+pub(super) fn list(directory: &Path, kind: &str) -> Result<Vec<Saved>, Failure> {
     let directory = &inner(directory);
     let unreadable = |error| Failure::file(directory, &error);
     let mut files = Vec::new();
@@ -447,7 +437,7 @@ fn zxid_in_name(path: &Path, kind: &str) -> Option<i64> {
     zxid.try_into().ok()
 }
 
-fn wrong(path: &Path, problem: impl Display) -> Failure {
+pub(super) fn wrong(path: &Path, problem: impl Display) -> Failure {
     Failure::configuration(format!("{}: {problem}", path.display()))
 }
 

@@ -8,7 +8,9 @@ use folkmoot_zookeeper::saved::Tree;
 use serde::Serialize;
 
 use super::config::{Config, is_config, resolved};
-use super::{Kind, Report, current_epoch, inner, read, settings, wrong};
+use super::reader::{Report, current_epoch, inner, read, wrong};
+use super::settings;
+use crate::commands::migration::finding_kind::Kind;
 use crate::commands::session::time;
 use crate::failure::{Code, Failure};
 

@@ -3,56 +3,31 @@
 //! The nodes come from a backup in memory. It has all attributes as of one transaction, a follower
 //! serves it, and its right already covers the hashes of passwords.
 
+mod args;
 mod directory;
 mod report;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use clap::Args;
 use folkmoot_client::{Session, WallTime, Zxid};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_zookeeper::saved::export::{Export, ExportError, Finding, Route};
 use serde::Serialize;
 
+pub(crate) use self::args::ToSnapshot;
 use self::report::Report;
-use super::import::files::Ensemble;
-use super::progress::{Progress, noting};
-use super::{no_node, nodes};
+use super::files::Ensemble;
 use crate::args::Global;
 use crate::commands::backup;
 use crate::commands::session::time;
-use crate::failure::{Code, Failure};
-use crate::ui::{Output, note};
+use crate::failure::{Code, Failure, no_node};
+use crate::ui::progress::{Progress, noting};
+use crate::ui::{Output, nodes, note};
 
 /// The attempts to read the state. Together they outlast an election.
 const ATTEMPTS_MAX: u32 = 10;
 const RETRY: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Args)]
-#[group(requires = "to_snapshot", conflicts_with = "file")]
-pub(crate) struct ToSnapshot {
-    /// Write a dataDir for ZooKeeper to this new or empty directory. PATH must be within /zk.
-    #[arg(long, value_name = "DIR")]
-    pub(super) to_snapshot: Option<PathBuf>,
-    /// Path of the node in ZooKeeper. [default: PATH without /zk]
-    #[arg(long, value_name = "PATH")]
-    to: Option<String>,
-    /// Take all other nodes and the sessions from the dataDir or zoo.cfg of a stopped ZooKeeper, which
-    /// is only read. Repeat it for each server, and the newest is taken.
-    // The reader's errors name the option of `import`.
-    #[arg(long, value_name = "DIR", alias = "from-config")]
-    merge: Vec<PathBuf>,
-    /// That ZooKeeper's dataLogDir, if it has one. Repeat it in the order of --merge.
-    #[arg(long, value_name = "DIR", requires = "merge")]
-    data_log_dir: Vec<PathBuf>,
-    /// Replace that ZooKeeper's subtree even if it has newer changes or ephemeral nodes.
-    #[arg(long, requires = "merge")]
-    overwrite: bool,
-    /// Export the rest if ZooKeeper cannot keep some nodes, or if its logs are missing or cut off.
-    #[arg(long)]
-    accept_loss: bool,
-}
 
 #[derive(Serialize)]
 struct Exported<'a> {
@@ -77,7 +52,7 @@ struct Setting {
     reason: &'static str,
 }
 
-pub(super) async fn run(
+pub(crate) async fn run(
     global: &Global,
     session: &Session,
     path: &str,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use folkmoot_zookeeper::saved::export::Finding;
 use serde::Serialize;
 
-use super::ToSnapshot;
+use super::args::ToSnapshot;
 use crate::args::Format;
-use crate::commands::node::import::findings::Kind;
+use crate::commands::migration::finding_kind::Kind;
 use crate::failure::{Code, Failure, report_json};
 use crate::ui::{Output, note};
 

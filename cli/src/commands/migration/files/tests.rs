@@ -4,13 +4,18 @@
 //! between the nodes of each snapshot. The zeros at the end of the logs are shortened. `served.txt`
 //! has the answers of the same release after a restart, and the lives in its memory.
 
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
 use folkmoot_proto::zookeeper::Life;
 use tempfile::TempDir;
 
-use super::*;
+use super::reader::{OTHER_SERVER, Report, VERSION, read};
+use crate::commands::migration::finding_kind::Kind;
 
 pub(super) fn fixture(name: &str) -> PathBuf {
-    let fixtures = "src/commands/node/import/files/fixtures";
+    let fixtures = "src/commands/migration/files/fixtures";
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join(fixtures)
         .join(name)

@@ -13,22 +13,12 @@ use folkmoot_proto::zookeeper::{AclEntry, ROOT, parse_network};
 use folkmoot_proto::{NodePath, Zxid, split_last};
 use folkmoot_zookeeper::DigestAlgorithm;
 
-use super::findings::{Findings, Kind};
+use super::findings::Findings;
+use super::paths::{CALLS, CONFIG, OWN, QUOTA, is_reserved};
 use super::target::Target;
 use super::tree::Tree;
+use crate::commands::migration::finding_kind::Kind;
 use crate::failure::Failure;
-
-/// ZooKeeper's own node. The gateway adds children to it, so its stat does not stay the same.
-pub(super) const OWN: &str = "/zk/zookeeper";
-pub(super) const QUOTA: &str = "/zk/zookeeper/quota";
-/// Clients connect to the servers that this node lists.
-const CONFIG: &str = "/zk/zookeeper/config";
-const CALLS: &str = "/zk/zookeeper/calls";
-
-/// Returns whether only the gateway writes this node.
-pub(super) fn is_reserved(path: &str) -> bool {
-    is_within(path, CONFIG) || is_within(path, CALLS)
-}
 
 /// The nodes to copy.
 pub(super) struct Checked {

@@ -12,8 +12,8 @@ use folkmoot_proto::import::{CopiedNode, Difference, IMPORTS, ITEMS_MAX, Present
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::zookeeper::GATEWAY_NODES;
 
-use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure, kernel_call_failure};
+use crate::ui::progress::Progress;
 
 /// The size of a call's transaction, unless it has only one node. It fits in every cluster.
 const CALL_BYTES_MAX: usize = TXN_BYTES_MIN as usize / 2;

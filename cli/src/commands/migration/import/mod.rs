@@ -1,15 +1,15 @@
 //! `folkmoot import`: copies the nodes of a ZooKeeper with their stats, or compares them.
 //!
 //! Each pass reads the whole source into a [`Tree`], from a running ZooKeeper ([`live`]) or from its
-//! [`files`]. It then [`check`]s all nodes, and only then writes to the [`target`]. The [`writer`] changes
+//! files. It then [`check`]s all nodes, and only then writes to the [`target`]. The [`writer`] changes
 //! only what differs, and nothing that others have written, so a pass can be repeated at any time.
 
 mod changes;
 mod check;
 mod connection;
-pub(super) mod files;
-pub(super) mod findings;
+mod findings;
 mod live;
+mod paths;
 mod scope;
 mod source;
 mod target;
@@ -30,16 +30,17 @@ use serde::Serialize;
 use tokio::task::unconstrained;
 
 use self::changes::Changes;
-use self::check::{Checked, LeftOut, OWN, QUOTA, add_own_node, check, is_reserved};
-pub(super) use self::files::is_config;
-use self::findings::{Finding, Findings, Kind};
+use self::check::{Checked, LeftOut, add_own_node, check};
+use self::findings::{Finding, Findings};
 use self::live::{Live, Marks};
-pub(crate) use self::source::Import;
+use self::paths::{OWN, QUOTA, is_reserved};
 use self::source::RETRY;
+pub(crate) use self::source::{Import, Load};
 use self::target::Target;
 use self::tree::{Last, Tree};
 use self::verify::Difference;
 use self::writer::{Writer, is_race};
+use super::finding_kind::Kind;
 use crate::args::Global;
 use crate::connect::{self, interrupt};
 use crate::failure::{Code, Failure};

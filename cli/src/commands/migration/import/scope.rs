@@ -9,8 +9,7 @@ use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, ROOT};
 use folkmoot_zookeeper::kernel_path;
 
-use super::check::OWN;
-use super::tree::shown;
+use super::paths::{OWN, shown};
 use crate::failure::{Code, Failure};
 
 #[derive(Clone, Debug)]
@@ -126,7 +125,7 @@ fn join(top: &str, below: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::node::args::top;
+    use crate::args::top;
 
     #[test]
     fn only_the_subtree_has_a_place_in_the_cluster() {

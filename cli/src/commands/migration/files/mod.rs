@@ -1,0 +1,13 @@
+//! Reads the configuration and the data of ZooKeeper's servers from their files.
+
+mod config;
+mod reader;
+#[cfg(test)]
+mod server_tests;
+mod servers;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::config::is_config;
+pub(crate) use self::servers::{Ensemble, Server};
