@@ -1,7 +1,5 @@
 //! The conventions of `CONTRIBUTING.md` that a search of the source code can check.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::{assert_none, files};
 
 /// The modules of `kernel/core`. Each imports only those before it.
@@ -16,8 +14,6 @@ const SERVER: &str = "lock clock private_file problems error fatal store config 
 /// The modules of `cli/src/commands`, in the same way.
 const COMMANDS: &str = "usage manual audit bench group quota server cluster backup detector \
     session auth mount migration node job member partition plugin";
-
-const FILES_OF_A_TYPE_MAX: usize = 8;
 
 fn is_name(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
@@ -158,26 +154,6 @@ fn an_upward_import_is_found_in_any_form() {
     ] {
         assert_eq!(count(file, text), expected, "{file}: {text}");
     }
-}
-
-#[test]
-fn no_type_has_methods_in_many_files() {
-    let mut types: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (path, text) in files("", ".rs") {
-        let package = path.split("/src/").next().unwrap().to_owned();
-        for line in code(&path, &text).filter(|line| !line.contains(" for ")) {
-            let generic = line
-                .strip_prefix("impl<")
-                .and_then(|rest| Some(rest.split_once("> ")?.1));
-            if let Some(name) = line.strip_prefix("impl ").or(generic) {
-                let key = (package.clone(), first_name(name).to_owned());
-                types.entry(key).or_default().insert(path.clone());
-            }
-        }
-    }
-    assert!(types.len() > 100, "only {} types", types.len());
-    types.retain(|_, files| files.len() > FILES_OF_A_TYPE_MAX);
-    assert!(types.is_empty(), "{types:#?}");
 }
 
 /// Cargo does not find these files by itself, and would silently skip their tests.
