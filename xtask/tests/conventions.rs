@@ -15,6 +15,23 @@ const SERVER: &str = "lock clock private_file problems error fatal store config 
 const COMMANDS: &str = "usage manual audit bench group quota server cluster backup detector \
     session auth mount migration node job member partition plugin";
 
+/// The folders of the move from ZooKeeper in `cli/src`, with their modules in the same way.
+const MIGRATION: [(&str, &str); 4] = [
+    (
+        "commands/migration",
+        "finding_kind files import to_snapshot",
+    ),
+    (
+        "commands/migration/files",
+        "reader config settings servers tests server_tests",
+    ),
+    (
+        "commands/migration/import",
+        "paths scope tree findings connection live source target check changes writer verify",
+    ),
+    ("commands/migration/to_snapshot", "args directory report"),
+];
+
 fn is_name(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
@@ -124,6 +141,19 @@ fn modules_import_in_one_direction() {
         upward_imports(&files("cli/src/", ".rs"), &["commands"], COMMANDS),
     ];
     assert_none(&problems.concat());
+}
+
+#[test]
+fn the_move_from_zookeeper_imports_in_one_direction() {
+    let cli = files("cli/src/", ".rs");
+    for (folder, order) in MIGRATION {
+        let within = format!("cli/src/{folder}/");
+        assert!(!files(&within, ".rs").is_empty(), "{within} is empty");
+        let mut problems = upward_imports(&cli, &Vec::from_iter(folder.split('/')), order);
+        // The order of the enclosing folder decides which other files may import this one.
+        problems.retain(|problem| problem.starts_with(&within));
+        assert_none(&problems);
+    }
 }
 
 #[test]
