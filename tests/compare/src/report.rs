@@ -25,7 +25,7 @@ pub(crate) const STOLEN: &str = "CPU taken by other virtual machines during the 
 pub(crate) const FAILED: &str = "failed";
 
 /// A task, a figure, a system, and their samples in the order of the rounds.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Series(
     pub(crate) String,
     pub(crate) String,
@@ -34,7 +34,7 @@ pub(crate) struct Series(
 );
 
 /// The samples of one command.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) versions: Vec<String>,
     pub(crate) series: Vec<Series>,

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::report::{FAILED, Report};
+use crate::servers::System;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -69,6 +70,17 @@ impl Part {
     pub(super) fn has_failed(&self) -> bool {
         matches!(self.outcome, Outcome::Failed | Outcome::TimedOut)
             || self.report.overall(FAILED).count > 0
+    }
+
+    /// Returns the samples that the page shows and judges.
+    pub(super) fn shown(&self) -> Report {
+        let mut report = self.report.clone();
+        // These parts end before ZooKeeper's JVM is warm.
+        if ["zones", "gateway"].contains(&self.name.as_str()) {
+            let cold = [System::ZooKeeper, System::ZooKeeperTls].map(System::name);
+            report.series.retain(|one| !cold.contains(&one.2.as_str()));
+        }
+        report
     }
 
     /// Returns the value of a numeric option.

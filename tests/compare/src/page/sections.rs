@@ -35,7 +35,7 @@ pub(super) fn load_figures(part: &str) -> &'static [&'static str] {
 }
 
 fn section(part: &Part) -> String {
-    let report = &part.report;
+    let report = &part.shown();
     let tables = match part.name.as_str() {
         "skew" => by_figure(report, &skew::FIGURES),
         "storm" => {
@@ -56,7 +56,7 @@ fn section(part: &Part) -> String {
             "This run has no figures for this part. Use the command to measure it.\n"
         }
     };
-    let failed = report.series.iter().filter(|one| one.1 == FAILED);
+    let failed = part.report.series.iter().filter(|one| one.1 == FAILED);
     let failed: Vec<_> = failed
         .map(|one| format!("A measurement of `{}` failed for {}.\n", one.0, one.2))
         .collect();

@@ -31,7 +31,6 @@ fn topic(part: &str, row: Row<'_>) -> String {
     };
     let remark = match (part, row.figure) {
         ("zones", _) => " between zones",
-        ("gateway", _) => " through the gateway",
         (_, P99) => " (p99)",
         _ if row.kind() == Kind::Cost => " (CPU)",
         _ => "",
@@ -47,11 +46,9 @@ fn topics(record: &Record, most: usize, wanted: fn(Verdict) -> bool) -> [String;
             let is_shown = |row: Row<'_>| {
                 Load::find(row.task).is_none() || load_figures(&part.name).contains(&row.figure)
             };
-            // In these short parts, the JVM is still warming up, so only a loss to ZooKeeper is certain.
-            let is_cold = rival == 0 && ["zones", "gateway"].contains(&part.name.as_str());
-            let mut found = rows(&part.report, |row| {
-                let verdict = row.verdicts()[rival];
-                is_shown(row) && wanted(verdict) && (!is_cold || is_worse(verdict))
+            let report = part.shown();
+            let mut found = rows(&report, |row| {
+                is_shown(row) && wanted(row.verdicts()[rival])
             });
             found.dedup_by_key(|row| row.task);
             topics.extend(found.into_iter().map(|row| topic(&part.name, row)));
