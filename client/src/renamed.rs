@@ -1,5 +1,4 @@
-//! The names that earlier releases used. `docs/reference/compatibility.md` lists those that Rust cannot
-//! alias.
+//! The names that earlier releases used. `CHANGELOG.md` lists those that Rust cannot alias.
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
 use std::time::Duration;
