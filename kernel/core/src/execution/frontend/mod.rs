@@ -13,6 +13,7 @@
 
 mod connections;
 mod maps;
+mod publish;
 mod reads;
 mod watching;
 mod writes;

@@ -2,5 +2,4 @@
 
 pub(super) mod announcements;
 pub(super) mod forward;
-pub(super) mod publish;
 pub(super) mod refusals;

@@ -8,7 +8,7 @@ use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Zxid};
 
-use super::announcements;
+use super::writes::announcements;
 use crate::execution::context::Context;
 use crate::execution::frontend::Frontend;
 use crate::mutation::{self, Mutation};
