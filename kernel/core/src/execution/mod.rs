@@ -175,7 +175,7 @@ impl Execution {
 
     /// Takes the numbers of the announcements that were committed since the last call.
     pub fn take_announced(&mut self) -> Vec<u64> {
-        core::mem::take(&mut self.frontend.announcements.applied)
+        self.frontend.take_announced()
     }
 
     /// Takes the number of sessions that have expired since the last call. Only the leader that has
@@ -244,7 +244,7 @@ impl Execution {
 
     /// Sets whether this server ends the streams of its clients, because it cannot serve.
     pub fn set_sends_away(&mut self, sends_away: bool) {
-        self.frontend.sends_away = sends_away;
+        self.frontend.set_sends_away(sends_away);
     }
 
     /// Returns what this server remembers of former holders and of moves.
@@ -287,8 +287,7 @@ impl Execution {
                 }
             }
             ConsensusEvent::LeaderChanged { leader, term } => {
-                self.frontend.first_term = self.frontend.first_term.or(leader.map(|_| term));
-                self.frontend.leader_changed(&mut self.cx, leader);
+                self.frontend.leader_changed(&mut self.cx, leader, term);
                 if let Some(leader) = leader
                     && let Some(bequest) = self.bequest.take()
                 {

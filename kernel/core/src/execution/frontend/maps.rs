@@ -6,7 +6,7 @@
 
 pub(super) mod loads;
 mod queue;
-pub(super) mod updates;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 

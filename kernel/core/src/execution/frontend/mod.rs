@@ -1,54 +1,115 @@
-//! The frontend serves the clients that are connected to this server, using only applied state.
-//! Every server has one.
+//! The frontend serves the clients that are connected to this server. Every server has one.
 //!
-//! - `attach`: opening and resuming sessions. `shared`: at several servers. `streams`: their streams.
-//! - `admission`: their identities. `rights`: questions about these. `activity`: their use of quotas.
-//! - `forward`: requests on their way to the leader. `heartbeats` and `loads`: the same for these.
-//! - `reads` and `listings`: reads of applied state. `recordings`: reads that only the leader can
-//!   answer. `zookeeper`: reads of ZooKeeper's clients.
-//! - `sessions` and `ended`: the open sessions of the cluster, and those that have ended.
-//! - `announcements`: requests that are logged before they begin. `refusals`: those that do not begin.
-//! - `publish`: replies, completions and events of applied transactions. `watching` and `maps`:
-//!   watches of nodes and of partition maps.
+//! It uses only applied state, and only exchanges messages with the leader, also on the leader's own
+//! server. Nothing here is replicated. If a message or the whole server is lost, the client resends
+//! its requests and resumes its watches, here or at another server.
+//!
+//! # The parts
+//!
+//! | type | state |
+//! |---|---|
+//! | [`Connections`] | streams, their sessions, heartbeats, and the current leader |
+//! | [`Writes`] | for each session, the next request to accept and the last one answered |
+//! | [`Reads`] | waiting reads, listings with further pages, and reads at the leader |
+//! | [`Watching`] | watches of nodes and of partition maps, and the frames that wait behind them |
+//! | [`LoadReports`] | the rates at which clients report the loads of partitions |
+//! | [`Announcements`] | requests that are not writes, on their way into the audit log |
+//!
+//! [`Frontend`] routes each input to these parts, and so determines the order of their output.
+//! `frames` routes the frames of clients, `publish` the applied entries, and this file the rest.
+//!
+//! # The life of a stream
+//!
+//! A connection has one stream for each of its sessions. The first frame selects the stream's phase:
+//!
+//! ```text
+//!      Open               Resume               Resume with NO_SESSION,
+//!        |                   |                 while there is no leader
+//!        v                   v                          |
+//!   +---------+         +----------+                    v
+//!   | Opening |         | Resuming |               +---------+
+//!   +---------+         +----------+               | Reading |
+//!     |     | (1)     (2) |      |                 +---------+
+//!     |     v             v      |                      |
+//!     |   +-----------------+    |                      |
+//!     |   |    Attached     |    |                      |
+//!     |   +-----------------+    |                      |
+//!     | (3)        | (4)         | (3)                  |
+//!     +------------+------+------+----------------------+
+//!                         v
+//!                       ended
+//! ```
+//!
+//! 1. The leader has logged the new session, and this server has applied it.
+//! 2. This server has applied the attachment, and all that the client has seen (rule R15). A stream
+//!    that shares its session can use the present attachment instead (rule R64).
+//! 3. The stream is refused, for example for a wrong secret, or because there is no leader.
+//! 4. The session ends, or another stream attaches it, here or at another server.
+//!
+//! In any phase, a stream also ends with its connection, with an invalid frame, with the loss of its
+//! permission, or when a snapshot replaces the state. The end of a stream does not end its session.
+//!
+//! # A write
+//!
+//! The frontend accepts only the session's next request id, forwards the request to the leader, and
+//! keeps no copy. The leader executes it, and logs the result. The frontend takes the reply from the
+//! applied entry, so a client never sees an uncommitted result (rule R1).
+//!
+//! After a change of leader, a lost message or a timeout, the frontend *rewinds* the session: it
+//! asks the client to resend from the first missing id (rule R2). A resent request that was already
+//! executed gets its stored reply (rule R10).
+//!
+//! # A read
+//!
+//! A read names the request that it follows. It is due once that request is answered, and no watch
+//! holds back its stream. A linearizable read also waits for a *barrier*: a quorum round that began
+//! after its arrival names an entry, which this server must apply first (rule R20). Reads that
+//! arrive together share a barrier. If many reads become due at once, teams take turns (rule R55).
+//! Only reads of recordings and of loads go to the leader.
+//!
+//! # A heartbeat
+//!
+//! A heartbeat belongs to a connection, and is not logged. The frontend forwards it for the sessions
+//! that the connection has, or is resuming. The leader answers after a quorum has confirmed its
+//! leadership (rule R16). The frontend adds the position that each session's maps must reach before
+//! the leases of its partitions are extended (rule R35). It never repeats a lost heartbeat, because
+//! the client sends a new one.
+//!
+//! # The order of output
+//!
+//! - A stream gets its replies in the order of their request ids, without gaps.
+//! - Events and maps precede the replies, completions and reads that reflect them (rule R28). While
+//!   watches are behind, replies and completions are held back, and reads wait.
+//! - An entry with a new access document first ends all that has lost its permission (rule R54).
+//! - An entry sends its maps, and then each transaction's events, reply and completions.
+//! - Streams are attached, and reads are served, only after the whole entry is published. The state
+//!   already reflects its last transaction while the events of the first one are sent.
 
 mod connections;
+mod frames;
 mod maps;
 mod publish;
 mod reads;
 mod watching;
 mod writes;
 
-use std::collections::BTreeMap;
-
 use folkmoot_proto::access::{Credential, ROOT, Team, Usages};
-use folkmoot_proto::client::{
-    ClientFrame, Closure, ControlReply, NO_SESSION, SHARED, ServerFrame, request_bytes,
-};
 use folkmoot_proto::intent::{Intent, Refused};
-use folkmoot_proto::limits::REQUEST_BYTES_MAX;
-use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
-use folkmoot_proto::{LogIndex, ServerId, SessionId, Term, Tick, Zxid};
+use folkmoot_proto::peer::{FrontendMessage, ReadContext};
+use folkmoot_proto::{LogIndex, ServerId, SessionId, Term, Tick};
 
-use self::connections::admission::Unnamed;
-use self::connections::heartbeats::Heartbeats;
-use self::connections::streams::{Client, Phase, Streams};
-use self::maps::loads::LoadsReported;
-use self::maps::{MapWatches, Watcher};
-use self::reads::Reads;
-use self::reads::activity::Activity;
-use self::reads::ended::Ended;
-use self::reads::listings::Listings;
-use self::reads::recordings::Recordings;
+use self::connections::Connections;
+use self::maps::loads::LoadReports;
+use self::reads::{ReadEnv, Reads};
+use self::watching::Watching;
+use self::writes::Writes;
 use self::writes::announcements::Announcements;
 use super::context::Context;
 use super::listener::Subscriptions;
-use super::watch::BufferFull;
-use super::{ClientEvent, ConnectionId, ExecutionAction, StreamId, Watches};
-use crate::access::{self, Asker, Permitted};
-use crate::detection::REPORT_MS;
+use super::{ClientEvent, ConnectionId, StreamId};
 use crate::mutation::{self, Mutation};
+use crate::state::State;
 use crate::state::chronicle::Chronicle;
-use crate::state::{State, View};
 
 /// The interval of periodic work, in milliseconds.
 const ROUND_MS: u64 = 1000;
@@ -56,67 +117,60 @@ const ROUND_MS: u64 = 1000;
 /// The clients of this server: their streams, reads and watches.
 #[derive(Debug)]
 pub(super) struct Frontend {
-    /// The current leader, which can be this server.
-    known_leader: Option<ServerId>,
-    /// The term of the first leader that this run has known.
-    pub(super) first_term: Option<Term>,
-    streams: Streams,
-    unnamed: Unnamed,
-    heartbeats: Heartbeats,
-    loads: BTreeMap<Team, LoadsReported>,
-    /// The size of the requests in the last message to the leader.
-    joined_bytes: usize,
-    reads: Reads,
-    recordings: Recordings,
-    pub(super) announcements: Announcements,
-    listings: Listings,
-    watches: Watches,
-    maps: MapWatches,
-    activity: Activity,
-    ended: Ended,
+    connections: Connections,
+    parts: StreamParts,
+    announcements: Announcements,
     pub(super) chronicle: Chronicle,
-    /// Whether the server ends the streams of its clients, because it cannot serve.
-    pub(super) sends_away: bool,
     pub(super) subscriptions: Subscriptions,
     /// The next run of the periodic work.
     next_round: Tick,
-    /// The next report to the leader; none without a leader, or without sessions in the cluster.
-    next_report: Option<Tick>,
+}
+
+/// The parts that keep state for each stream. A method that can end a stream takes all of them, so
+/// that none sends a frame after that end.
+#[derive(Debug)]
+struct StreamParts {
+    writes: Writes,
+    reads: Reads,
+    watching: Watching,
+    loads: LoadReports,
+}
+
+impl StreamParts {
+    /// Removes the state of a stream that ended, and of the session that it served.
+    fn forget(&mut self, cx: &mut Context, stream: StreamId, session: Option<SessionId>) {
+        if let Some(session) = session {
+            self.writes.forget(session);
+            self.loads.forget(session);
+        }
+        self.reads.forget(cx, stream);
+        self.watching.forget(cx, stream);
+    }
 }
 
 impl Frontend {
     pub(super) fn new(state: &State, now: Tick, watch_bytes_max: usize) -> Self {
         Self {
-            known_leader: None,
-            first_term: None,
-            streams: Streams::default(),
-            unnamed: Unnamed::default(),
-            heartbeats: Heartbeats::default(),
-            loads: BTreeMap::new(),
-            joined_bytes: 0,
-            reads: Reads::default(),
-            recordings: Recordings::default(),
+            connections: Connections::default(),
+            parts: StreamParts {
+                writes: Writes::default(),
+                reads: Reads::default(),
+                watching: Watching::new(state, watch_bytes_max),
+                loads: LoadReports::default(),
+            },
             announcements: Announcements::default(),
-            listings: Listings::default(),
-            watches: Watches::new(state.limits(), state.zxid())
-                .within(watch_bytes_max)
-                .with_room_for_watchers(watch_bytes_max.saturating_mul(2)),
-            maps: MapWatches::new(state),
-            activity: Activity::new(state),
-            ended: Ended::default(),
             chronicle: Chronicle::default(),
-            sends_away: false,
             subscriptions: Subscriptions::new(state),
             next_round: now,
-            next_report: None,
         }
     }
 
     /// Closes all streams, because a snapshot replaces the state that they have seen.
     pub(super) fn close_streams(&mut self, cx: &mut Context) {
-        for stream in self.streams.all() {
-            self.close_stream(
+        for stream in self.connections.streams().all() {
+            self.connections.close_stream(
                 cx,
+                &mut self.parts,
                 stream,
                 "a snapshot replaces the server's state: attach again",
             );
@@ -125,22 +179,20 @@ impl Frontend {
 
     /// Replaces `former`, which has closed its streams.
     pub(super) fn continue_after(&mut self, former: &mut Self) {
-        self.ended = core::mem::take(&mut former.ended);
+        self.parts.reads.continue_after(&mut former.parts.reads);
         self.chronicle = core::mem::take(&mut former.chronicle);
-        self.known_leader = former.known_leader;
-        self.first_term = former.first_term;
+        self.connections.continue_after(&former.connections);
         self.subscriptions.continue_after(&former.subscriptions);
         self.announcements = former.announcements.clone();
     }
 
     pub(super) fn has_leader(&self) -> bool {
-        self.known_leader.is_some()
+        self.connections.leader().is_some()
     }
 
     /// See [`ExecutionStatus::has_caught_up`](super::ExecutionStatus::has_caught_up).
     pub(super) fn has_caught_up(&self, state: &State) -> bool {
-        self.first_term
-            .is_some_and(|term| term <= state.position().term)
+        self.connections.has_caught_up(state)
     }
 
     /// See [`Execution::announce`](super::Execution::announce).
@@ -150,7 +202,7 @@ impl Frontend {
         credential: Credential,
         intent: Intent,
     ) -> Option<u64> {
-        let (leader, client) = (self.known_leader?, (credential, None));
+        let (leader, client) = (self.connections.leader()?, (credential, None));
         Some(self.announcements.send(cx, leader, client, intent))
     }
 
@@ -161,10 +213,16 @@ impl Frontend {
         credential: Credential,
         refusal: (Intent, Refused),
     ) {
-        (self.announcements).refuse(cx, self.known_leader, (credential, None), refusal);
+        (self.announcements).refuse(cx, self.connections.leader(), (credential, None), refusal);
+    }
+
+    /// Removes and returns the numbers of the announcements that were applied.
+    pub(super) fn take_announced(&mut self) -> Vec<u64> {
+        self.announcements.take_applied()
     }
 
     pub(super) fn handle_client(&mut self, cx: &mut Context, event: ClientEvent) {
+        let (connections, parts) = (&mut self.connections, &mut self.parts);
         match event {
             ClientEvent::Frame {
                 connection,
@@ -181,16 +239,21 @@ impl Frontend {
                 process,
             } => {
                 let client = (connection, credential);
-                self.open_unchecked(cx, client, stream, (secret, timeout_ms), Some(process));
+                connections.open_unchecked(
+                    cx,
+                    parts,
+                    client,
+                    stream,
+                    (secret, timeout_ms),
+                    Some(process),
+                );
             }
             ClientEvent::Reads(reads) => reads::zookeeper::answer(cx, reads),
             ClientEvent::StreamClosed { stream, by_client } => {
-                self.stream_closed(cx, stream, by_client);
+                connections.stream_closed(cx, parts, stream, by_client);
             }
             ClientEvent::Drained { stream, bytes } => {
-                self.watches.drained(stream, bytes);
-                self.maps.drained(cx, stream, bytes);
-                self.hold_for_maps(cx);
+                parts.watching.drained(cx, stream, bytes);
             }
             ClientEvent::Heartbeat {
                 connection,
@@ -199,256 +262,91 @@ impl Frontend {
                 rtt_micros,
                 sessions,
             } => {
-                let sessions = self.streams.touched(cx.state(), connection, &sessions);
-                let source = (connection, sessions.first().map(|(session, _)| *session));
-                if let Some(leader) = self.known_leader
-                    && (cx.state().access().is_none() || self.heartbeats.admits(source, cx.tick()))
-                {
-                    let touch = LeaderMessage::Touch {
-                        sequence: self.heartbeats.push(source, sequence, cx.tick()),
-                        arrived,
-                        rtt_micros,
-                        sessions,
-                    };
-                    cx.send_to_leader(leader, touch);
-                }
+                connections.heartbeat(cx, connection, sequence, arrived, rtt_micros, &sessions);
             }
             ClientEvent::ConnectionClosed { connection } => {
-                self.heartbeats.forget(connection);
-                for stream in self.streams.all_on_connection(connection) {
-                    self.stream_closed(cx, stream, false);
-                }
+                connections.connection_closed(cx, parts, connection);
             }
-        }
-    }
-
-    fn handle_frame(
-        &mut self,
-        cx: &mut Context,
-        client: Client,
-        stream: StreamId,
-        frame: ClientFrame,
-    ) {
-        let Some(known) = self.streams.stream(stream) else {
-            return self.first_frame(cx, client, stream, frame);
-        };
-        let (session, asker) = match (known.session(), &known.phase) {
-            (Some(session), _) => (session, Asker::Session(session)),
-            (None, Phase::Reading) if reads::needs_no_session(&frame) => {
-                (SessionId::ZERO, Asker::Stream(&known.credential))
-            }
-            (None, _) => return self.close_stream(cx, stream, "the session is not attached yet"),
-        };
-        let identity = &known.credential.identity;
-        if let Err(denial) = access::joins::frame(cx.state(), session, identity, &frame) {
-            return self.close_stream_for(cx, stream, Closure::AccessDenied(denial));
-        }
-        match access::frame(cx.state(), asker, frame) {
-            Ok(frame) => self.session_frame(cx, (stream, session), frame),
-            Err(Some(refusal)) => cx.send_frame(stream, *refusal),
-            Err(None) => {}
-        }
-    }
-
-    fn session_frame(
-        &mut self,
-        cx: &mut Context,
-        (stream, session): (StreamId, SessionId),
-        frame: Permitted<ClientFrame>,
-    ) {
-        match frame.into_inner() {
-            ClientFrame::Resume {
-                session: named,
-                last_seen: SHARED,
-                ..
-            } if named == session => self.share(cx, session),
-            ClientFrame::Open { .. } | ClientFrame::OpenFor { .. } | ClientFrame::Resume { .. } => {
-                self.close_stream(cx, stream, "the stream already has a session");
-            }
-            ClientFrame::Request(request)
-                if request_bytes(&request.operation, &request.guards) > REQUEST_BYTES_MAX =>
-            {
-                self.close_stream(cx, stream, "the request is too large");
-            }
-            ClientFrame::Request(request) => self.take_request(cx, session, request),
-            ClientFrame::Read(read) => self.read(cx, stream, session, read),
-            ClientFrame::Watch(watch) => self.watch(cx, stream, &watch),
-            ClientFrame::Unwatch { watch } => self.unwatch(cx, stream, watch),
-            ClientFrame::More { read } if self.watches.holds_back(stream) => {
-                self.listings.repeat(cx, stream, read);
-            }
-            ClientFrame::More { read } => self.listings.send_more(cx, stream, read),
-            ClientFrame::WatchMap {
-                group,
-                detail,
-                since,
-            } => self.watch_map(cx, stream, (group, detail), Watcher::within_layout(since)),
-            ClientFrame::FollowMap {
-                group,
-                detail,
-                since,
-            } => self.watch_map(cx, stream, (group, detail), Watcher::across_layouts(since)),
-            ClientFrame::UnwatchMap { group, detail } => {
-                self.maps.unwatch(stream, &group, detail);
-                self.count_watches(stream);
-            }
-            ClientFrame::WatchesResumed => self.watches_resumed(cx, stream),
-            ClientFrame::Samples { group, ranges } => {
-                self.report_samples(cx, (stream, session), group, ranges);
-            }
-            ClientFrame::Loads { group, loads } => {
-                self.report_loads(cx, (stream, session), group, loads);
-            }
-        }
-    }
-
-    fn first_frame(
-        &mut self,
-        cx: &mut Context,
-        client: Client,
-        stream: StreamId,
-        frame: ClientFrame,
-    ) {
-        match frame {
-            ClientFrame::Open { secret, timeout_ms } => {
-                self.open_stream(cx, client, stream, (secret.hash(), timeout_ms), None);
-            }
-            ClientFrame::OpenFor {
-                secret,
-                timeout_ms,
-                process,
-            } => {
-                let session = (secret.hash(), timeout_ms);
-                self.open_stream(cx, client, stream, session, Some(process));
-            }
-            ClientFrame::Resume {
-                session,
-                secret,
-                last_seen,
-            } if (session, secret) == NO_SESSION && last_seen < SHARED => {
-                self.admit_reader(cx, client, stream, last_seen)
-            }
-            ClientFrame::Resume {
-                session,
-                secret,
-                last_seen,
-            } => {
-                let session = (session, secret.hash());
-                self.resume_stream(cx, client, stream, session, last_seen);
-            }
-            _ => self.close_stream(cx, stream, "the first frame must open or resume a session"),
         }
     }
 
     /// Handles a message from the leader.
     pub(super) fn handle_message(&mut self, cx: &mut Context, message: FrontendMessage) {
+        let (connections, parts) = (&mut self.connections, &mut self.parts);
         match message {
             FrontendMessage::OpenRefused { secret, reason } => {
-                self.open_refused(cx, secret, &reason);
+                connections.open_refused(cx, parts, secret, &reason);
             }
             FrontendMessage::AttachRefused {
                 session,
                 secret,
                 reason,
                 ..
-            } => self.handle_attach_refused(cx, session, secret, &reason),
+            } => connections.handle_attach_refused(cx, parts, session, secret, &reason),
             FrontendMessage::NotAdmitted {
                 session,
                 epoch,
                 id,
                 reason,
-            } => self.not_admitted(cx, session, epoch, id, reason),
+            } => {
+                if connections.streams().epoch(session) == Some(epoch)
+                    && let Some(frame) = parts.writes.not_admitted(session, id, reason)
+                {
+                    connections.send_to_session(cx, parts, session, frame);
+                }
+            }
             FrontendMessage::Rewind {
                 session,
                 epoch,
                 next,
-            } => self.rewound(cx, session, epoch, next),
+            } => {
+                if connections.streams().epoch(session) == Some(epoch)
+                    && let Some(frame) = parts.writes.rewound(cx, session, next)
+                {
+                    connections.send_to_session(cx, parts, session, frame);
+                }
+            }
             FrontendMessage::RewindAll => {
-                self.recordings.repeat_unannounced(cx);
+                parts.reads.repeat_unannounced(cx);
                 self.rewind_all(cx);
             }
             FrontendMessage::TouchAck {
                 sequence,
                 sessions,
                 revoked,
-            } => self.handle_touch_ack(cx, sequence, sessions, revoked),
+            } => connections.handle_touch_ack(cx, &mut parts.watching, sequence, sessions, revoked),
             FrontendMessage::Recording(part) => {
-                let is_held = self.watches.holds_back(StreamId(part.0.stream));
-                self.recordings.answered(cx, part.0, part.1, is_held);
+                parts
+                    .reads
+                    .leader_answered(cx, &parts.watching, part.0, part.1);
             }
         }
     }
 
-    /// Acknowledges a heartbeat. `revoked` is the last revoke that the leader had applied when the
-    /// quorum round began.
-    fn handle_touch_ack(
+    pub(super) fn leader_changed(
         &mut self,
         cx: &mut Context,
-        number: u64,
-        sessions: Vec<SessionId>,
-        revoked: Zxid,
+        leader: Option<ServerId>,
+        term: Term,
     ) {
-        let Some((connection, sequence)) = self.heartbeats.acknowledged(number) else {
-            return;
-        };
-        for &session in &sessions {
-            self.mark_watches_with_heartbeat(cx, session);
-        }
-        let with_position = |session| {
-            let is_own = |id: &StreamId| self.streams.is_on(connection, *id);
-            // A moving client gets no maps, but its copies may have all revokes already (rule R35).
-            if self.streams.resuming(session).iter().any(is_own) {
-                let is_ignored = mutation::is_on(Mutation::MovingWithoutPosition);
-                return (session, Some(if is_ignored { Zxid::ZERO } else { revoked }));
-            }
-            let position = self
-                .streams
-                .serving(session)
-                .filter(is_own)
-                .and_then(|stream| {
-                    let is_resuming = self.watches.holds_back(stream);
-                    self.maps
-                        .position(cx, stream, (session, is_resuming), revoked)
-                });
-            (session, position)
-        };
-        let sessions = sessions.into_iter().map(with_position).collect();
-        cx.act(ExecutionAction::ToControl {
-            connection,
-            reply: ControlReply::HeartbeatAck { sequence, sessions },
-        });
-    }
-
-    /// Sends a message to the leader. Without one, the message is lost.
-    fn send_to_leader(&self, cx: &mut Context, message: LeaderMessage) {
-        if let Some(leader) = self.known_leader {
-            cx.send_to_leader(leader, message);
-        }
-    }
-
-    pub(super) fn leader_changed(&mut self, cx: &mut Context, leader: Option<ServerId>) {
-        self.known_leader = leader;
-        self.recordings.repeat(cx);
-        self.heartbeats.clear();
-        cx.act(ExecutionAction::ToAllControls {
-            reply: ControlReply::Leader { leader },
-        });
+        self.parts.reads.repeat_forwarded(cx);
+        self.connections.leader_changed(cx, leader, term);
         if leader.is_some() {
             if !mutation::is_on(Mutation::RewindLate) {
                 self.rewind_all(cx);
             }
-            self.ask_again(cx);
+            self.connections.ask_again(cx, &mut self.parts);
         }
     }
 
     /// Handles the loss of the stream to or from a peer. If that is the leader, messages to and
     /// from it may be lost.
     pub(super) fn peer_stream_lost(&mut self, cx: &mut Context, peer: ServerId) {
-        if self.known_leader == Some(peer) && peer != cx.server() {
-            self.recordings.repeat(cx);
-            self.heartbeats.clear();
+        if self.connections.leader() == Some(peer) && peer != cx.server() {
+            self.parts.reads.repeat_forwarded(cx);
+            self.connections.forget_heartbeats();
             self.rewind_all(cx);
-            self.ask_again(cx);
+            self.connections.ask_again(cx, &mut self.parts);
         }
     }
 
@@ -458,9 +356,17 @@ impl Frontend {
         context: ReadContext,
         index: LogIndex,
     ) {
-        if !self.attach_barrier(cx, context, index) {
-            self.read_barrier_at(cx, context, index);
+        if !self
+            .connections
+            .attach_barrier(cx, &mut self.parts, context, index)
+        {
+            self.with_reads(|reads, env| reads.read_barrier_at(cx, env, context, index));
         }
+    }
+
+    pub(super) fn barrier_lost(&mut self, cx: &mut Context, context: ReadContext) {
+        let leader = self.connections.leader();
+        self.parts.reads.barrier_lost(cx, leader, context);
     }
 
     /// Does the periodic work, such as repeating requests whose answers may be lost, and sends more
@@ -468,112 +374,113 @@ impl Frontend {
     pub(super) fn step(&mut self, cx: &mut Context) -> bool {
         if cx.tick() >= self.next_round {
             self.next_round = cx.tick().plus_millis(ROUND_MS);
-            self.rewind_lost(cx);
-            self.ask_due(cx);
-            self.recordings.repeat_overdue(cx);
-            self.announcements.refusals.send_due(cx, self.known_leader);
+            for session in self.parts.writes.stalled(cx) {
+                self.connections.rewind(cx, &mut self.parts, session);
+            }
+            self.connections.ask_due(cx, &mut self.parts);
+            self.parts.reads.repeat_stalled(cx);
+            self.announcements
+                .send_due_refusals(cx, self.connections.leader());
             self.end_slow_views(cx);
-            self.watches.offer_room();
-            self.mark_watches(cx);
+            self.parts.watching.offer_room();
+            self.parts.watching.mark_urgent(cx);
         }
-        self.name_sessions(cx);
-        self.report(cx);
-        self.ask_for_new_reads(cx);
-        self.serve_overdue(cx);
-        self.pump_watches(cx) || self.reads.has_overdue()
+        self.connections.name_sessions(cx, &mut self.parts);
+        self.connections.report(cx);
+        self.parts.reads.ask_for_new_reads(cx);
+        self.with_reads(|reads, env| reads.serve_overdue(cx, env));
+        let has_more = self.parts.watching.pump(cx);
+        self.serve_released(cx);
+        has_more || self.parts.reads.has_overdue()
     }
 
     /// Returns the team and the connection of a stream, as far as they are known.
     pub(super) fn source_of(&self, stream: StreamId) -> (Option<Team>, Option<ConnectionId>) {
-        let connection = self.streams.stream(stream).map(|known| known.connection);
-        (self.streams.team(stream).cloned(), connection)
-    }
-
-    /// Lets the leader distinguish silent clients from a silent server (rule R53).
-    fn report(&mut self, cx: &mut Context) {
-        let is_needed = self.known_leader.is_some() && cx.state().counters().sessions > 0;
-        if !is_needed || mutation::is_on(Mutation::NoReports) {
-            self.next_report = None;
-        } else if self.next_report.is_none_or(|due| due <= cx.tick()) {
-            self.next_report = Some(cx.tick().plus_millis(REPORT_MS));
-            self.send_to_leader(cx, LeaderMessage::REPORT);
-        }
+        let connection = self
+            .connections
+            .streams()
+            .stream(stream)
+            .map(|known| known.connection);
+        (self.connections.streams().team(stream).cloned(), connection)
     }
 
     /// Returns when `step` is due if no input arrives before.
     pub(super) fn timeout(&self) -> Option<Tick> {
-        let has_work = !self.streams.is_empty() || self.announcements.refusals.is_waiting();
+        let has_work =
+            !self.connections.streams().is_empty() || self.announcements.has_waiting_refusals();
         let round = has_work.then_some(self.next_round);
-        round.into_iter().chain(self.next_report).min()
+        round
+            .into_iter()
+            .chain(self.connections.next_report())
+            .min()
     }
 
     /// Returns the number of reads that are checked after each entry.
     #[cfg(test)]
     pub(super) fn reads_looked_at(&self) -> usize {
-        self.reads.looked_at()
+        self.parts.reads.looked_at()
+    }
+
+    pub(super) fn set_sends_away(&mut self, sends_away: bool) {
+        self.connections.set_sends_away(sends_away);
     }
 
     pub(super) fn set_allowance(&mut self, bytes: usize) {
-        self.watches.set_allowance(bytes);
+        self.parts.watching.set_allowance(bytes);
     }
 
     /// Returns the number of watches.
     pub(super) fn watches(&self) -> u64 {
-        u64::try_from(self.watches.len()).unwrap_or(u64::MAX)
-    }
-
-    /// Handles the end of a client's stream. Notifies the leader if the stream served a session.
-    fn stream_closed(&mut self, cx: &mut Context, stream: StreamId, by_client: bool) {
-        // The leader would take the end for a sign that the client is dead (rule R53).
-        let is_own_fault = self.sends_away && !mutation::is_on(Mutation::SentAwayIsLost);
-        let attachment = self.streams.served_by(stream);
-        if let Some(attachment) = attachment.filter(|it| !is_own_fault && !it.is_shared) {
-            let (session, epoch) = (attachment.session, attachment.epoch);
-            let ended = LeaderMessage::StreamEnded {
-                session,
-                epoch,
-                by_client,
-            };
-            self.send_to_leader(cx, ended);
-        }
-        self.forget_stream(cx, stream);
-    }
-
-    /// Removes a stream. Its session stays open.
-    fn forget_stream(&mut self, cx: &mut Context, stream: StreamId) {
-        if let Some(session) = self
-            .streams
-            .remove(stream)
-            .and_then(|ended| ended.session())
-        {
-            self.unnamed.sessions.remove(&session);
-        }
-        self.reads.forget(stream);
-        self.recordings.forget(stream);
-        self.listings.forget(cx, stream);
-        self.forget_watches(cx, stream);
-        self.maps.forget(stream);
-        self.activity.watches.forget(stream);
+        u64::try_from(self.parts.watching.count()).unwrap_or(u64::MAX)
     }
 
     pub(super) fn usages(&self, cx: &Context) -> Usages {
-        self.activity.usages(cx, ROOT)
+        self.parts.watching.activity().usages(cx, ROOT)
     }
 
-    /// Sends a frame on a session's stream, after the events of watches that have not caught up
-    /// (rule R28).
-    fn send_to_session(&mut self, cx: &mut Context, session: SessionId, frame: ServerFrame) {
-        let Some(stream) = self.streams.serving(session) else {
-            return;
-        };
-        match self.watches.hold_back(stream, frame) {
-            Ok(Some(frame)) => cx.send_frame(stream, frame),
-            Ok(None) => {}
-            Err(BufferFull) => self.close_stream(
-                cx,
-                stream,
-                "too many replies are waiting for its watches to catch up",
-            ),
+    /// Rewinds all sessions, because the leader changed or a stream to it broke.
+    fn rewind_all(&mut self, cx: &mut Context) {
+        for session in self.parts.writes.sessions() {
+            self.connections.rewind(cx, &mut self.parts, session);
         }
+    }
+
+    /// Ends the listings and snapshots that their clients do not read, or that keep more old values
+    /// than their team has room for.
+    fn end_slow_views(&mut self, cx: &mut Context) {
+        self.parts.reads.end_idle_listings(cx);
+        for view in cx
+            .state()
+            .views_beyond_share(cx.config.watch_bytes_max as u64)
+        {
+            self.parts.reads.end_view(cx, view);
+            self.parts.watching.end_view(cx, view);
+        }
+        self.parts.watching.end_idle_snapshots(cx);
+        self.serve_released(cx);
+    }
+
+    /// Serves the reads that waited for watches. Reads are delayed instead of held back, so that
+    /// their results are recent. Must not be called within an entry, whose events are sent one
+    /// transaction at a time.
+    fn serve_released(&mut self, cx: &mut Context) {
+        if self.parts.watching.take_released() {
+            self.serve_reads(cx);
+        }
+    }
+
+    fn serve_reads(&mut self, cx: &mut Context) {
+        self.with_reads(|reads, env| reads.serve_reads(cx, env));
+    }
+
+    fn with_reads(&mut self, with: impl FnOnce(&mut Reads, &mut ReadEnv<'_>)) {
+        let mut env = ReadEnv {
+            leader: self.connections.leader(),
+            streams: self.connections.streams(),
+            writes: &self.parts.writes,
+            watching: &self.parts.watching,
+            announcements: &mut self.announcements,
+        };
+        with(&mut self.parts.reads, &mut env);
     }
 }

@@ -3,20 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use folkmoot_proto::batch::{Completion, Origin};
+use folkmoot_proto::batch::Completion;
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Zxid};
 
+use super::Frontend;
 use super::writes::announcements;
 use crate::execution::context::Context;
-use crate::execution::frontend::Frontend;
 use crate::mutation::{self, Mutation};
 use crate::state::{AppliedTxn, Notice, View};
 
 /// An attachment to this server. The session is served at the end of the entry, because its stored
 /// replies and completions are complete only then.
-pub(in crate::execution::frontend) type AttachedHere = (SessionId, ConnEpoch);
+type AttachedHere = (SessionId, ConnEpoch);
 
 impl Frontend {
     /// Sends everything that clients of this server get because of an applied entry.
@@ -27,17 +27,15 @@ impl Frontend {
             .iter()
             .any(|txn| txn.notices.contains(&Notice::AccessChanged))
         {
-            self.check_again(cx);
+            self.connections.check_again(cx, &mut self.parts);
             self.count_anew(cx);
             self.subscriptions.report_access(cx);
         }
-        self.activity.applied(cx, &txns);
-        self.maps.publish(cx, &txns);
-        self.hold_for_maps(cx);
+        self.parts.watching.begin_entry(cx, &txns);
         for txn in txns {
             let late_events = mutation::is_on(Mutation::ReplyBeforeEvents).then(|| txn.clone());
             if late_events.is_none() {
-                self.publish_events(cx, &txn);
+                self.parts.watching.publish_events(cx, &txn);
             }
             self.subscriptions.report(cx, txn.zxid, txn.changes);
             if let Some(origin) = txn.origin {
@@ -48,18 +46,22 @@ impl Frontend {
                 // A login has this reply, and moves its session to another team.
                 if matches!(&origin.reply, Ok(Outcome::Invoked(reply)) if reply.is_empty())
                     && cx.state().access().is_some()
-                    && let Some(stream) = self.streams.serving(session)
+                    && let Some(stream) = self.connections.streams().serving(session)
                 {
-                    self.assign_team(cx, stream);
+                    self.connections
+                        .assign_team(cx, &mut self.parts.watching, stream);
                 }
-                self.publish_reply(cx, txn.zxid, origin);
-                self.reads.executed(session, request);
+                if let Some(reply) = self.parts.writes.reply(cx, txn.zxid, origin) {
+                    self.connections
+                        .send_to_session(cx, &mut self.parts, session, reply);
+                }
+                self.parts.reads.executed(session, request);
             }
             for completion in txn.completions {
                 self.publish_completion(cx, txn.zxid, completion);
             }
             if let Some(txn) = &late_events {
-                self.publish_events(cx, txn);
+                self.parts.watching.publish_events(cx, txn);
             }
             for notice in txn.notices {
                 match notice {
@@ -70,55 +72,35 @@ impl Frontend {
         }
         for session in acknowledged {
             // The reply does not say which results another server's request has deleted (rule R64).
-            if self
-                .streams
-                .attachment(session)
-                .is_some_and(|it| it.is_shared)
-            {
-                self.send_completions(cx, session);
+            if self.parts.writes.is_shared(session) {
+                self.connections
+                    .send_completions(cx, &mut self.parts, session);
             }
         }
         for (session, epoch) in attached {
-            self.attached_here(cx, session, epoch);
+            self.connections
+                .attached_here(cx, &mut self.parts, session, epoch);
         }
-        self.review_streams(cx);
+        self.connections.review_streams(cx, &mut self.parts);
         self.serve_reads(cx);
     }
 
-    fn publish_reply(&mut self, cx: &mut Context, zxid: Zxid, origin: Origin) {
-        let Some(attachment) = self.streams.attachment_mut(origin.session) else {
-            return;
-        };
-        attachment.moved_at = cx.tick();
-        if attachment.is_shared {
-            attachment.expected = attachment.expected.max(origin.request.next());
+    /// Counts the activity for the roles of a new document. Watches beyond a new limit stay.
+    fn count_anew(&mut self, cx: &Context) {
+        self.parts.watching.reset_activity(cx.state());
+        self.parts.loads.forget_teams();
+        for id in self.connections.streams().all() {
+            self.connections
+                .assign_team(cx, &mut self.parts.watching, id);
+            let streams = self.connections.streams();
+            self.parts.watching.lacks_room_for_watch(cx, streams, id);
         }
-        if attachment.answered.is_none() || attachment.expected <= origin.request {
-            // The request was sent on another stream, or before a rewind. It gets its reply when
-            // the client resends it on this stream.
-            return;
-        }
-        assert_eq!(
-            attachment.answered.map(RequestId::next),
-            Some(origin.request),
-            "session {} must receive its replies in order",
-            origin.session
-        );
-        attachment.answered = Some(origin.request);
-        self.send_to_session(
-            cx,
-            origin.session,
-            ServerFrame::Reply {
-                id: origin.request,
-                zxid,
-                reply: origin.reply,
-            },
-        );
     }
 
     fn publish_completion(&mut self, cx: &mut Context, zxid: Zxid, completion: Completion) {
-        self.send_to_session(
+        self.connections.send_to_session(
             cx,
+            &mut self.parts,
             completion.session,
             ServerFrame::Completion {
                 ticket: completion.ticket,
@@ -144,35 +126,44 @@ impl Frontend {
             Notice::SessionDescribed(ref session) => {
                 let known = cx.state().access().zip(session.identity.as_deref());
                 let team = known.and_then(|(access, identity)| access.team_of(identity));
-                self.ended.add(team, (**session).clone());
+                self.parts.reads.record_ended(team, (**session).clone());
             }
             Notice::Announced { id } if id == announcements::own(cx, id.number) => {
-                match self.recordings.announced(id.number) {
-                    Some(read) => self.send_to_leader(cx, read),
-                    None if self.announcements.refusals.confirm(id.number) => {}
-                    None => self.announcements.applied.push(id.number),
+                match self.parts.reads.announced(id.number) {
+                    Some(read) => self.connections.send_to_leader(cx, read),
+                    None => self.announcements.confirm(id.number),
                 }
             }
             Notice::SessionAttached { session, .. } => {
                 let before = attached.len();
                 attached.retain(|(other, _)| *other != session);
-                self.attached_elsewhere(cx, session, attached.len() < before);
+                self.connections.attached_elsewhere(
+                    cx,
+                    &mut self.parts,
+                    session,
+                    attached.len() < before,
+                );
             }
             Notice::SessionEnding { session } => {
                 // The client must not work with the remaining nodes. It learns of the end when it
                 // resumes the session.
-                if let Some(stream) = self.streams.serving(session) {
-                    self.close_stream(cx, stream, "the session is ending");
+                if let Some(stream) = self.connections.streams().serving(session) {
+                    self.connections.close_stream(
+                        cx,
+                        &mut self.parts,
+                        stream,
+                        "the session is ending",
+                    );
                 }
             }
             Notice::SessionClosed { session, expired } => {
-                if let Some(stream) = self.streams.serving(session) {
-                    self.finish_watches(cx, stream);
+                if let Some(stream) = self.connections.streams().serving(session) {
+                    self.parts.watching.finish(cx, stream);
                     cx.send_frame(stream, ServerFrame::SessionEnded { expired });
-                    self.end_stream(cx, stream);
+                    self.connections.end_stream(cx, &mut self.parts, stream);
                 }
                 attached.retain(|(other, _)| *other != session);
-                self.review_closed(cx, session);
+                self.connections.review_closed(cx, &mut self.parts, session);
             }
             _ => {}
         }
@@ -187,6 +178,11 @@ impl Frontend {
         reply: Reply,
     ) {
         let zxid = cx.state().zxid();
-        self.send_to_session(cx, session, ServerFrame::Reply { id, zxid, reply });
+        self.connections.send_to_session(
+            cx,
+            &mut self.parts,
+            session,
+            ServerFrame::Reply { id, zxid, reply },
+        );
     }
 }

@@ -3,31 +3,39 @@
 //! linearizable read also waits for a quorum round that began after its arrival (rule R20).
 
 pub(super) mod activity;
-pub(super) mod ended;
-pub(super) mod listings;
-pub(super) mod recordings;
-pub(super) mod rights;
-pub(super) mod sessions;
-pub(super) mod ttl;
+mod ended;
+mod listings;
+mod queries;
+mod recordings;
+mod rights;
+mod sessions;
+mod ttl;
 pub(super) mod zookeeper;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::access::{AccessQuery, Credential, Pool, Team};
-use folkmoot_proto::client::{ClientFrame, Query, Read, ReadOutcome, ReadRefusal, Stat};
+use folkmoot_proto::access::{Credential, Pool, Team};
+use folkmoot_proto::client::{ClientFrame, Query, Read, ReadOutcome, ReadRefusal};
+use folkmoot_proto::ended::EndedSession;
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::intent::Refused;
-use folkmoot_proto::peer::ReadContext;
-use folkmoot_proto::session::SessionQuery;
-use folkmoot_proto::{LogIndex, NodePath, ReadId, RequestId, SessionId};
+use folkmoot_proto::peer::{LeaderMessage, ReadContext, RecordingReader};
+use folkmoot_proto::{LogIndex, ReadId, RequestId, ServerId, SessionId};
 
-use super::Frontend;
-use crate::access::{self, Permitted, Reader, Sight};
+use self::ended::Ended;
+use self::listings::Listings;
+use self::queries::{query_bytes, search_bytes};
+use self::recordings::Recordings;
+use super::connections::Streams;
+use super::watching::Watching;
+use super::writes::Writes;
+use super::writes::announcements::Announcements;
+use crate::access::{self, Reader};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::execution::rotation::Rotation;
 use crate::mutation::planted::{self, Site};
-use crate::state::{LEVEL_OF_SAMPLES, View};
+use crate::state::{LEVEL_OF_SAMPLES, View, ViewId};
 
 /// Reads that can wait on one server.
 const WAITING_MAX: u64 = 16 * 1024;
@@ -39,9 +47,29 @@ const WAITING_OF_SESSION_MAX: usize = 1024;
 /// The number of barriers that a read requests before it is refused. It needs another one after
 /// each change of leader.
 const BARRIERS_MAX: u32 = 8;
-/// The waiting reads, numbered in the order of their arrival.
+
+/// The reads in progress.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
+    queue: ReadQueue,
+    listings: Listings,
+    recordings: Recordings,
+    ended: Ended,
+}
+
+/// The other parts of the frontend, as far as they decide when a read is due and what it shows.
+pub(super) struct ReadEnv<'a> {
+    pub(super) leader: Option<ServerId>,
+    pub(super) streams: &'a Streams,
+    pub(super) writes: &'a Writes,
+    pub(super) watching: &'a Watching,
+    /// Some reads, and their denials, go into the audit log (rule R57).
+    pub(super) announcements: &'a mut Announcements,
+}
+
+/// The waiting reads, numbered in the order of their arrival.
+#[derive(Debug, Default)]
+struct ReadQueue {
     waiting: BTreeMap<u64, Waiting>,
     places: Pool,
     /// The number of waiting reads of each stream that has had one.
@@ -82,13 +110,13 @@ enum Barrier {
     At(LogIndex),
 }
 
-impl Reads {
-    pub(super) fn has_overdue(&self) -> bool {
+impl ReadQueue {
+    fn has_overdue(&self) -> bool {
         !self.overdue.is_empty()
     }
 
     /// Removes the reads of a stream that ended.
-    pub(super) fn forget(&mut self, stream: StreamId) {
+    fn forget(&mut self, stream: StreamId) {
         if self.of_stream.remove(&stream).unwrap_or_default() == 0 {
             return;
         }
@@ -130,7 +158,7 @@ impl Reads {
     }
 
     /// Moves the reads behind these requests to those that are checked after each entry.
-    pub(super) fn executed(&mut self, session: SessionId, request: RequestId) {
+    fn executed(&mut self, session: SessionId, request: RequestId) {
         let first = (session, RequestId::ZERO, 0);
         let behind = self.behind.range(first..=(session, request, u64::MAX));
         for place in behind.copied().collect::<Vec<_>>() {
@@ -138,15 +166,28 @@ impl Reads {
             self.next.insert(place.2);
         }
     }
-
-    /// Returns the number of reads that are checked after each entry.
-    #[cfg(test)]
-    pub(super) fn looked_at(&self) -> usize {
-        self.next.len()
-    }
 }
 
 impl Waiting {
+    /// Returns whether the request that a read follows is executed, or never will be.
+    fn is_executed(&self, cx: &Context) -> bool {
+        let session = cx.state().session(self.session);
+        session.is_none_or(|session| session.last_id >= self.read.after)
+    }
+
+    fn is_due(&self, cx: &Context, env: &ReadEnv<'_>) -> bool {
+        let after = self.read.after;
+        // After a reconnect, a request can be executed and not yet resent on this stream.
+        let answered = env.writes.answered(self.session);
+        let is_answered = self.is_executed(cx) && answered.is_none_or(|answered| answered >= after);
+        let is_recent = match self.barrier {
+            Barrier::NotNeeded => true,
+            Barrier::At(index) => index <= cx.state().position().index,
+            Barrier::Wanted | Barrier::Asked(_) => false,
+        };
+        is_answered && is_recent && !env.watching.holds_back(self.stream)
+    }
+
     /// Returns the number of places that the read takes.
     fn weight(&self) -> u64 {
         match self.team {
@@ -160,29 +201,30 @@ impl Waiting {
     }
 }
 
-impl Frontend {
+impl Reads {
     /// Handles a client's read.
     pub(super) fn read(
         &mut self,
         cx: &mut Context,
+        env: &mut ReadEnv<'_>,
         stream: StreamId,
         session: SessionId,
         read: Read,
     ) {
         if let Query::Recording(part) = read.query {
-            let (leader, reader) = (self.known_leader, (stream, read.id));
+            let (leader, reader) = (env.leader, (stream, read.id));
             let read = (session, *part);
-            return (self.recordings).read(cx, leader, reader, read, &mut self.announcements);
+            return (self.recordings).read(cx, leader, reader, read, env.announcements);
         }
         let barrier = if read.linearizable {
             Barrier::Wanted
         } else {
             Barrier::NotNeeded
         };
-        if barrier == Barrier::Wanted && self.known_leader.is_none() {
+        if barrier == Barrier::Wanted && env.leader.is_none() {
             return cx.send_read(stream, read.id, Err(ReadRefusal::NoLeader));
         }
-        let team = cx.state().access().and_then(|_| self.streams.team(stream));
+        let team = cx.state().access().and_then(|_| env.streams.team(stream));
         let waiting = Waiting {
             stream,
             session,
@@ -191,21 +233,21 @@ impl Frontend {
             barrier,
             asked: 0,
         };
-        if self.is_due(cx, &waiting) {
-            return self.serve_read(cx, waiting);
+        if waiting.is_due(cx, env) {
+            return self.serve_read(cx, env, waiting);
         }
-        if !self.reads.has_room(&waiting) {
+        if !self.queue.has_room(&waiting) {
             return cx.send_read(stream, waiting.read.id, Err(ReadRefusal::TooManyReads));
         }
-        let is_executed = self.is_executed(cx, &waiting);
-        self.reads.push(waiting, is_executed);
-        self.reads.wants_barrier |= barrier == Barrier::Wanted;
+        let is_executed = waiting.is_executed(cx);
+        self.queue.push(waiting, is_executed);
+        self.queue.wants_barrier |= barrier == Barrier::Wanted;
     }
 
     /// Requests a barrier for the reads that have arrived since the last step. If the first of them
     /// did that, the others would have to wait for a second barrier.
     pub(super) fn ask_for_new_reads(&mut self, cx: &mut Context) {
-        if core::mem::take(&mut self.reads.wants_barrier) {
+        if core::mem::take(&mut self.queue.wants_barrier) {
             self.ask_barrier(cx);
         }
     }
@@ -215,13 +257,13 @@ impl Frontend {
     fn ask_barrier(&mut self, cx: &mut Context) {
         let is_asked = |waiting: &Waiting| matches!(waiting.barrier, Barrier::Asked(_));
         let is_wanted = |waiting: &Waiting| waiting.barrier == Barrier::Wanted;
-        let waiting = || self.reads.waiting.values();
+        let waiting = || self.queue.waiting.values();
         if waiting().any(is_asked) || !waiting().any(is_wanted) {
             return;
         }
         let context = cx.request_barrier();
         for waiting in self
-            .reads
+            .queue
             .waiting
             .values_mut()
             .filter(|read| is_wanted(read))
@@ -235,24 +277,30 @@ impl Frontend {
     pub(super) fn read_barrier_at(
         &mut self,
         cx: &mut Context,
+        env: &mut ReadEnv<'_>,
         context: ReadContext,
         index: LogIndex,
     ) {
-        for waiting in self.reads.waiting.values_mut() {
+        for waiting in self.queue.waiting.values_mut() {
             if waiting.barrier == Barrier::Asked(context) {
                 waiting.barrier = Barrier::At(index);
             }
         }
         self.ask_barrier(cx);
-        self.serve_reads(cx);
+        self.serve_reads(cx, env);
     }
 
     /// Handles a barrier that was lost with its leader: its reads request another one, with a new
     /// id.
-    pub(in crate::execution) fn barrier_lost(&mut self, cx: &mut Context, context: ReadContext) {
-        let no_leader = self.known_leader.is_none();
+    pub(super) fn barrier_lost(
+        &mut self,
+        cx: &mut Context,
+        leader: Option<ServerId>,
+        context: ReadContext,
+    ) {
+        let no_leader = leader.is_none();
         let mut refused = Vec::new();
-        for (number, waiting) in &mut self.reads.waiting {
+        for (number, waiting) in &mut self.queue.waiting {
             if waiting.barrier == Barrier::Asked(context) {
                 waiting.barrier = Barrier::Wanted;
                 if no_leader || waiting.asked >= BARRIERS_MAX {
@@ -261,7 +309,7 @@ impl Frontend {
             }
         }
         for number in refused {
-            if let Some(Waiting { stream, read, .. }) = self.reads.remove(number) {
+            if let Some(Waiting { stream, read, .. }) = self.queue.remove(number) {
                 cx.send_read(stream, read.id, Err(ReadRefusal::NoLeader));
             }
         }
@@ -269,45 +317,45 @@ impl Frontend {
     }
 
     /// Serves the waiting reads whose conditions are met.
-    pub(super) fn serve_reads(&mut self, cx: &mut Context) {
+    pub(super) fn serve_reads(&mut self, cx: &mut Context, env: &mut ReadEnv<'_>) {
         let is_due = |number: &&u64| {
-            let waiting = self.reads.waiting.get(*number);
-            waiting.is_some_and(|waiting| self.is_due(cx, waiting))
+            let waiting = self.queue.waiting.get(*number);
+            waiting.is_some_and(|waiting| waiting.is_due(cx, env))
         };
-        let due: Vec<u64> = self.reads.next.iter().filter(is_due).copied().collect();
+        let due: Vec<u64> = self.queue.next.iter().filter(is_due).copied().collect();
         for number in due {
-            if (self.reads.has_overdue() || cx.has_read_enough())
-                && let Some(waiting) = self.reads.waiting.get(&number)
+            if (self.queue.has_overdue() || cx.has_read_enough())
+                && let Some(waiting) = self.queue.waiting.get(&number)
             {
-                self.reads.next.remove(&number);
-                self.reads.overdue.push(waiting.team.as_ref(), number);
-            } else if let Some(waiting) = self.reads.remove(number) {
-                self.serve_read(cx, waiting);
+                self.queue.next.remove(&number);
+                self.queue.overdue.push(waiting.team.as_ref(), number);
+            } else if let Some(waiting) = self.queue.remove(number) {
+                self.serve_read(cx, env, waiting);
             }
         }
     }
 
     /// Serves as many overdue reads as one turn has time for (rule R55).
-    pub(super) fn serve_overdue(&mut self, cx: &mut Context) {
-        if self.reads.has_overdue() {
+    pub(super) fn serve_overdue(&mut self, cx: &mut Context, env: &mut ReadEnv<'_>) {
+        if self.queue.has_overdue() {
             cx.forget_reads();
         }
         let mut spent = 0;
         while spent < cx.config.turn_bytes_max
-            && let Some(number) = self.reads.overdue.pop()
+            && let Some(number) = self.queue.overdue.pop()
         {
-            let (before, waiting) = (cx.read_work(), self.reads.waiting.get(&number));
+            let (before, waiting) = (cx.read_work(), self.queue.waiting.get(&number));
             // A watch can have fallen behind meanwhile (rule R28).
-            if waiting.is_some_and(|waiting| !self.is_due(cx, waiting)) {
-                self.reads.next.insert(number);
-            } else if let Some(waiting) = self.reads.remove(number) {
-                self.serve_read(cx, waiting);
+            if waiting.is_some_and(|waiting| !waiting.is_due(cx, env)) {
+                self.queue.next.insert(number);
+            } else if let Some(waiting) = self.queue.remove(number) {
+                self.serve_read(cx, env, waiting);
             }
-            spent += self.reads.overdue.charge(cx.read_work() - before);
+            spent += self.queue.overdue.charge(cx.read_work() - before);
         }
     }
 
-    fn serve_read(&mut self, cx: &mut Context, waiting: Waiting) {
+    fn serve_read(&mut self, cx: &mut Context, env: &mut ReadEnv<'_>, waiting: Waiting) {
         let Waiting {
             stream,
             session,
@@ -325,7 +373,7 @@ impl Frontend {
                     && session != SessionId::ZERO
                     && check_name("group", &query.group).is_ok() =>
             {
-                let (leader, reader) = (self.known_leader, (stream, read.id));
+                let (leader, reader) = (env.leader, (stream, read.id));
                 match (self.recordings).read_loads(cx, leader, reader, (session, *query)) {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
@@ -335,8 +383,8 @@ impl Frontend {
                 planted::trip(Site::Read, &query);
                 let work = search_bytes(cx, &query);
                 cx.search_bytes += work;
-                let query = access::read(cx.state(), self.streams.asker(stream), query)?;
-                self.query(cx, (stream, read.id), session, query)
+                let query = access::read(cx.state(), env.streams.asker(stream), query)?;
+                self.query(cx, env, (stream, read.id), session, query)
             }),
         };
         if let (Some(intent), Err(ReadRefusal::AccessDenied(denial))) = (intent, &result) {
@@ -344,115 +392,106 @@ impl Frontend {
             let credential = cx.state().credential(session).cloned();
             let client = (credential.unwrap_or_else(unnamed), Some(session));
             let refusal = (intent, Refused::denied(denial));
-            (self.announcements).refuse(cx, self.known_leader, client, refusal);
+            env.announcements.refuse(cx, env.leader, client, refusal);
         }
         cx.send_read(stream, read.id, result);
         cx.read_by_teams.add(team, (cx.read_bytes - before) as u64);
     }
 
-    /// Returns whether the request that a read follows is executed, or never will be.
-    fn is_executed(&self, cx: &Context, waiting: &Waiting) -> bool {
-        let session = cx.state().session(waiting.session);
-        session.is_none_or(|session| session.last_id >= waiting.read.after)
+    pub(super) fn has_overdue(&self) -> bool {
+        self.queue.has_overdue()
     }
 
-    fn is_due(&self, cx: &Context, waiting: &Waiting) -> bool {
-        let after = waiting.read.after;
-        // After a reconnect, a request can be executed and not yet resent on this stream.
-        let attachment = self.streams.attachment(waiting.session);
-        let answered = attachment.and_then(|attachment| attachment.answered);
-        let is_answered =
-            self.is_executed(cx, waiting) && answered.is_none_or(|answered| answered >= after);
-        let is_recent = match waiting.barrier {
-            Barrier::NotNeeded => true,
-            Barrier::At(index) => index <= cx.state().position().index,
-            Barrier::Wanted | Barrier::Asked(_) => false,
-        };
-        is_answered && is_recent && !self.watches.holds_back(waiting.stream)
+    /// Returns the number of reads that are checked after each entry.
+    #[cfg(test)]
+    pub(super) fn looked_at(&self) -> usize {
+        self.queue.next.len()
     }
 
-    fn query(
+    /// Records that a request is executed, so that the reads behind it can become due.
+    pub(super) fn executed(&mut self, session: SessionId, request: RequestId) {
+        self.queue.executed(session, request);
+    }
+
+    /// Removes the reads of a stream that ended.
+    pub(super) fn forget(&mut self, cx: &mut Context, stream: StreamId) {
+        self.queue.forget(stream);
+        self.recordings.forget(stream);
+        self.listings.forget(cx, stream);
+    }
+
+    /// Handles a client's request for the next page of a listing.
+    pub(super) fn next_page(
         &mut self,
         cx: &mut Context,
-        (stream, id): (StreamId, ReadId),
-        session: SessionId,
-        query: Permitted<(Query, Sight)>,
-    ) -> Result<ReadOutcome, ReadRefusal> {
-        let (state, (query, sight)) = (cx.state(), query.into_inner());
-        match query {
-            Query::Get { path } => {
-                let path = parse(path)?;
-                let node = state.node(path.as_str()).ok_or_else(|| no_node(&path))?;
-                Ok(ReadOutcome::Node {
-                    data: node.data.to_vec(),
-                    stat: node.stat,
-                })
-            }
-            Query::Exists { path } => {
-                let node = state.node(parse(path)?.as_str());
-                Ok(ReadOutcome::Exists(
-                    node.and_then(|node| sight.stat(node.stat)),
-                ))
-            }
-            Query::Children { path, after, limit } if sight != Sight::All => {
-                let path = parse(path)?;
-                state.node(path.as_str()).ok_or_else(|| no_node(&path))?;
-                let names = Reader::new(state, self.streams.asker(stream))
-                    .children_on_way(path.as_str())
-                    .into_iter();
-                let names = names.filter(|name| after.as_ref().is_none_or(|after| name > after));
-                let limit = if limit == 0 {
-                    usize::MAX
-                } else {
-                    limit as usize
-                };
-                Ok(ReadOutcome::Children {
-                    names: names.take(limit).collect(),
-                    stat: Stat::default(),
-                    more: false,
-                })
-            }
-            Query::Children { path, after, limit } => {
-                let path = parse(path)?;
-                let team = self.streams.team(stream);
-                self.listings
-                    .list(cx, (stream, id), team, &path, after, limit)
-            }
-            Query::Sessions(query) => {
-                let reader =
-                    (sight != Sight::All).then(|| Reader::new(state, self.streams.asker(stream)));
-                Ok(sessions::answer(
-                    state,
-                    &self.ended,
-                    reader.as_ref(),
-                    *query,
-                ))
-            }
-            Query::Access(query) => Ok(ReadOutcome::Access(rights::answer(
-                cx,
-                &self.activity,
-                session,
-                *query,
-            ))),
-            Query::ZooKeeper(read) => {
-                let credential = self.streams.stream(stream).map(|of| of.credential.clone());
-                let mut credential = credential.ok_or(ReadRefusal::NoLeader)?;
-                // The gateway's `sync` shows nothing, and a denial would only be a false warning.
-                if let Some(logged) = cx.state().credential(session)
-                    && crate::access::continues_user(logged, &credential)
-                {
-                    credential = logged.clone().into();
-                }
-                zookeeper::find(cx, (session, &credential), *read, usize::MAX)
-            }
-            Query::Ttl(query) => {
-                let path = parse(query.path.clone())?;
-                Ok(ReadOutcome::Ttl(Box::new(ttl::page(cx, &path, &query))))
-            }
-            Query::Recording(_) => Err(ReadRefusal::NoLeader),
-            // The group cannot exist, the stream has no session, or the leader may have an earlier release.
-            Query::Loads(_) => Ok(ReadOutcome::Loads(Box::default())),
+        watching: &Watching,
+        stream: StreamId,
+        read: ReadId,
+    ) {
+        match watching.holds_back(stream) {
+            true => self.listings.repeat(cx, stream, read),
+            false => self.listings.send_more(cx, stream, read),
         }
+    }
+
+    /// Ends the listings that have lost their right.
+    pub(super) fn end_denied(&mut self, cx: &mut Context, streams: &Streams) {
+        self.listings.end_denied(cx, |state, stream, path| {
+            Reader::new(state, streams.asker(stream))
+                .check_read(path)
+                .err()
+        });
+    }
+
+    pub(super) fn end_idle_listings(&mut self, cx: &mut Context) {
+        self.listings.end_idle(cx);
+    }
+
+    /// Ends the listing that has this view, if there is one.
+    pub(super) fn end_view(&mut self, cx: &mut Context, view: ViewId) {
+        self.listings.end_view(cx, view);
+    }
+
+    /// Returns the read that has waited for this announcement, to be forwarded.
+    pub(super) fn announced(&mut self, number: u64) -> Option<LeaderMessage> {
+        self.recordings.announced(number)
+    }
+
+    /// Handles the leader's reply to a forwarded read.
+    pub(super) fn leader_answered(
+        &mut self,
+        cx: &mut Context,
+        watching: &Watching,
+        reader: RecordingReader,
+        result: Result<ReadOutcome, ReadRefusal>,
+    ) {
+        let is_held = watching.holds_back(StreamId(reader.stream));
+        self.recordings.answered(cx, reader, result, is_held);
+    }
+
+    /// Asks clients to repeat all reads that only the leader can answer.
+    pub(super) fn repeat_forwarded(&mut self, cx: &mut Context) {
+        self.recordings.repeat(cx);
+    }
+
+    /// Asks clients to repeat the reads that wait for an announcement.
+    pub(super) fn repeat_unannounced(&mut self, cx: &mut Context) {
+        self.recordings.repeat_unannounced(cx);
+    }
+
+    /// Asks clients to repeat the reads whose announcement has taken too long.
+    pub(super) fn repeat_stalled(&mut self, cx: &mut Context) {
+        self.recordings.repeat_overdue(cx);
+    }
+
+    /// Keeps the description of an ended session for the reads of operators.
+    pub(super) fn record_ended(&mut self, team: Option<Team>, session: EndedSession) {
+        self.ended.add(team, session);
+    }
+
+    /// Takes over the ended sessions, which a snapshot does not contain.
+    pub(super) fn continue_after(&mut self, former: &mut Self) {
+        self.ended = core::mem::take(&mut former.ended);
     }
 }
 
@@ -476,58 +515,5 @@ pub(super) fn needs_no_session(frame: &ClientFrame) -> bool {
         | ClientFrame::UnwatchMap { .. }
         | ClientFrame::WatchesResumed => true,
         _ => false,
-    }
-}
-
-/// Estimates the work for a query that the size of its reply does not show.
-fn search_bytes(cx: &Context, query: &Query) -> usize {
-    /// For a search of the document, or of the sessions that have ended.
-    const LIST_BYTES: usize = 32 * 1024;
-    /// For checking the identity of one session.
-    const SESSION_BYTES: usize = 128;
-    let all_sessions = || cx.state().counters().sessions as usize * SESSION_BYTES;
-    let search = match query {
-        Query::Sessions(query) if matches!(**query, SessionQuery::After(_)) => all_sessions(),
-        Query::Access(query) if matches!(**query, AccessQuery::Preview(_)) => {
-            LIST_BYTES + all_sessions()
-        }
-        Query::Sessions(_) | Query::Access(_) => LIST_BYTES,
-        _ => 0,
-    };
-    query_bytes(query) + search
-}
-
-/// Returns the size of the texts in a query. They are checked only when it is served.
-fn query_bytes(query: &Query) -> usize {
-    let optional = |text: &Option<String>| text.as_ref().map_or(0, String::len);
-    match query {
-        Query::Get { path } | Query::Exists { path } => path.len(),
-        Query::Children { path, after, .. } => path.len() + optional(after),
-        Query::Ttl(query) => query.path.len() + optional(&query.after),
-        Query::Recording(part) => part.mount.len(),
-        Query::Loads(query) => query.group.len(),
-        Query::ZooKeeper(read) => {
-            let identities = read.identities.iter();
-            let sizes = identities.map(|one| size_of_val(one) + one.scheme.len() + one.id.len());
-            read.path.len() + sizes.sum::<usize>()
-        }
-        Query::Access(query) => match &**query {
-            AccessQuery::Explain {
-                identity, target, ..
-            } => optional(identity) + target.len(),
-            AccessQuery::Preview(payload) => payload.len(),
-            _ => 0,
-        },
-        Query::Sessions(_) => 0,
-    }
-}
-
-fn parse(path: String) -> Result<NodePath, ReadRefusal> {
-    NodePath::parse(&path).map_err(|error| ReadRefusal::BadPath { path, error })
-}
-
-fn no_node(path: &NodePath) -> ReadRefusal {
-    ReadRefusal::NoNode {
-        path: path.to_string(),
     }
 }

@@ -7,40 +7,47 @@ use folkmoot_proto::client::{AttachRefused, Closure, ServerFrame};
 use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, Zxid};
 
+use super::Connections;
 use super::streams::{Client, Phase, Stream};
-use crate::access::{self, NoSession, Reader};
+use crate::access::{self, NoSession};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
-use crate::execution::frontend::{Frontend, ROUND_MS};
+use crate::execution::frontend::watching::Watching;
+use crate::execution::frontend::{ROUND_MS, StreamParts};
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_ACCESS, State, View};
 
 /// The sessions that were attached here without a credential, below feature level 2.
 #[derive(Debug, Default)]
-pub(in crate::execution::frontend) struct Unnamed {
-    pub(in crate::execution::frontend) sessions: BTreeSet<SessionId>,
+pub(super) struct Unnamed {
+    pub(super) sessions: BTreeSet<SessionId>,
     /// Whether the leader was asked for such an attachment.
     pub(super) has_asked: bool,
     ask_at: Tick,
 }
 
-impl Frontend {
+impl Connections {
     /// Closes a stream whose client may not have its session. Returns whether the stream is open.
-    pub(in crate::execution::frontend) fn admit(&mut self, cx: &mut Context, id: StreamId) -> bool {
+    pub(super) fn admit(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+        id: StreamId,
+    ) -> bool {
         let Some(stream) = self.streams.stream(id) else {
             return false;
         };
         match check(cx.state(), stream) {
             Ok(()) if has_logged_credential(cx.state(), stream) => return true,
-            Ok(()) => self.close_stream(cx, id, "the session was attached with another key"),
+            Ok(()) => self.close_stream(cx, parts, id, "the session was attached with another key"),
             Err(NoSession::Foreign) if stream.session().is_none() => {
-                self.refuse_stream(cx, id, AttachRefused::WrongSecret);
+                self.refuse_stream(cx, parts, id, AttachRefused::WrongSecret);
             }
             Err(NoSession::Foreign) => {
-                self.close_stream(cx, id, "another identity has attached the session")
+                self.close_stream(cx, parts, id, "another identity has attached the session")
             }
             Err(NoSession::Denied(denial)) => {
-                self.close_stream_for(cx, id, Closure::AccessDenied(denial));
+                self.close_stream_for(cx, parts, id, Closure::AccessDenied(denial));
             }
         }
         false
@@ -50,24 +57,25 @@ impl Frontend {
     pub(in crate::execution::frontend) fn admit_reader(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         client: Client,
         id: StreamId,
         last_seen: Zxid,
     ) {
         // A new session reflects all earlier writes, and counts towards quotas.
-        if self.has_leader() {
-            return self.refuse_stream(cx, id, AttachRefused::UnknownSession);
+        if self.leader.is_some() {
+            return self.refuse_stream(cx, parts, id, AttachRefused::UnknownSession);
         }
         // A checkpoint can lack nodes and revocations that this server had applied before its restart.
         let is_usable =
             self.has_caught_up(cx.state()) || mutation::is_on(Mutation::ReadFromCheckpoint);
         let zxid = cx.state().zxid();
         if !is_usable || zxid < last_seen {
-            return self.refuse_stream(cx, id, AttachRefused::NoLeader);
+            return self.refuse_stream(cx, parts, id, AttachRefused::NoLeader);
         }
         self.streams.insert(id, Stream::new(client, Phase::Reading));
-        self.assign_team(cx, id);
-        if self.admit(cx, id) {
+        self.assign_team(cx, &mut parts.watching, id);
+        if self.admit(cx, parts, id) {
             let attached = ServerFrame::Attached {
                 session: SessionId::ZERO,
                 epoch: ConnEpoch::ZERO,
@@ -84,6 +92,7 @@ impl Frontend {
     pub(in crate::execution::frontend) fn assign_team(
         &mut self,
         cx: &Context,
+        watching: &mut Watching,
         id: StreamId,
     ) -> bool {
         let known = cx.state().access().zip(self.streams.stream(id));
@@ -94,50 +103,43 @@ impl Frontend {
                 .and_then(|session| cx.state().credential(session));
             access.team_of(&logged.unwrap_or(&stream.credential).identity)
         });
-        self.watches.set_team(id, team.as_ref());
+        watching.set_team(id, team.as_ref());
         self.streams.set_team(id, team.as_ref())
     }
 
     /// Ends what has lost its right. This precedes everything that the entry with the new document
     /// sends, because the state is that after the whole entry.
-    pub(in crate::execution::frontend) fn check_again(&mut self, cx: &mut Context) {
+    pub(in crate::execution::frontend) fn check_again(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+    ) {
         for id in self.streams.all() {
             match self.streams.stream(id) {
                 Some(stream) if has_lost_name(cx.state(), stream) => {
-                    self.close_stream(cx, id, "the session has ended");
+                    self.close_stream(cx, parts, id, "the session has ended");
                 }
-                _ => _ = self.admit(cx, id),
+                _ => _ = self.admit(cx, parts, id),
             }
         }
-        if mutation::is_on(Mutation::RightsCheckedOnce) {
-            return;
+        if !mutation::is_on(Mutation::RightsCheckedOnce) {
+            parts.reads.end_denied(cx, &self.streams);
+            parts.watching.end_denied(cx, &self.streams);
         }
-        let streams = &self.streams;
-        self.listings.end_denied(cx, |state, stream, path| {
-            Reader::new(state, streams.asker(stream))
-                .check_read(path)
-                .err()
-        });
-        self.maps.end_denied(cx, |state, stream, group| {
-            Reader::new(state, streams.asker(stream))
-                .check_map(group)
-                .err()
-        });
-        self.watches
-            .end_denied(cx.state_mut(), |state, stream, path, ends_with_node| {
-                !Reader::new(state, streams.asker(stream)).keeps_watch(path, ends_with_node)
-            });
-        self.with_watches(cx, |_, _| ());
     }
 
     /// Tells the leader the identities of unnamed sessions, until the log has them.
-    pub(in crate::execution::frontend) fn name_sessions(&mut self, cx: &mut Context) {
+    pub(in crate::execution::frontend) fn name_sessions(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+    ) {
         if cx.state().feature_level() < LEVEL_OF_ACCESS {
             return;
         }
         // The leader ignores a stream without a name if its session has one.
         if core::mem::take(&mut self.unnamed.has_asked) {
-            self.ask_again(cx);
+            self.ask_again(cx, parts);
         }
         let Unnamed {
             sessions, ask_at, ..

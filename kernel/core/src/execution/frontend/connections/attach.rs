@@ -2,25 +2,26 @@
 //! serves the session once it has applied the attachment. Only applied state can end a session for
 //! its client.
 
-use folkmoot_proto::client::{AttachRefused, Closure, SEEN_ALL, SHARED, ServerFrame};
+use folkmoot_proto::client::{AttachRefused, SEEN_ALL, SHARED, ServerFrame};
 use folkmoot_proto::peer::{AttachAttempt, LeaderMessage, OpenSessionFor, ReadContext};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Zxid};
 
+use super::Connections;
 use super::shared::{self, Sharing};
 use super::streams::{Attachment, Client, Phase, Served, Stream};
+use crate::execution::StreamId;
 use crate::execution::context::Context;
-use crate::execution::frontend::Frontend;
-use crate::execution::frontend::maps::loads::LoadsReported;
-use crate::execution::{ExecutionAction, StreamId};
+use crate::execution::frontend::StreamParts;
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_ACCESS, View};
 
-impl Frontend {
+impl Connections {
     /// Handles a first frame that opens a session.
     pub(in crate::execution::frontend) fn open_stream(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         client: Client,
         id: StreamId,
         (secret, timeout_ms): (SecretHash, u32),
@@ -29,15 +30,16 @@ impl Frontend {
         let limits = cx.state().limits();
         let (min_ms, max_ms) = (limits.session_timeout_min_ms, limits.session_timeout_max_ms);
         if timeout_ms < min_ms || timeout_ms > max_ms {
-            return self.refuse_stream(cx, id, AttachRefused::BadTimeout { min_ms, max_ms });
+            return self.refuse_stream(cx, parts, id, AttachRefused::BadTimeout { min_ms, max_ms });
         }
-        self.open_unchecked(cx, client, id, (secret, timeout_ms), process);
+        self.open_unchecked(cx, parts, client, id, (secret, timeout_ms), process);
     }
 
     /// Opens a session with any timeout. Leaders of all releases accept it.
     pub(in crate::execution::frontend) fn open_unchecked(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         client: Client,
         id: StreamId,
         (secret, timeout_ms): (SecretHash, u32),
@@ -49,16 +51,17 @@ impl Frontend {
             process,
         };
         self.streams.insert(id, Stream::new(client, phase));
-        if !self.assign_team(cx, id) {
-            return self.refuse_stream(cx, id, AttachRefused::TooManySessions);
+        if !self.assign_team(cx, &mut parts.watching, id) {
+            return self.refuse_stream(cx, parts, id, AttachRefused::TooManySessions);
         }
-        self.ask_attachment(cx, id);
+        self.ask_attachment(cx, parts, id);
     }
 
     /// Handles a first frame that resumes a session.
     pub(in crate::execution::frontend) fn resume_stream(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         client: Client,
         id: StreamId,
         (session, secret): (SessionId, SecretHash),
@@ -73,28 +76,23 @@ impl Frontend {
             read_index: None,
         };
         self.streams.insert(id, Stream::new(client, phase));
-        if !self.assign_team(cx, id) {
+        if !self.assign_team(cx, &mut parts.watching, id) {
             let reason = "too many streams of this team wait for their sessions: try again later";
-            return self.close_stream(cx, id, reason);
+            return self.close_stream(cx, parts, id, reason);
         }
         if let Some(reason) = self.attach_refusal(cx, id) {
-            return self.refuse_stream(cx, id, reason);
+            return self.refuse_stream(cx, parts, id, reason);
         }
-        self.ask_attachment(cx, id);
-        if let Some(timeout_ms) = cx.state().session(session).map(|open| open.timeout_ms)
-            && self.streams.resuming(session).contains(&id)
-        {
-            self.subscriptions.report_resuming(cx, id, timeout_ms);
-        }
+        self.ask_attachment(cx, parts, id);
     }
 
     /// Asks the leader to log the attachment of a stream.
-    fn ask_attachment(&mut self, cx: &mut Context, id: StreamId) {
-        if !self.admit(cx, id) {
+    fn ask_attachment(&mut self, cx: &mut Context, parts: &mut StreamParts, id: StreamId) {
+        if !self.admit(cx, parts, id) {
             return;
         }
-        let Some(leader) = self.known_leader else {
-            return self.refuse_stream(cx, id, AttachRefused::NoLeader);
+        let Some(leader) = self.leader else {
+            return self.refuse_stream(cx, parts, id, AttachRefused::NoLeader);
         };
         let Some(stream) = self.streams.stream(id) else {
             return;
@@ -104,7 +102,7 @@ impl Frontend {
                 self.streams.asked(id, cx.tick());
                 return self.ask_whether_open(cx, id);
             }
-            Sharing::Shares(session, epoch) => return self.serve(cx, id, session, epoch),
+            Sharing::Shares(session, epoch) => return self.serve(cx, parts, id, session, epoch),
             Sharing::No | Sharing::NeedsAttachment => {}
         }
         let attempt = AttachAttempt {
@@ -176,6 +174,7 @@ impl Frontend {
     pub(in crate::execution::frontend) fn attach_barrier(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         context: ReadContext,
         index: LogIndex,
     ) -> bool {
@@ -183,7 +182,7 @@ impl Frontend {
             return false;
         };
         self.streams.read_at(id, index);
-        self.review_stream(cx, id);
+        self.review_stream(cx, parts, id);
         true
     }
 
@@ -211,10 +210,14 @@ impl Frontend {
     }
 
     /// Checks the streams that waited for the entry or transaction applied last.
-    pub(in crate::execution::frontend) fn review_streams(&mut self, cx: &mut Context) {
+    pub(in crate::execution::frontend) fn review_streams(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+    ) {
         let position = cx.state().position();
         for id in self.streams.take_due(position.zxid, position.index) {
-            self.review_stream(cx, id);
+            self.review_stream(cx, parts, id);
         }
     }
 
@@ -222,10 +225,11 @@ impl Frontend {
     pub(in crate::execution::frontend) fn review_closed(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         session: SessionId,
     ) {
         for id in self.streams.resuming(session) {
-            self.review_stream(cx, id);
+            self.review_stream(cx, parts, id);
         }
     }
 
@@ -235,6 +239,7 @@ impl Frontend {
     pub(in crate::execution::frontend) fn attached_elsewhere(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         session: SessionId,
         was_attached: bool,
     ) {
@@ -244,13 +249,18 @@ impl Frontend {
         let waiting = self.streams.resuming(session).into_iter().chain(opening);
         let left = waiting.filter(|id| was_attached || self.streams.is_answered(*id));
         for stream in left.chain(serving).collect::<Vec<_>>() {
-            self.close_stream(cx, stream, "the session was attached to another server");
+            self.close_stream(
+                cx,
+                parts,
+                stream,
+                "the session was attached to another server",
+            );
         }
     }
 
-    fn review_stream(&mut self, cx: &mut Context, id: StreamId) {
+    fn review_stream(&mut self, cx: &mut Context, parts: &mut StreamParts, id: StreamId) {
         if let Some(reason) = self.attach_refusal(cx, id) {
-            return self.refuse_stream(cx, id, reason);
+            return self.refuse_stream(cx, parts, id, reason);
         }
         let Some(stream) = self.streams.stream(id) else {
             return;
@@ -258,8 +268,8 @@ impl Frontend {
         match shared::state(cx.state(), stream) {
             Sharing::No => {}
             Sharing::Waits => return,
-            Sharing::Shares(session, epoch) => return self.serve(cx, id, session, epoch),
-            Sharing::NeedsAttachment => return self.ask_attachment(cx, id),
+            Sharing::Shares(session, epoch) => return self.serve(cx, parts, id, session, epoch),
+            Sharing::NeedsAttachment => return self.ask_attachment(cx, parts, id),
         }
         if let Phase::Resuming {
             session,
@@ -273,7 +283,7 @@ impl Frontend {
                 _ => last_seen <= cx.state().zxid(),
             }
         {
-            self.serve(cx, id, session, epoch);
+            self.serve(cx, parts, id, session, epoch);
         }
     }
 
@@ -282,6 +292,7 @@ impl Frontend {
     pub(in crate::execution::frontend) fn attached_here(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         session: SessionId,
         epoch: ConnEpoch,
     ) {
@@ -290,35 +301,48 @@ impl Frontend {
         };
         // The attachment can have been logged for another stream that knows the secret.
         for id in self.streams.all_asking_for(session, secret) {
-            self.admit(cx, id);
+            self.admit(cx, parts, id);
         }
         let Some(id) = self.streams.asking_for(session, secret) else {
-            return self.adopt_epoch(cx, session, epoch);
+            return self.adopt_epoch(cx, parts, session, epoch);
         };
         let applied = cx.state().zxid();
         match self.streams.answer_later(id, epoch, applied) {
             // Its read barrier can hold already.
-            true => self.review_stream(cx, id),
-            false => self.serve(cx, id, session, epoch),
+            true => self.review_stream(cx, parts, id),
+            false => self.serve(cx, parts, id, session, epoch),
         }
     }
 
     /// Handles a repeated attachment of a stream that already serves the session. Requests on their
     /// way to the leader carried the older epoch and may have been refused.
-    fn adopt_epoch(&mut self, cx: &mut Context, session: SessionId, epoch: ConnEpoch) {
+    fn adopt_epoch(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+        session: SessionId,
+        epoch: ConnEpoch,
+    ) {
         if let Some(id) = self.streams.serving(session) {
-            self.admit(cx, id);
+            self.admit(cx, parts, id);
         }
         if let Some(attachment) = self.streams.attachment_mut(session) {
             attachment.epoch = epoch;
-            self.rewind(cx, session);
+            self.rewind(cx, parts, session);
         }
     }
 
     /// Starts to serve a session on a stream. The client receives replies to the requests that it
     /// resends on this stream, and all unacknowledged completions without asking. Both follow the
     /// events of the watches that a resuming client registers first (rule R28).
-    fn serve(&mut self, cx: &mut Context, id: StreamId, session: SessionId, epoch: ConnEpoch) {
+    fn serve(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+        id: StreamId,
+        session: SessionId,
+        epoch: ConnEpoch,
+    ) {
         let Some(open) = cx.state().session(session).cloned() else {
             return;
         };
@@ -328,30 +352,25 @@ impl Frontend {
             return;
         }
         if let Some(older) = self.streams.serving(session) {
-            self.close_stream(cx, older, "a newer stream has attached the session");
+            self.close_stream(cx, parts, older, "a newer stream has attached the session");
         }
         for other in self.streams.all_asking_for(session, open.secret) {
             if other != id {
-                self.close_stream(cx, other, "a newer stream has attached the session");
+                self.close_stream(cx, parts, other, "a newer stream has attached the session");
             }
         }
         let attachment = Attachment {
             session,
             epoch,
             client_epoch: epoch,
-            expected: open.last_id.next(),
-            answered: None,
-            is_shared: false,
-            refused: false,
-            moved_at: cx.tick(),
-            loads: LoadsReported::default(),
         };
+        parts.writes.attach(session, open.last_id, cx.tick());
         let owed = open.reply_bytes.saturating_add(open.completion_bytes);
         let owed = usize::try_from(owed).unwrap_or(usize::MAX);
         if self.streams.serve(id, attachment) == Served::Resumed {
-            self.watches.resumes(id, owed);
+            parts.watching.resumes(id, owed);
         }
-        if !self.admit(cx, id) {
+        if !self.admit(cx, parts, id) {
             return;
         }
         if cx.state().credential(session).is_none() {
@@ -369,55 +388,48 @@ impl Frontend {
             },
         );
         match is_shared {
-            true => self.share(cx, session),
-            false => self.send_completions(cx, session),
+            true => self.share(cx, parts, session),
+            false => self.send_completions(cx, parts, session),
         }
     }
 
     /// Lets the session's stream follow all its replies, from the last one on (rule R64).
-    pub(in crate::execution::frontend) fn share(&mut self, cx: &mut Context, session: SessionId) {
-        let last_id = cx.state().session(session).map(|open| open.last_id);
-        if let Some((attachment, last_id)) = self.streams.attachment_mut(session).zip(last_id)
-            && !core::mem::replace(&mut attachment.is_shared, true)
-        {
-            attachment.answered = Some(last_id);
-            attachment.expected = attachment.expected.max(last_id.next());
-            self.answer_again(cx, session, last_id);
-            self.send_completions(cx, session);
-        }
-    }
-
-    /// Sends all completions that the client has not acknowledged.
-    pub(in crate::execution::frontend) fn send_completions(
+    pub(in crate::execution::frontend) fn share(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         session: SessionId,
     ) {
-        let completions = cx.state().completions(session).into_iter();
-        let frames = completions.map(|(ticket, kept)| ServerFrame::Completion {
-            ticket,
-            id: kept.request,
-            zxid: kept.zxid,
-            reply: kept.reply.clone(),
-        });
-        for frame in frames.collect::<Vec<_>>() {
-            self.send_to_session(cx, session, frame);
+        let last_id = cx.state().session(session).map(|open| open.last_id);
+        if let Some(last_id) = last_id
+            && parts.writes.share(session, last_id)
+        {
+            self.answer_again(cx, parts, session, last_id);
+            self.send_completions(cx, parts, session);
         }
     }
 
     /// Asks the leader again for all streams that are not attached, because requests are lost with
     /// a leader or a stream. The leader attaches a stream only once, however often it is asked.
-    pub(in crate::execution::frontend) fn ask_again(&mut self, cx: &mut Context) {
+    pub(in crate::execution::frontend) fn ask_again(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+    ) {
         for id in self.streams.pending() {
-            self.ask_attachment(cx, id);
+            self.ask_attachment(cx, parts, id);
         }
     }
 
     /// Asks the leader again for streams that have waited for too long, in case a loss went
     /// unnoticed.
-    pub(in crate::execution::frontend) fn ask_due(&mut self, cx: &mut Context) {
+    pub(in crate::execution::frontend) fn ask_due(
+        &mut self,
+        cx: &mut Context,
+        parts: &mut StreamParts,
+    ) {
         for id in self.streams.to_ask(cx.tick()) {
-            self.ask_attachment(cx, id);
+            self.ask_attachment(cx, parts, id);
         }
     }
 
@@ -426,6 +438,7 @@ impl Frontend {
     pub(in crate::execution::frontend) fn handle_attach_refused(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         session: SessionId,
         secret: SecretHash,
         reason: &AttachRefused,
@@ -433,7 +446,7 @@ impl Frontend {
         if mutation::is_on(Mutation::ExpiredBeforeCommit)
             && let Some(id) = self.streams.asking_for(session, secret)
         {
-            self.refuse_stream(cx, id, reason.clone());
+            self.refuse_stream(cx, parts, id, reason.clone());
         }
     }
 
@@ -441,42 +454,12 @@ impl Frontend {
     pub(in crate::execution::frontend) fn open_refused(
         &mut self,
         cx: &mut Context,
+        parts: &mut StreamParts,
         secret: SecretHash,
         reason: &AttachRefused,
     ) {
         for id in self.streams.opening(secret) {
-            self.refuse_stream(cx, id, reason.clone());
+            self.refuse_stream(cx, parts, id, reason.clone());
         }
-    }
-
-    pub(super) fn refuse_stream(&mut self, cx: &mut Context, id: StreamId, reason: AttachRefused) {
-        cx.send_frame(id, ServerFrame::AttachRefused(reason));
-        self.end_stream(cx, id);
-    }
-
-    /// Closes a stream with a message for the operator. Its session stays open.
-    pub(in crate::execution::frontend) fn close_stream(
-        &mut self,
-        cx: &mut Context,
-        id: StreamId,
-        reason: &str,
-    ) {
-        self.close_stream_for(cx, id, Closure::Other(reason.to_owned()));
-    }
-
-    pub(in crate::execution::frontend) fn close_stream_for(
-        &mut self,
-        cx: &mut Context,
-        id: StreamId,
-        reason: Closure,
-    ) {
-        cx.send_frame(id, ServerFrame::Closing { reason });
-        self.end_stream(cx, id);
-    }
-
-    /// Closes a stream after the frames before have been sent.
-    pub(in crate::execution::frontend) fn end_stream(&mut self, cx: &mut Context, id: StreamId) {
-        self.forget_stream(cx, id);
-        cx.act(ExecutionAction::CloseStream { stream: id });
     }
 }

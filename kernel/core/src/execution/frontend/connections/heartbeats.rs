@@ -23,7 +23,7 @@ type Source = (ConnectionId, Option<SessionId>);
 /// The source, sequence number and time of each heartbeat that waits for its acknowledgement, by the
 /// number that the leader receives.
 #[derive(Debug, Default)]
-pub(in crate::execution::frontend) struct Heartbeats {
+pub(super) struct Heartbeats {
     waiting: BTreeMap<u64, (Source, u64, Tick)>,
     by_source: BTreeSet<(Source, u64)>,
     next: u64,
@@ -31,7 +31,7 @@ pub(in crate::execution::frontend) struct Heartbeats {
 
 impl Heartbeats {
     /// Returns whether another heartbeat of this source can wait.
-    pub(in crate::execution::frontend) fn admits(&self, source: Source, now: Tick) -> bool {
+    pub(super) fn admits(&self, source: Source, now: Tick) -> bool {
         if self.waiting.len() < CROWDED {
             return true;
         }
@@ -43,12 +43,7 @@ impl Heartbeats {
     }
 
     /// Adds a heartbeat, and returns its number for the leader.
-    pub(in crate::execution::frontend) fn push(
-        &mut self,
-        source: Source,
-        sequence: u64,
-        now: Tick,
-    ) -> u64 {
+    pub(super) fn push(&mut self, source: Source, sequence: u64, now: Tick) -> u64 {
         self.next += 1;
         self.waiting.insert(self.next, (source, sequence, now));
         self.by_source.insert((source, self.next));
@@ -61,16 +56,13 @@ impl Heartbeats {
     }
 
     /// Removes an acknowledged heartbeat, and returns its connection and sequence number.
-    pub(in crate::execution::frontend) fn acknowledged(
-        &mut self,
-        number: u64,
-    ) -> Option<(ConnectionId, u64)> {
+    pub(super) fn acknowledged(&mut self, number: u64) -> Option<(ConnectionId, u64)> {
         let (source, sequence, _) = self.waiting.remove(&number)?;
         self.by_source.remove(&(source, number));
         Some((source.0, sequence))
     }
 
-    pub(in crate::execution::frontend) fn forget(&mut self, connection: ConnectionId) {
+    pub(super) fn forget(&mut self, connection: ConnectionId) {
         let last = (connection, Some(SessionId(u64::MAX)));
         let own = ((connection, None), 0)..=(last, u64::MAX);
         for (_, number) in self.by_source.extract_if(own, |_| true) {
@@ -79,7 +71,7 @@ impl Heartbeats {
     }
 
     /// Drops all waiting heartbeats, because they may be lost. The clients send new ones.
-    pub(in crate::execution::frontend) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.waiting.clear();
         self.by_source.clear();
     }

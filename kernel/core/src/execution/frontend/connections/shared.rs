@@ -9,7 +9,7 @@ use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_SHARING, State, View};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::execution::frontend) enum Sharing {
+pub(super) enum Sharing {
     /// The stream wants the session for itself.
     No,
     /// It waits for its read barrier, or for the last step of the session's end.
@@ -20,7 +20,7 @@ pub(in crate::execution::frontend) enum Sharing {
     NeedsAttachment,
 }
 
-pub(in crate::execution::frontend) fn is_wanted(stream: &Stream) -> bool {
+pub(super) fn is_wanted(stream: &Stream) -> bool {
     matches!(
         stream.phase,
         Phase::Resuming {
@@ -30,7 +30,7 @@ pub(in crate::execution::frontend) fn is_wanted(stream: &Stream) -> bool {
     )
 }
 
-pub(in crate::execution::frontend) fn state(state: &State, stream: &Stream) -> Sharing {
+pub(super) fn state(state: &State, stream: &Stream) -> Sharing {
     let Phase::Resuming {
         session,
         last_seen: SHARED,

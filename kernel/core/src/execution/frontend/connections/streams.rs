@@ -6,10 +6,9 @@ use std::sync::Arc;
 use folkmoot_proto::access::{Credential, Pool, Team};
 use folkmoot_proto::client::MOVING;
 use folkmoot_proto::peer::ReadContext;
-use folkmoot_proto::{ConnEpoch, LogIndex, RequestId, SecretHash, SessionId, Tick, Zxid};
+use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Tick, Zxid};
 
 use crate::access::Asker;
-use crate::execution::frontend::maps::loads::LoadsReported;
 use crate::execution::{ConnectionId, StreamId};
 use crate::state::{State, View};
 
@@ -55,7 +54,7 @@ pub(in crate::execution::frontend) struct Stream {
     pub(in crate::execution::frontend) credential: Arc<Credential>,
     /// The team of the credential, according to the applied document.
     team: Option<Team>,
-    pub(in crate::execution::frontend) phase: Phase,
+    pub(super) phase: Phase,
     /// How often the leader was asked to attach the stream.
     asked: u32,
     /// The time at which it is asked again.
@@ -64,7 +63,7 @@ pub(in crate::execution::frontend) struct Stream {
 
 /// The progress of a stream towards its session.
 #[derive(Clone, Debug)]
-pub(in crate::execution::frontend) enum Phase {
+pub(super) enum Phase {
     /// The leader was asked to open a session. It is served here once its opening is applied.
     Opening {
         secret: SecretHash,
@@ -95,53 +94,27 @@ pub(in crate::execution::frontend) enum Phase {
 
 /// A session that is served here.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::execution::frontend) struct Attachment {
-    pub(in crate::execution::frontend) session: SessionId,
+pub(super) struct Attachment {
+    pub(super) session: SessionId,
     /// The epoch of the attachment in the log.
-    pub(in crate::execution::frontend) epoch: ConnEpoch,
+    pub(super) epoch: ConnEpoch,
     /// The epoch that the client has received and repeats in its heartbeats. If the same stream is
     /// attached again, only `epoch` changes.
     pub(super) client_epoch: ConnEpoch,
-    /// The next request that is accepted from the client. A later one follows a request that was
-    /// refused or rewound, and an earlier one is already in progress. Both are ignored, so that one
-    /// refusal does not cause another for each request behind it.
-    pub(in crate::execution::frontend) expected: RequestId,
-    /// The last request that was answered on this stream, or `None` until the client has sent a
-    /// request. The first one can have any id up to `expected`, because the client resends requests
-    /// that have no reply.
-    pub(in crate::execution::frontend) answered: Option<RequestId>,
-    /// Whether streams at other servers can have the same epoch (rule R64).
-    pub(in crate::execution::frontend) is_shared: bool,
-    /// Whether a request was not admitted, and the client has not resent it.
-    pub(in crate::execution::frontend) refused: bool,
-    /// The last time at which the session made progress, or the client was asked to resend.
-    pub(in crate::execution::frontend) moved_at: Tick,
-    /// The loads of its partitions that the client has recently reported.
-    pub(in crate::execution::frontend) loads: LoadsReported,
 }
 
 /// How a session was attached to a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::execution::frontend) enum Served {
+pub(super) enum Served {
     /// The client opened the session on this stream, so that it has no watches.
     Opened,
     /// The client resumed the session on this stream, and may resume watches.
     Resumed,
 }
 
-impl Attachment {
-    /// Returns the first request that may have no reply on this stream.
-    pub(in crate::execution::frontend) fn first_unanswered(&self) -> RequestId {
-        self.answered.map_or(RequestId::ZERO, RequestId::next)
-    }
-}
-
 impl Stream {
     /// Creates a stream that is not attached yet.
-    pub(in crate::execution::frontend) fn new(
-        (connection, credential): Client,
-        phase: Phase,
-    ) -> Self {
+    pub(super) fn new((connection, credential): Client, phase: Phase) -> Self {
         Self {
             connection,
             credential,
@@ -150,6 +123,11 @@ impl Stream {
             asked: 0,
             ask_at: Tick::ZERO,
         }
+    }
+
+    /// Returns whether the stream only reads and watches, without a session.
+    pub(in crate::execution::frontend) fn is_reading(&self) -> bool {
+        matches!(self.phase, Phase::Reading)
     }
 
     /// Returns the session that the stream serves.
@@ -199,7 +177,7 @@ impl Streams {
     }
 
     /// Adds a stream that is not attached yet.
-    pub(in crate::execution::frontend) fn insert(&mut self, id: StreamId, stream: Stream) {
+    pub(super) fn insert(&mut self, id: StreamId, stream: Stream) {
         self.of_connection.insert((stream.connection, id));
         self.pending.insert(id);
         match stream.phase {
@@ -250,7 +228,7 @@ impl Streams {
     }
 
     /// Removes a stream. Its session is then no longer served here.
-    pub(in crate::execution::frontend) fn remove(&mut self, id: StreamId) -> Option<Stream> {
+    pub(super) fn remove(&mut self, id: StreamId) -> Option<Stream> {
         self.end_waiting(id);
         let stream = self.streams.remove(&id)?;
         self.of_connection.remove(&(stream.connection, id));
@@ -266,10 +244,7 @@ impl Streams {
     }
 
     /// Returns the attachment of a session that is served here.
-    pub(in crate::execution::frontend) fn attachment(
-        &self,
-        session: SessionId,
-    ) -> Option<&Attachment> {
+    pub(super) fn attachment(&self, session: SessionId) -> Option<&Attachment> {
         match &self.streams.get(self.serving.get(&session)?)?.phase {
             Phase::Attached(attachment) => Some(attachment),
             _ => None,
@@ -277,7 +252,7 @@ impl Streams {
     }
 
     /// Returns the attachment of the session that a stream serves.
-    pub(in crate::execution::frontend) fn served_by(&self, id: StreamId) -> Option<Attachment> {
+    pub(super) fn served_by(&self, id: StreamId) -> Option<Attachment> {
         match self.streams.get(&id)?.phase {
             Phase::Attached(attachment) if self.serving(attachment.session) == Some(id) => {
                 Some(attachment)
@@ -286,10 +261,7 @@ impl Streams {
         }
     }
 
-    pub(in crate::execution::frontend) fn attachment_mut(
-        &mut self,
-        session: SessionId,
-    ) -> Option<&mut Attachment> {
+    pub(super) fn attachment_mut(&mut self, session: SessionId) -> Option<&mut Attachment> {
         match &mut self.streams.get_mut(self.serving.get(&session)?)?.phase {
             Phase::Attached(attachment) => Some(attachment),
             _ => None,
@@ -299,7 +271,7 @@ impl Streams {
     /// Returns the sessions of a heartbeat that this connection serves with the epoch that the client
     /// named, and the epochs of their attachments in the log. A session that is moving here counts
     /// once its stream has shown the secret (rule R15).
-    pub(in crate::execution::frontend) fn touched(
+    pub(super) fn touched(
         &self,
         state: &State,
         connection: ConnectionId,
@@ -323,11 +295,7 @@ impl Streams {
         served.collect()
     }
 
-    pub(in crate::execution::frontend) fn is_on(
-        &self,
-        connection: ConnectionId,
-        id: StreamId,
-    ) -> bool {
+    pub(super) fn is_on(&self, connection: ConnectionId, id: StreamId) -> bool {
         self.of_connection.contains(&(connection, id))
     }
 
@@ -374,15 +342,12 @@ impl Streams {
         under(&self.opening, secret).collect()
     }
 
-    pub(in crate::execution::frontend) fn all_on_connection(
-        &self,
-        connection: ConnectionId,
-    ) -> Vec<StreamId> {
+    pub(super) fn all_on_connection(&self, connection: ConnectionId) -> Vec<StreamId> {
         under(&self.of_connection, connection).collect()
     }
 
     /// Records that the leader was asked to attach a stream.
-    pub(in crate::execution::frontend) fn asked(&mut self, id: StreamId, now: Tick) {
+    pub(super) fn asked(&mut self, id: StreamId, now: Tick) {
         if let Some(stream) = self.streams.get_mut(&id) {
             let doubled = 1_u64.checked_shl(stream.asked).unwrap_or(u64::MAX);
             let wait_ms = ASK_MS_MIN.saturating_mul(doubled).min(ASK_MS_MAX);
@@ -442,7 +407,7 @@ impl Streams {
     }
 
     /// Returns whether the attachment of a waiting stream was applied.
-    pub(in crate::execution::frontend) fn is_answered(&self, id: StreamId) -> bool {
+    pub(super) fn is_answered(&self, id: StreamId) -> bool {
         let phase = self.streams.get(&id).map(|stream| &stream.phase);
         matches!(phase, Some(Phase::Resuming { epoch: Some(_), .. }))
     }
@@ -463,9 +428,9 @@ impl Streams {
         self.streams.is_empty()
     }
 
-    /// Returns the sessions that are served here, in ascending order.
-    pub(in crate::execution::frontend) fn sessions(&self) -> impl Iterator<Item = SessionId> {
-        self.serving.keys().copied()
+    /// Returns the epoch in the log of a session that is served here.
+    pub(in crate::execution::frontend) fn epoch(&self, session: SessionId) -> Option<ConnEpoch> {
+        self.attachment(session).map(|attachment| attachment.epoch)
     }
 
     /// Starts to serve a session on a stream. No other stream may be serving it.

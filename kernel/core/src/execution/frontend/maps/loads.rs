@@ -1,15 +1,16 @@
 //! Forwards the loads and samples of clients to the leader. They have no reply and are not stored
 //! here: the client reports lost and rejected ones again.
 
+use std::collections::BTreeMap;
+
+use folkmoot_proto::access::Team;
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{PartitionLoad, RangeSamples};
 use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{SessionId, Tick};
 
-use crate::execution::StreamId;
 use crate::execution::context::Context;
-use crate::execution::frontend::Frontend;
 use crate::state::{LEVEL_OF_SAMPLES, View};
 
 /// Loads that a session can report in one burst, so that it cannot flood the stream to the leader.
@@ -27,7 +28,7 @@ const SESSIONS_PER_TEAM: u64 = 16;
 
 /// The loads that a session or a team has reported recently.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::execution::frontend) struct LoadsReported {
+struct LoadsReported {
     /// The loads that still count towards the limit.
     sum: u64,
     at: Tick,
@@ -53,74 +54,85 @@ impl LoadsReported {
     }
 }
 
-impl Frontend {
-    /// Handles the loads that a client has measured for its partitions.
-    pub(in crate::execution::frontend) fn report_loads(
+/// The rate limits of reports.
+#[derive(Debug, Default)]
+pub(in crate::execution::frontend) struct LoadReports {
+    sessions: BTreeMap<SessionId, LoadsReported>,
+    teams: BTreeMap<Team, LoadsReported>,
+}
+
+/// The message for the leader, none if the report is dropped, or the reason to close the stream.
+pub(in crate::execution::frontend) type CheckedReport = Result<Option<LeaderMessage>, &'static str>;
+
+impl LoadReports {
+    /// Checks the loads that a client has measured for its partitions.
+    pub(in crate::execution::frontend) fn check_loads(
         &mut self,
-        cx: &mut Context,
-        (stream, session): (StreamId, SessionId),
+        cx: &Context,
+        session: SessionId,
+        team: Option<&Team>,
         group: String,
         loads: Vec<PartitionLoad>,
-    ) {
+    ) -> CheckedReport {
         if loads.len() > MAP_NAMED_MAX {
-            return self.close_stream(cx, stream, "the frame contains too many loads");
+            return Err("the frame contains too many loads");
         }
-        if self.admit_report(cx, (stream, session), &group, (loads.len(), LOADS_MAX)) {
-            let loads = LeaderMessage::Loads {
-                session,
-                group,
-                loads,
-            };
-            self.send_to_leader(cx, loads);
-        }
+        let is_admitted = self.admit(cx, session, team, &group, (loads.len(), LOADS_MAX))?;
+        Ok(is_admitted.then_some(LeaderMessage::Loads {
+            session,
+            group,
+            loads,
+        }))
     }
 
-    /// Handles the samples of a client's ranges.
-    pub(in crate::execution::frontend) fn report_samples(
+    /// Checks the samples of a client's ranges.
+    pub(in crate::execution::frontend) fn check_samples(
         &mut self,
-        cx: &mut Context,
-        (stream, session): (StreamId, SessionId),
+        cx: &Context,
+        session: SessionId,
+        team: Option<&Team>,
         group: String,
         ranges: Vec<RangeSamples>,
-    ) {
+    ) -> CheckedReport {
         if !RangeSamples::are_valid(&ranges) {
-            return self.close_stream(cx, stream, "the samples are too many, or not in order");
+            return Err("the samples are too many, or not in order");
         }
         let count = ranges.iter().map(|it| it.samples.len()).sum();
         // A leader of an earlier release cannot decode the message.
-        if cx.state().feature_level() >= LEVEL_OF_SAMPLES
-            && self.admit_report(cx, (stream, session), &group, (count, WITH_SAMPLES_MAX))
-        {
-            let samples = LeaderMessage::Samples {
-                session,
-                group,
-                ranges,
-            };
-            self.send_to_leader(cx, samples);
-        }
+        let is_admitted = cx.state().feature_level() >= LEVEL_OF_SAMPLES
+            && self.admit(cx, session, team, &group, (count, WITH_SAMPLES_MAX))?;
+        Ok(is_admitted.then_some(LeaderMessage::Samples {
+            session,
+            group,
+            ranges,
+        }))
     }
 
     /// Returns whether to forward a report. `size` is its number of items, and the limit for them.
-    fn admit_report(
+    fn admit(
         &mut self,
-        cx: &mut Context,
-        (stream, session): (StreamId, SessionId),
+        cx: &Context,
+        session: SessionId,
+        team: Option<&Team>,
         group: &str,
         size: (usize, u64),
-    ) -> bool {
+    ) -> Result<bool, &'static str> {
         if check_name("group", group).is_err() {
-            self.close_stream(
-                cx,
-                stream,
-                "the group name of the reported loads is invalid",
-            );
-            return false;
+            return Err("the group name of the reported loads is invalid");
         }
-        let attachment = self.streams.attachment_mut(session);
-        attachment.is_some_and(|served| served.loads.take(cx.tick(), size, 1))
-            && self.streams.team(stream).is_none_or(|team| {
-                let reported = self.loads.entry(team.clone()).or_default();
+        let own = self.sessions.entry(session).or_default();
+        Ok(own.take(cx.tick(), size, 1)
+            && team.is_none_or(|team| {
+                let reported = self.teams.entry(team.clone()).or_default();
                 reported.take(cx.tick(), size, SESSIONS_PER_TEAM)
-            })
+            }))
+    }
+
+    pub(in crate::execution::frontend) fn forget(&mut self, session: SessionId) {
+        self.sessions.remove(&session);
+    }
+
+    pub(in crate::execution::frontend) fn forget_teams(&mut self) {
+        self.teams.clear();
     }
 }

@@ -23,8 +23,8 @@ type Partition<'a> = (PartitionId, &'a PartitionRecord);
 /// The steps follow the order of changes. A record that changes meanwhile therefore comes again, and the
 /// result shows the map as of the last step, without ever starting over.
 #[derive(Debug)]
-pub(in crate::execution::frontend) struct Encoder {
-    pub(in crate::execution::frontend) map: Option<MapId>,
+pub(super) struct Encoder {
+    pub(super) map: Option<MapId>,
     detail: MapDetail,
     base: Option<Zxid>,
     /// The place in the order of changes at which the next step begins.
@@ -35,11 +35,7 @@ pub(in crate::execution::frontend) struct Encoder {
 }
 
 impl Encoder {
-    pub(in crate::execution::frontend) fn new(
-        map: Option<MapId>,
-        detail: MapDetail,
-        base: Option<Zxid>,
-    ) -> Self {
+    pub(super) fn new(map: Option<MapId>, detail: MapDetail, base: Option<Zxid>) -> Self {
         Self {
             map,
             detail,
@@ -77,7 +73,7 @@ impl Encoder {
     }
 
     /// Encodes further records. Returns the result if none is left; a later step brings it up to date.
-    pub(in crate::execution::frontend) fn step(&mut self, view: &impl View) -> Option<Encoded> {
+    pub(super) fn step(&mut self, view: &impl View) -> Option<Encoded> {
         let changes = self.upcoming(view);
         for &(_, id) in changes.iter().take(PARTITIONS_PER_UPDATE) {
             if let Some(record) = self.map.and_then(|map| view.partition(map, id)) {
@@ -105,7 +101,7 @@ impl Encoder {
     }
 
     /// Leaves out partitions that were removed between two steps.
-    pub(in crate::execution::frontend) fn remove(&mut self, partitions: &[PartitionId]) {
+    pub(super) fn remove(&mut self, partitions: &[PartitionId]) {
         for id in partitions {
             self.records.remove(id);
         }
@@ -147,8 +143,8 @@ impl Encoder {
 }
 
 /// The changes of a map after `base`, or all of it.
-pub(in crate::execution::frontend) struct Encoded {
-    pub(in crate::execution::frontend) detail: MapDetail,
+pub(super) struct Encoded {
+    pub(super) detail: MapDetail,
     pub(super) base: Option<Zxid>,
     pub(super) through: Zxid,
     layout: Zxid,

@@ -16,17 +16,13 @@ const PAGE_MAX: usize = 256;
 /// queue of their own, and displace at most half of the expiries. Each team has both queues, and the
 /// longest of all loses a session (rule R55).
 #[derive(Debug, Default)]
-pub(in crate::execution::frontend) struct Ended {
+pub(super) struct Ended {
     /// By team, and by whether the sessions were closed.
     queues: BTreeMap<(Option<Team>, bool), VecDeque<EndedSession>>,
 }
 
 impl Ended {
-    pub(in crate::execution::frontend) fn add(
-        &mut self,
-        team: Option<Team>,
-        session: EndedSession,
-    ) {
+    pub(super) fn add(&mut self, team: Option<Team>, session: EndedSession) {
         if self.queues.values().map(VecDeque::len).sum::<usize>() >= ENDED_SESSIONS_MAX
             && let Some(longest) = self.queues.values_mut().max_by_key(|queue| queue.len())
         {

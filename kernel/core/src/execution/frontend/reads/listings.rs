@@ -21,7 +21,7 @@ const IDLE_MS_MAX: u64 = 10_000;
 
 /// Listings that have further pages.
 #[derive(Debug, Default)]
-pub(in crate::execution::frontend) struct Listings {
+pub(super) struct Listings {
     open: BTreeMap<(StreamId, ReadId), Listing>,
 }
 
@@ -93,12 +93,7 @@ impl Listings {
     }
 
     /// Sends the next page of a listing, if there is such a listing.
-    pub(in crate::execution::frontend) fn send_more(
-        &mut self,
-        cx: &mut Context,
-        stream: StreamId,
-        id: ReadId,
-    ) {
+    pub(super) fn send_more(&mut self, cx: &mut Context, stream: StreamId, id: ReadId) {
         if let Some(listing) = self.open.remove(&(stream, id)) {
             let zxid = listing.zxid;
             let result = Ok(self.page(cx, (stream, id), listing));
@@ -108,12 +103,7 @@ impl Listings {
 
     /// Ends a listing whose next page would overtake events (rule R28). The client repeats its read,
     /// which waits for the watches without keeping a view.
-    pub(in crate::execution::frontend) fn repeat(
-        &mut self,
-        cx: &mut Context,
-        stream: StreamId,
-        id: ReadId,
-    ) {
+    pub(super) fn repeat(&mut self, cx: &mut Context, stream: StreamId, id: ReadId) {
         if let Some(listing) = self.open.remove(&(stream, id)) {
             cx.state_mut().close_view(listing.view);
             cx.send_read(stream, id, Err(ReadRefusal::BehindWatch));
@@ -151,12 +141,12 @@ impl Listings {
     }
 
     /// Ends the listings of a stream that ended.
-    pub(in crate::execution::frontend) fn forget(&mut self, cx: &mut Context, stream: StreamId) {
+    pub(super) fn forget(&mut self, cx: &mut Context, stream: StreamId) {
         self.end_where(cx, |other, _| other == stream);
     }
 
     /// Refuses the rest of the listings that have lost their right.
-    pub(in crate::execution::frontend) fn end_denied(
+    pub(super) fn end_denied(
         &mut self,
         cx: &mut Context,
         denial: impl Fn(&State, StreamId, &str) -> Option<Denial>,
@@ -172,7 +162,7 @@ impl Listings {
     }
 
     /// Refuses the rest of the listing that has this view, if there is one.
-    pub(in crate::execution::frontend) fn end_view(&mut self, cx: &mut Context, view: ViewId) {
+    pub(super) fn end_view(&mut self, cx: &mut Context, view: ViewId) {
         for ((stream, id), _) in self.open.extract_if(.., |_, listing| listing.view == view) {
             cx.state_mut().close_view(view);
             cx.send_read(stream, id, Err(ReadRefusal::TooManyViews));
@@ -180,7 +170,7 @@ impl Listings {
     }
 
     /// Ends listings whose next page has not been requested for too long.
-    pub(in crate::execution::frontend) fn end_idle(&mut self, cx: &mut Context) {
+    pub(super) fn end_idle(&mut self, cx: &mut Context) {
         let now = cx.tick();
         self.end_where(cx, |_, listing| {
             now.millis_since(listing.asked_at) > IDLE_MS_MAX

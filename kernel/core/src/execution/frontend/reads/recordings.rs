@@ -28,9 +28,7 @@ const ANNOUNCEMENT_MS: u64 = 2_000;
 
 /// The reads without a reply.
 #[derive(Debug, Default)]
-pub(in crate::execution::frontend) struct Recordings(
-    BTreeMap<RecordingReader, Option<Unannounced>>,
-);
+pub(super) struct Recordings(BTreeMap<RecordingReader, Option<Unannounced>>);
 
 /// A read that is forwarded after its announcement is applied.
 #[derive(Debug)]
@@ -42,13 +40,13 @@ struct Unannounced {
 
 impl Recordings {
     /// Removes the reads of a stream that ended.
-    pub(in crate::execution::frontend) fn forget(&mut self, stream: StreamId) {
+    pub(super) fn forget(&mut self, stream: StreamId) {
         self.0.retain(|reader, _| reader.stream != stream.0);
     }
 
     /// Checks a read, and forwards it to the leader. With an access document, the first read of a
     /// recording is logged before (rule R57).
-    pub(in crate::execution::frontend) fn read(
+    pub(super) fn read(
         &mut self,
         cx: &mut Context,
         leader: Option<ServerId>,
@@ -133,10 +131,7 @@ impl Recordings {
     }
 
     /// Returns the read that has waited for this announcement, to be forwarded.
-    pub(in crate::execution::frontend) fn announced(
-        &mut self,
-        number: u64,
-    ) -> Option<LeaderMessage> {
+    pub(super) fn announced(&mut self, number: u64) -> Option<LeaderMessage> {
         self.0.iter_mut().find_map(|(reader, held)| {
             let part = held.take_if(|held| held.number == number)?.part;
             Some(LeaderMessage::ReadRecording(Box::new((*reader, part))))
@@ -144,12 +139,12 @@ impl Recordings {
     }
 
     /// Asks clients to repeat the reads that wait for an announcement, which may be lost.
-    pub(in crate::execution::frontend) fn repeat_unannounced(&mut self, cx: &mut Context) {
+    pub(super) fn repeat_unannounced(&mut self, cx: &mut Context) {
         self.repeat_older(cx, 0);
     }
 
     /// The same for the announcements that have taken too long.
-    pub(in crate::execution::frontend) fn repeat_overdue(&mut self, cx: &mut Context) {
+    pub(super) fn repeat_overdue(&mut self, cx: &mut Context) {
         self.repeat_older(cx, ANNOUNCEMENT_MS);
     }
 
@@ -167,7 +162,7 @@ impl Recordings {
 
     /// Handles the leader's reply. If the stream is held back, the reply would overtake events (rule
     /// R28), so the client is asked to repeat its read.
-    pub(in crate::execution::frontend) fn answered(
+    pub(super) fn answered(
         &mut self,
         cx: &mut Context,
         reader: RecordingReader,
@@ -184,7 +179,7 @@ impl Recordings {
     }
 
     /// Asks the clients to repeat their reads, because messages to or from the leader may be lost.
-    pub(in crate::execution::frontend) fn repeat(&mut self, cx: &mut Context) {
+    pub(super) fn repeat(&mut self, cx: &mut Context) {
         for reader in core::mem::take(&mut self.0).into_keys() {
             let stream = StreamId(reader.stream);
             cx.send_read(stream, reader.read, Err(ReadRefusal::NoLeader));

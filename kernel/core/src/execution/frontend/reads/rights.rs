@@ -19,7 +19,7 @@ use crate::transaction::groups::json;
 const CUT_SESSIONS_MAX: usize = 100;
 
 /// Describes a read whose denial is audited, because a change of the document begins with it (rule R57).
-pub(in crate::execution::frontend) fn intent(query: &Query) -> Option<Intent> {
+pub(super) fn intent(query: &Query) -> Option<Intent> {
     let Query::Access(query) = query else {
         return None;
     };
@@ -36,7 +36,7 @@ pub(in crate::execution::frontend) fn intent(query: &Query) -> Option<Intent> {
 }
 
 /// Returns the reply, as JSON.
-pub(in crate::execution::frontend) fn answer(
+pub(super) fn answer(
     cx: &Context,
     activity: &Activity,
     session: SessionId,

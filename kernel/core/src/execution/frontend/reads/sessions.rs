@@ -16,7 +16,7 @@ use crate::transaction::revocations;
 const LISTED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Returns the sessions that a query asks for. `reader` is given if it may not see all of them.
-pub(in crate::execution::frontend) fn answer<V: View>(
+pub(super) fn answer<V: View>(
     view: &V,
     ended: &Ended,
     reader: Option<&Reader<'_, V>>,

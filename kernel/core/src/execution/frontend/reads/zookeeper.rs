@@ -45,7 +45,7 @@ pub(in crate::execution::frontend) fn answer(cx: &mut Context, reads: ReadsAtOnc
 
 /// Answers a read from the applied state. Refuses it if the reply would have more than `bytes_max`
 /// bytes of values and names, and copies no more than that.
-pub(in crate::execution::frontend) fn find(
+pub(super) fn find(
     cx: &mut Context,
     (session, credential): (SessionId, &Credential),
     read: Read,

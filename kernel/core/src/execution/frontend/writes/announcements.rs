@@ -10,11 +10,11 @@ use crate::execution::context::Context;
 
 /// The announcements of this server.
 #[derive(Clone, Debug, Default)]
-pub(in crate::execution) struct Announcements {
+pub(in crate::execution::frontend) struct Announcements {
     last: u64,
     /// The numbers of those that were applied, until the server takes them.
-    pub(in crate::execution) applied: Vec<u64>,
-    pub(in crate::execution::frontend) refusals: Refusals,
+    applied: Vec<u64>,
+    refusals: Refusals,
 }
 
 impl Announcements {
@@ -41,6 +41,29 @@ impl Announcements {
     ) {
         let request = self.numbered(cx, client, intent);
         self.refusals.add(cx, leader, request, refused);
+    }
+
+    /// Handles an applied announcement of this server that no read waits for.
+    pub(in crate::execution::frontend) fn confirm(&mut self, number: u64) {
+        if !self.refusals.confirm(number) {
+            self.applied.push(number);
+        }
+    }
+
+    pub(in crate::execution::frontend) fn take_applied(&mut self) -> Vec<u64> {
+        core::mem::take(&mut self.applied)
+    }
+
+    pub(in crate::execution::frontend) fn send_due_refusals(
+        &mut self,
+        cx: &mut Context,
+        leader: Option<ServerId>,
+    ) {
+        self.refusals.send_due(cx, leader);
+    }
+
+    pub(in crate::execution::frontend) fn has_waiting_refusals(&self) -> bool {
+        self.refusals.is_waiting()
     }
 
     fn numbered(

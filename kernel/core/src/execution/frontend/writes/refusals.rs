@@ -73,7 +73,7 @@ impl Refusals {
     }
 
     /// Handles an applied announcement of this server. Returns whether it is that of a refusal.
-    pub(in crate::execution::frontend) fn confirm(&mut self, number: u64) -> bool {
+    pub(super) fn confirm(&mut self, number: u64) -> bool {
         self.0.values_mut().any(|lane| {
             let before = lane.unconfirmed.len();
             lane.unconfirmed
