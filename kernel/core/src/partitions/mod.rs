@@ -1,25 +1,23 @@
 //! The controller of partition maps: the kernel carries out assignments and moves, and a policy
 //! only plans where partitions should be (rules R33–R42).
 //!
-//! - [`transition`]: the states of replicas, and the next step of one partition. `loss`: the operator's part in that.
-//! - `run`: a transaction of steps, within the budget. `targets`: the planned moves that wait for it.
-//!   `outcomes`: the moves that have failed. `stalls`: those that a partition cannot wait for.
+//! Each map has a `Controller`. A change passes through these directories:
+//!
+//! - `requests`: the requests of members and operators. They create maps, name and describe
+//!   partitions, decline replicas, permit stops, and accept the loss of data.
+//! - `plan`: the questions to a policy, and the check of its answers. It also has the kernel's own
+//!   plan, and previews and comparisons, which are not carried out.
+//! - `moves`: when each planned move may begin, given its urgency, the budget and the capacities of
+//!   members, and the transactions of steps that carry it out.
+//! - [`transition`]: the states of replicas, and the next step of one partition.
+//! - `ranges`: splits and merges, a policy's proposals for them, and the loads of new ranges.
+//!
+//! The other modules are single files:
+//!
+//! - `roster` and `assignment`: the facts about members and partitions that steps and plans share.
+//! - `loads`: the measurements that owners report.
+//! - [`invariants`]: the conditions that every plan must keep.
 //! - `walks`: visits of many partitions, over several turns.
-//! - `places`: the limit of moves that all maps share. `room`: the weights on members.
-//! - `plan`: the questions to a policy, and what happens to its answers.
-//! - `preview`: a plan that an operator asks for, and that is not carried out. `comparison`: two plans
-//!   for the same question.
-//! - `loads`: the measurements that owners report. `range_loads`: how new ranges inherit them.
-//!   `births`: the ages of partitions.
-//! - `plan_input` and `plan_check`: a policy's input and its answer.
-//! - [`invariants`]: what every plan must keep. `standing`: which of its moves may begin, and how urgent
-//!   each is.
-//! - `fallback`: the kernel's own plan, which finds owners for partitions that have none.
-//! - `operations`: requests of clients; `settings`: those that describe partitions; `permits`:
-//!   permission to stop members; [`names`]: named partitions that are added and dropped.
-//! - [`creation`]: new maps, of which large ones take several transactions.
-//! - `declines`: members that fail at a replica, give it back, or lag. `decliners`: what plans make of that.
-//! - `ranges`: splits. `merges`: their opposite. `proposals`: those of a policy. `range_notes`: their nodes.
 //! - `retention`: the removal of members that are gone, and of unused groups.
 //!
 //! All of it is in the memory of one leader, and only determines when something is done.
