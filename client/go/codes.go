@@ -1,4 +1,4 @@
-// Code generated from client/admin/src/errors/codes.rs. DO NOT EDIT.
+// Code generated from kernel/proto/src/kind.rs. DO NOT EDIT.
 
 package folkmoot
 
@@ -40,8 +40,6 @@ const (
 	ErrComponentInUse Code = "component-in-use"
 	// The component is unusable: correct and rebuild it.
 	ErrComponentRefused Code = "component-refused"
-	// The component is of another kind: choose another.
-	ErrWrongWorld Code = "wrong-world"
 	// A group's or member's name or description is invalid: correct it.
 	ErrBadMember Code = "bad-member"
 	// Another session has this member: wait, or use its secret.
@@ -58,10 +56,10 @@ const (
 	ErrUnknownPartition Code = "unknown-partition"
 	// The partition's state prevents this: try later.
 	ErrPartitionBusy Code = "partition-busy"
-	// All maps together exceed their limit: use fewer partitions.
-	ErrTooManyPartitions Code = "too-many-partitions"
 	// These members cannot stop together: stop fewer, or wait.
 	ErrNotSafe Code = "not-safe"
+	// The component is of another kind: choose another.
+	ErrWrongWorld Code = "wrong-world"
 	// A plugin rejected the call: see the plugin's own code.
 	ErrRejected Code = "rejected"
 	// The plugin failed without any effect: correct the plugin.
@@ -78,10 +76,12 @@ const (
 	ErrMountRemoved Code = "mount-removed"
 	// The session was closed or expired: open another.
 	ErrSessionEnded Code = "session-ended"
-	// The session timeout is out of range: change it.
-	ErrBadTimeout Code = "bad-timeout"
 	// Disks are full: free space.
 	ErrDiskFull Code = "disk-full"
+	// The session timeout is out of range: change it.
+	ErrBadTimeout Code = "bad-timeout"
+	// All maps together exceed their limit: use fewer partitions.
+	ErrTooManyPartitions Code = "too-many-partitions"
 	// The access control list forbids this: use another identity.
 	ErrForbidden Code = "forbidden"
 	// The access control list is invalid: correct it.
@@ -92,10 +92,44 @@ const (
 	ErrMemoryFull Code = "memory-full"
 	// A quota is used up: delete something, or raise it.
 	ErrQuotaExceeded Code = "quota-exceeded"
+	// The identity lacks the right that the message names: see `auth whoami`.
+	ErrAccessDenied Code = "access-denied"
+	// A server met a bug, and the request had no effect: report it.
+	ErrInternalError Code = "internal-error"
+	// A server's release lacks this: upgrade all servers.
+	ErrUpgradeNeeded Code = "upgrade-needed"
+	// The mount lacks this operation: correct its name.
+	ErrUnknownOperation Code = "unknown-operation"
+	// The node has no session: delete it instead.
+	ErrNotAGrant Code = "not-a-grant"
+	// A session cannot expire itself: close it.
+	ErrOwnSession Code = "own-session"
+	// The session is not open: see `session list`.
+	ErrUnknownSession Code = "unknown-session"
+	// The component does not have this name: see `folkmoot plugin list`.
+	ErrUnknownName Code = "unknown-name"
+	// The access document has a mistake, or is too large: correct it.
+	ErrInvalidDocument Code = "invalid-document"
+	// Others keep changing the access document: try again.
+	ErrDocumentChanged Code = "document-changed"
+	// The document takes `cluster:access` from you: keep it, or use `--authority`.
+	ErrLockOut Code = "lock-out"
+	// The event was delivered or skipped meanwhile: see `folkmoot cluster status`.
+	ErrUnknownEvent Code = "unknown-event"
+	// The cluster has just replaced another one, whose leases can still run: try again after the time in the message.
+	ErrFormerLeases Code = "former-leases"
 	// Too many listings and snapshots are open, in total or for the team: try later.
 	ErrTooManyViews Code = "too-many-views"
 	// Too many reads are waiting, in total or for the team: try later.
 	ErrTooManyReads Code = "too-many-reads"
+	// The cluster has no leader: start the missing servers.
+	ErrNoLeader Code = "no-leader"
+	// Another recording is running: wait.
+	ErrRecordingInProgress Code = "recording-in-progress"
+	// The recording or comparison ended with its leader: begin another.
+	ErrLeaderChanged Code = "leader-changed"
+	// A recording was read, or the body of an HTTP request was sent, too slowly: use a faster connection.
+	ErrTooSlow Code = "too-slow"
 	// The events are no longer available: watch from the current state.
 	ErrCompacted Code = "compacted"
 	// The watch was too slow, or one too many: watch less.
@@ -104,14 +138,26 @@ const (
 	ErrMapRefused Code = "map-refused"
 	// The member has left: join again.
 	ErrMemberLeft Code = "member-left"
-	// The identity lacks the right that the message names: see `auth whoami`.
-	ErrAccessDenied Code = "access-denied"
-	// The access document has a mistake, or is too large: correct it.
-	ErrInvalidDocument Code = "invalid-document"
-	// Others keep changing the access document: try again.
-	ErrDocumentChanged Code = "document-changed"
-	// The document takes `cluster:access` from you: keep it, or use `--authority`.
-	ErrLockOut Code = "lock-out"
+	// An option or file is invalid or unusable: correct it.
+	ErrConfiguration Code = "configuration"
+	// No server answers: check addresses and certificates.
+	ErrNoServerReachable Code = "no-server-reachable"
+	// The cluster refused the session: see the message.
+	ErrSessionRefused Code = "session-refused"
+	// No answer arrived in time: try again.
+	ErrNoAnswer Code = "no-answer"
+	// The request may have taken effect: check before repeating it.
+	ErrOutcomeUnknown Code = "outcome-unknown"
+	// The plugin's reply is unreadable: check the mount and the effect.
+	ErrBadReply Code = "bad-reply"
+	// Nobody holds the grant: see `mount show`.
+	ErrNotHeld Code = "not-held"
+	// The leader refused the change: see the message.
+	ErrServersNotChanged Code = "servers-not-changed"
+	// Some servers keep their certificates: try again.
+	ErrCertificatesNotRenewed Code = "certificates-not-renewed"
+	// A backup cannot be made, verified or restored: see the message.
+	ErrBackupFailed Code = "backup-failed"
 	// Tokens and revocations need an access document: apply one.
 	ErrNoDocument Code = "no-document"
 	// The session has another secret or identity: check both.
@@ -124,22 +170,6 @@ const (
 	ErrUnknownWait Code = "unknown-wait"
 	// The heartbeat extended no lease: release revoked grants, and repeat it.
 	ErrNotRenewed Code = "not-renewed"
-	// An option or file is invalid or unusable: correct it.
-	ErrConfiguration Code = "configuration"
-	// No server answers: check addresses and certificates.
-	ErrNoServerReachable Code = "no-server-reachable"
-	// The cluster has no leader: start the missing servers.
-	ErrNoLeader Code = "no-leader"
-	// The cluster refused the session: see the message.
-	ErrSessionRefused Code = "session-refused"
-	// No answer arrived in time: try again.
-	ErrNoAnswer Code = "no-answer"
-	// The request may have taken effect: check before repeating it.
-	ErrOutcomeUnknown Code = "outcome-unknown"
-	// The plugin's reply is unreadable: check the mount and the effect.
-	ErrBadReply Code = "bad-reply"
-	// A server's release lacks this: upgrade all servers.
-	ErrUpgradeNeeded Code = "upgrade-needed"
 	// The leader's release reports no use of plugins: upgrade it.
 	ErrOldRelease Code = "old-release"
 	// Nothing was granted in time: try later.
@@ -152,18 +182,8 @@ const (
 	ErrSessionLost Code = "session-lost"
 	// The revocation has not ended yet: wait.
 	ErrPending Code = "pending"
-	// Nobody holds the grant: see `mount show`.
-	ErrNotHeld Code = "not-held"
-	// The node has no session: delete it instead.
-	ErrNotAGrant Code = "not-a-grant"
-	// The session is not open: see `session list`.
-	ErrUnknownSession Code = "unknown-session"
 	// Grants and ephemeral nodes need a session: open one for the HTTP request.
 	ErrSessionNeeded Code = "session-needed"
-	// A session cannot expire itself: close it.
-	ErrOwnSession Code = "own-session"
-	// The mount lacks this operation: correct its name.
-	ErrUnknownOperation Code = "unknown-operation"
 	// The recipe refuses this name: choose another.
 	ErrBadName Code = "bad-name"
 	// The job cannot be started or supervised: see the message.
@@ -206,12 +226,6 @@ const (
 	ErrSandbox Code = "sandbox"
 	// A scenario failed: correct it or the plugin.
 	ErrScenarioFailed Code = "scenario-failed"
-	// Another recording is running: wait.
-	ErrRecordingInProgress Code = "recording-in-progress"
-	// The recording or comparison ended with its leader: begin another.
-	ErrLeaderChanged Code = "leader-changed"
-	// A recording was read, or the body of an HTTP request was sent, too slowly: use a faster connection.
-	ErrTooSlow Code = "too-slow"
 	// The recording is unreadable: record again.
 	ErrBadRecording Code = "bad-recording"
 	// The recording has no calls: record while clients call.
@@ -222,8 +236,6 @@ const (
 	ErrDecisionsDiffer Code = "decisions-differ"
 	// No server may stop now: wait, or repair the named ones.
 	ErrNotReady Code = "not-ready"
-	// The leader refused the change: see the message.
-	ErrServersNotChanged Code = "servers-not-changed"
 	// The change has not ended: see `cluster status`.
 	ErrInProgress Code = "in-progress"
 	// The leader is unchanged: choose a running voter.
@@ -234,10 +246,6 @@ const (
 	ErrTokenUsed Code = "token-used"
 	// The join token has expired: do the same.
 	ErrTokenExpired Code = "token-expired"
-	// Some servers keep their certificates: try again.
-	ErrCertificatesNotRenewed Code = "certificates-not-renewed"
-	// A backup cannot be made, verified or restored: see the message.
-	ErrBackupFailed Code = "backup-failed"
 	// Lines or files of the audit log are missing or changed: read the report.
 	ErrAuditFlawed Code = "audit-flawed"
 	// Another process uses the port: stop it.
@@ -270,14 +278,6 @@ const (
 	ErrCopiedData Code = "copied-data"
 	// The server stopped by itself: see the message.
 	ErrServerEnded Code = "server-ended"
-	// A server met a bug, and the request had no effect: report it.
-	ErrInternalError Code = "internal-error"
-	// The component does not have this name: see `folkmoot plugin list`.
-	ErrUnknownName Code = "unknown-name"
-	// The cluster has just replaced another one, whose leases can still run: try again after the time in the message.
-	ErrFormerLeases Code = "former-leases"
-	// The event was delivered or skipped meanwhile: see `folkmoot cluster status`.
-	ErrUnknownEvent Code = "unknown-event"
 	// The import would undo changes in the cluster: see the list.
 	ErrImportConflicts Code = "import-conflicts"
 	// The audit log does not show the document at that point: see the message.
@@ -325,3 +325,17 @@ const (
 	// The program has released it.
 	ErrReleased Code = "released"
 )
+
+// curable are the errors that are not retryable, but can pass with a new session.
+var curable = []error{
+	ErrGuardFailed,
+	ErrMemberInUse,
+	ErrSessionEnded,
+	ErrCompacted,
+	ErrWatchEnded,
+	ErrMemberLeft,
+	ErrOutcomeUnknown,
+	ErrGrantLost,
+	ErrJeopardy,
+	ErrRevoked,
+}

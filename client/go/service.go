@@ -15,13 +15,6 @@ const (
 	serviceSteady = 30 * time.Second
 )
 
-// curable are the errors that are not retryable, but can pass with a new session. The Err of a grant or a
-// partition is context.Canceled.
-var curable = []error{
-	ErrSessionEnded, ErrOutcomeUnknown, ErrGrantLost, ErrGuardFailed, ErrMemberInUse, ErrMemberLeft,
-	ErrCompacted, ErrWatchEnded, ErrJeopardy, ErrRevoked, context.Canceled,
-}
-
 // Run calls work with a session, and again with a new one whenever that has expired. It returns nil after
 // the context has ended, or when the work is done while its session lives.
 //
@@ -72,8 +65,15 @@ func runOnce(service context.Context, s *Session, work func(context.Context, *Se
 	if is(service.Err()) || is(context.Cause(service)) {
 		return false, nil
 	}
+	return isCurable(err), err
+}
+
+func isCurable(err error) bool {
+	is := func(target error) bool { return errors.Is(err, target) }
+	// The Err of a grant or a partition is context.Canceled.
+	canPass := slices.ContainsFunc(curable, is) || is(context.Canceled)
 	// An unreadable reply has an unknown outcome, but the next one is no better.
-	return canRetry(err) || slices.ContainsFunc(curable, is) && !is(ErrBadReply), err
+	return canRetry(err) || canPass && !is(ErrBadReply)
 }
 
 func canRetry(err error) bool {

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::pin::pin;
 use std::time::Duration;
 
+use folkmoot_proto::Retry;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -18,19 +19,6 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_LAST: Duration = Duration::from_secs(4);
 /// After work that has lasted this long, the pauses are short again.
 const STEADY: Duration = Duration::from_secs(30);
-
-/// The errors that are not retryable, but can pass with a new session.
-const CURABLE: [ErrorKind; 9] = [
-    ErrorKind::SessionEnded,
-    ErrorKind::NoAnswer,
-    ErrorKind::OutcomeUnknown,
-    ErrorKind::NotHeld,
-    ErrorKind::GuardFailed,
-    ErrorKind::MemberInUse,
-    ErrorKind::MemberLeft,
-    ErrorKind::Compacted,
-    ErrorKind::WatchEnded,
-];
 
 /// Any error of a service's work. [`Client::run`] looks for this crate's errors in it, and among its
 /// sources.
@@ -166,11 +154,20 @@ fn is_closed(error: &ConnectError) -> bool {
         if attempts.iter().any(|attempt| attempt.error == closed))
 }
 
+fn can_pass(kind: ErrorKind) -> bool {
+    let kind = match kind {
+        // This client's released name for a lost grant.
+        ErrorKind::NotHeld => ErrorKind::GrantLost,
+        other => other,
+    };
+    kind.facts().retry != Retry::Never
+}
+
 fn is_curable(error: &(dyn Error + 'static)) -> bool {
     macro_rules! decide {
         ($($family:ty),*) => {$(
             if let Some(error) = error.downcast_ref::<$family>() {
-                return error.is_retryable() || CURABLE.contains(&error.kind());
+                return can_pass(error.kind());
             }
         )*};
     }
@@ -196,5 +193,7 @@ mod tests {
         assert!(is_curable(&Wrapped(MapError::TimedOut { after })));
         assert!(!is_curable(&Wrapped(MapError::NoMap { group })));
         assert!(!is_curable(&std::fmt::Error));
+        let (path, token) = ("/a".to_owned(), Zxid(7));
+        assert!(is_curable(&GrantError::NotHeld { path, token }));
     }
 }

@@ -10,6 +10,8 @@ import pytest
 
 import folkmoot
 from folkmoot import aio
+from folkmoot._blocking._service import _is_curable
+from folkmoot.errors import _create
 from folkmoot.testing import Server
 from support import Child, paused, silent_endpoint, until
 
@@ -55,6 +57,19 @@ def test_only_curable_errors_repeat_the_work(session: folkmoot.Session, name: st
     with pytest.raises(folkmoot.ConfigurationError):
         folkmoot.run(work, endpoints="no port")
     assert [former.state for former in sessions] == ["closed"] * 2
+
+
+def test_each_row_of_the_table_of_errors_reaches_a_service() -> None:
+    page = (Path(__file__).parents[3] / "docs/reference/errors.md").read_text()
+    rows = re.findall(r"^\|`(.+?)`\|([a-z ]*)\|(\d+)", page, re.MULTILINE)
+    assert ("former-leases", "later", "1") in rows
+    for code, retry, exit_code in rows:
+        error = _create("Refused", code, "why", exit_code == "4", retry == "later", [])
+        assert error.code == getattr(folkmoot.codes, code.upper().replace("-", "_"))
+        assert _is_curable(error) == bool(retry), code
+        if (kind := type(error)) is not folkmoot.Refused:
+            assert kind.retryable == error.retryable, code
+            assert kind.outcome_unknown == error.outcome_unknown, code
 
 
 def test_a_shutdown_leaves_the_session_to_the_work(session: folkmoot.Session, name: str) -> None:

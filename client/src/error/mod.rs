@@ -16,7 +16,7 @@ mod tests;
 use std::time::Duration;
 
 use folkmoot_client_core::WatchError;
-use folkmoot_proto::client::{self, RecordingEnd};
+use folkmoot_proto::client;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::released::{ReadRefusal, Refusal};
 use folkmoot_proto::reply;
@@ -171,10 +171,7 @@ impl WriteError {
     /// ```
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        match self {
-            Self::Refused(refusal) => refusal.is_retryable(),
-            Self::NoResponse(unanswered) => matches!(unanswered, NoResponse::HeldBack { .. }),
-        }
+        self.kind().is_retryable()
     }
 
     /// Returns whether the write may have taken effect. Read the state before you repeat it.
@@ -257,14 +254,10 @@ impl From<WriteError> for CallError {
 
 impl CallError {
     /// Returns whether the same call can succeed later. It is false if the outcome is unknown, and
-    /// after a rejection, because only the caller knows what a plugin's codes mean.
+    /// after a plugin's rejection, because only the caller can interpret its codes.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        match self {
-            Self::Refused(refusal) => refusal.is_retryable(),
-            Self::NoResponse(unanswered) => matches!(unanswered, NoResponse::HeldBack { .. }),
-            Self::Rejected { .. } | Self::Fault { .. } | Self::BadReply { .. } => false,
-        }
+        self.kind().is_retryable()
     }
 
     /// Returns whether the call may have taken effect.
@@ -318,15 +311,7 @@ impl ReadError {
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::Refused(refusal) => match refusal {
-                ReadRefusal::TooManyViews | ReadRefusal::TooManyReads | ReadRefusal::NoLeader => {
-                    true
-                }
-                ReadRefusal::NotRecorded { reason } => *reason == RecordingEnd::Busy,
-                ReadRefusal::NoNode { .. }
-                | ReadRefusal::BadPath { .. }
-                | ReadRefusal::Forbidden { .. } => false,
-            },
+            Self::Refused(refusal) => refusal.kind().is_retryable(),
             Self::NoResponse(unanswered) => match unanswered {
                 NoResponse::TimedOut { .. } | NoResponse::HeldBack { .. } => true,
                 NoResponse::SessionEnded { .. }
@@ -407,14 +392,8 @@ impl MapError {
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::TimedOut { .. } => true,
             Self::Members(error) => error.is_retryable(),
-            Self::Refused { .. }
-            | Self::NoMap { .. }
-            | Self::NoPartition { .. }
-            | Self::Left { .. }
-            | Self::SessionEnded { .. }
-            | Self::RuntimeStopped => false,
+            other => other.kind().is_retryable(),
         }
     }
 }

@@ -319,3 +319,21 @@ fn connection_errors_report_retries() {
         assert_eq!(error.is_retryable(), retryable, "{error:?}");
     }
 }
+
+#[test]
+fn a_rejection_follows_its_row_only_if_it_is_the_kernels() {
+    let early = reply::KernelRefusal::FormerLeases { seconds: 7 };
+    let write = WriteError::from(reply::Refusal::from(early));
+    let call = CallError::from(write.clone());
+    assert!(write.is_retryable() && call.is_retryable());
+    assert!(GrantError::from(call).is_retryable());
+    for kind in crate::ErrorKind::ALL {
+        let write = WriteError::from(Refusal::Rejected {
+            code: kind.code().to_owned(),
+            message: path(),
+            details: Vec::new(),
+        });
+        assert!(!write.is_retryable(), "{kind:?}");
+        assert!(!CallError::from(write).is_retryable(), "{kind:?}");
+    }
+}

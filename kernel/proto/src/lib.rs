@@ -58,6 +58,6 @@ pub mod zookeeper;
 
 pub use ids::*;
 pub use invalid::InvalidValue;
-pub use kind::ErrorKind;
+pub use kind::{ErrorFacts, ErrorKind, Retry};
 pub use path::{NodePath, PathError, split_last};
 pub use renamed::MemberId;

@@ -461,14 +461,7 @@ impl Refusal {
     /// changes nothing.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(
-            self,
-            Self::PluginLoading { .. }
-                | Self::MountThrottled { .. }
-                | Self::DiskFull
-                | Self::MemoryFull { .. }
-                | Self::Kernel(KernelRefusal::FormerLeases { .. })
-        )
+        self.kind().is_retryable()
     }
 }
 

@@ -5,6 +5,7 @@
 mod assignments;
 mod batch;
 mod frames;
+mod kinds;
 mod released;
 mod samples;
 mod strategies;

@@ -1,77 +1,96 @@
 //! ZooKeeper's error codes.
 
+use folkmoot_proto::ErrorKind;
 use folkmoot_proto::client::ReadRefusal;
 use folkmoot_proto::released::is_long_path;
 use folkmoot_proto::reply::Refusal;
 
-const SYSTEM_ERROR: i32 = -1;
 pub(crate) const RUNTIME_INCONSISTENCY: i32 = -2;
 pub(crate) const MARSHALLING: i32 = -5;
 pub(crate) const UNIMPLEMENTED: i32 = -6;
-pub(crate) const OPERATION_TIMEOUT: i32 = -7;
 pub(crate) const BAD_ARGUMENTS: i32 = -8;
-pub(crate) const NO_NODE: i32 = -101;
-pub(crate) const NO_AUTH: i32 = -102;
-pub(crate) const NODE_EXISTS: i32 = -110;
+pub(crate) const NO_NODE: i32 = code_for(ErrorKind::NoNode);
+pub(crate) const NO_AUTH: i32 = code_for(ErrorKind::Forbidden);
+pub(crate) const NODE_EXISTS: i32 = code_for(ErrorKind::NodeExists);
 pub(crate) const AUTH_FAILED: i32 = -115;
 pub(crate) const NOT_READ_ONLY: i32 = -119;
 pub(crate) const NO_WATCHER: i32 = -121;
 pub(crate) const RECONFIG_DISABLED: i32 = -123;
 pub(crate) const SASL_REQUIRED: i32 = -124;
-pub(crate) const QUOTA_EXCEEDED: i32 = -125;
+pub(crate) const QUOTA_EXCEEDED: i32 = code_for(ErrorKind::QuotaExceeded);
+
+const fn code_for(kind: ErrorKind) -> i32 {
+    match kind.facts().zookeeper_codes {
+        [usual, ..] => *usual,
+        [] => BAD_ARGUMENTS,
+    }
+}
+
+/// Returns the kind of a refusal, or that of the refused operation in a `multi`.
+fn cause(refusal: &Refusal) -> ErrorKind {
+    match refusal {
+        Refusal::MultiRefused { code, .. } => {
+            ErrorKind::from_code(code).unwrap_or(ErrorKind::MultiRefused)
+        }
+        refusal => refusal.kind(),
+    }
+}
 
 /// Returns the code for a refused write, and the position of the refused operation.
 pub(crate) fn write_error(refusal: &Refusal) -> (i32, usize) {
-    let (code, index) = match refusal {
-        Refusal::MultiRefused { code, index, .. } => (code.as_str(), *index),
-        refusal if refusal.is_internal_error() => return (SYSTEM_ERROR, 0),
-        refusal => (refusal.code(), 0),
+    let index = match refusal {
+        Refusal::MultiRefused { index, .. } => usize::try_from(*index).unwrap_or(usize::MAX),
+        _ => 0,
     };
-    let code = match code {
-        "no-node" | "no-parent" | "unknown-mount" => NO_NODE,
-        "forbidden" | "access-denied" => NO_AUTH,
-        "bad-version" | "guard-failed" => -103,
-        "ephemeral-parent" => -108,
-        "node-exists" => NODE_EXISTS,
-        "not-empty" => -111,
-        "session-ended" | "owner-session-closed" => -112,
-        "bad-acl" => -114,
-        "quota-exceeded" => QUOTA_EXCEEDED,
-        // Clients repeat a request after this error, and there may be room by then.
-        "disk-full" | "memory-full" | "former-leases" => OPERATION_TIMEOUT,
-        _ => BAD_ARGUMENTS,
-    };
-    (code, usize::try_from(index).unwrap_or(usize::MAX))
+    (code_for(cause(refusal)), index)
 }
 
 /// Returns the kind of the limit and the reason if a write was refused because of a limit.
 pub(crate) fn limit_of(refusal: &Refusal) -> Option<(&'static str, String)> {
-    let (code, reason) = match refusal {
-        Refusal::MultiRefused { code, reason, .. } => (code.as_str(), reason.clone()),
-        refusal => (refusal.code(), refusal.to_string()),
+    let reason = match refusal {
+        Refusal::MultiRefused { reason, .. } => reason.clone(),
+        refusal => refusal.to_string(),
     };
-    let limit = match code {
-        "too-large" => "size",
-        "memory-full" => "memory",
-        "quota-exceeded" => "quota",
-        "disk-full" => "disk",
-        "access-denied" => "access",
-        "bad-path" if is_long_path(&reason) => "path",
+    let limit = match cause(refusal) {
+        ErrorKind::TooLarge => "size",
+        ErrorKind::MemoryFull => "memory",
+        ErrorKind::QuotaExceeded => "quota",
+        ErrorKind::DiskFull => "disk",
+        ErrorKind::AccessDenied => "access",
+        ErrorKind::BadPath if is_long_path(&reason) => "path",
         _ => return None,
     };
     Some((limit, reason))
 }
 
 pub(crate) fn read_error(refusal: &ReadRefusal) -> i32 {
-    match refusal {
-        ReadRefusal::NoNode { .. } => NO_NODE,
-        ReadRefusal::Forbidden { .. } | ReadRefusal::AccessDenied(_) => NO_AUTH,
-        ReadRefusal::InternalError => SYSTEM_ERROR,
-        ReadRefusal::BadPath { .. } => BAD_ARGUMENTS,
-        ReadRefusal::TooManyViews
-        | ReadRefusal::TooManyReads
-        | ReadRefusal::NoLeader
-        | ReadRefusal::BehindWatch
-        | ReadRefusal::NotRecorded { .. } => OPERATION_TIMEOUT,
+    code_for(refusal.kind())
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::reply::KernelRefusal;
+
+    use super::*;
+
+    #[test]
+    fn each_row_reaches_the_gateway() {
+        for kind in ErrorKind::ALL {
+            let refusal = Refusal::MultiRefused {
+                index: 2,
+                reason: String::new(),
+                code: kind.code().to_owned(),
+            };
+            let code = kind.facts().zookeeper_codes.first().unwrap_or(&-8);
+            assert_eq!(write_error(&refusal), (*code, 2), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_of_the_kernel_is_no_bad_argument() {
+        let early = KernelRefusal::FormerLeases { seconds: 7 };
+        assert_eq!(write_error(&early.into()), (-7, 0));
+        assert_eq!(write_error(&Refusal::internal_error()), (-1, 0));
+        assert_eq!(read_error(&ReadRefusal::BehindWatch), -7);
     }
 }

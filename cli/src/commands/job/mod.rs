@@ -4,9 +4,11 @@
 pub(crate) mod args;
 pub(crate) mod revoke;
 
+use std::time::{Duration, Instant};
+
 use folkmoot_admin::inspect::mounts::MountedName;
 use folkmoot_client::{
-    CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
+    CallError, ErrorKind, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
 };
 use folkmoot_sdk::fair_queue::QueueName;
 use folkmoot_sdk::rejection::Rejection;
@@ -31,6 +33,9 @@ const REPLY_BYTES_MAX: usize = 127 * 1024;
 
 /// The exit code that shells use for SIGTERM.
 const TERMINATED: u8 = 143;
+
+/// The pause between two calls while the leases of a replaced cluster can run.
+const FORMER_LEASES_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs a command, and returns its exit code.
 pub(crate) async fn run(global: &Global, command: Grants, out: Output) -> Result<u8, Failure> {
@@ -196,14 +201,44 @@ struct Grant {
     variables: Vec<(&'static str, String)>,
 }
 
+fn is_early(error: &CallError) -> bool {
+    error.kind() == ErrorKind::FormerLeases
+}
+
+/// Repeats a call after transient errors, until `timeout`. The clients of a replaced cluster count
+/// as holders, so only `--wait` limits the wait for their leases.
+async fn request_grant(
+    session: &Session,
+    mut call: Call,
+    timeout: Duration,
+) -> Result<Option<Vec<u8>>, CallError> {
+    let is_transient = |error: &CallError| error.is_retryable() && !is_early(error);
+    let (began, wait) = (Instant::now(), call.wait);
+    let left = || wait.map(|wait| wait.saturating_sub(began.elapsed()));
+    let mut is_noted = false;
+    loop {
+        let request = async || call.reply(session).await;
+        let error = match retry_transient(timeout, is_transient, request).await {
+            Err(error) if is_early(&error) && left() != Some(Duration::ZERO) => error,
+            reply => return reply,
+        };
+        if !std::mem::replace(&mut is_noted, true) {
+            note(format!("waiting: {error}"));
+        }
+        let pause = left().unwrap_or(Duration::MAX).min(FORMER_LEASES_PAUSE);
+        tokio::time::sleep(pause).await;
+        call.wait = left();
+    }
+}
+
 /// Waits for what `call` grants. `held` is the error message if it is not granted in time.
 async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result<Grant, Failure> {
     let session = supervisor.session().clone();
-    let request = async || call.reply(&session).await;
-    let reply = retry_transient(supervisor.timeout(), CallError::is_retryable, request);
+    let reply = request_grant(&session, call.clone(), supervisor.timeout());
     let reply = match supervisor.wait(reply).await? {
         Ok(Some(reply)) => reply,
         Ok(None) => return Err(Code::Held.because(held)),
+        Err(error) if is_early(&error) => return Err(Code::Held.because(error)),
         Err(CallError::NoResponse(NoResponse::SessionEnded { .. }))
         | Err(CallError::Refused(Refusal::SessionEnded)) => return Err(session_ended()),
         Err(CallError::NoResponse(_)) => return Err(no_answer()),

@@ -14,6 +14,7 @@ use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 /// A call of a plugin.
+#[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) mount: String,
     pub(crate) operation: String,

@@ -9,12 +9,6 @@ use folkmoot_client::{
 use super::exit::NO_CLUSTER;
 use super::{Code, Failure};
 
-impl From<ErrorKind> for Code {
-    fn from(kind: ErrorKind) -> Self {
-        kind.code().into()
-    }
-}
-
 /// Returns the failure for an error of a session's request, unless the cluster has refused a write.
 fn failure(kind: ErrorKind, error: impl std::fmt::Display) -> Failure {
     let failure = Code::from(kind).because(error);
@@ -62,12 +56,10 @@ impl From<ConnectError> for Failure {
             let stale = error.is_retryable().then(|| stale.to_owned());
             return Code::AccessDenied.because(denial).and_all(stale);
         }
-        let code = match &error {
-            ConnectError::Config(_) => return Self::configuration(error),
-            ConnectError::Refused(_) => return Code::SessionRefused.because(error),
-            ConnectError::NoServerReachable { .. } => Code::NoServerReachable,
-            ConnectError::NoLeader { .. } => Code::NoLeader,
-        };
+        let code = Code::from(error.kind());
+        if !matches!(error, ConnectError::NoServerReachable { .. }) {
+            return code.because(error);
+        }
         // Each attempt has a line.
         let text = error.to_string();
         let mut lines = text.lines().map(str::to_owned);
@@ -166,24 +158,7 @@ impl From<InstallError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::errors::codes::SECTIONS;
     use crate::errors::exit::UNKNOWN;
-    use crate::errors::generated::codes;
-
-    #[test]
-    fn a_released_match_covers_all_variants_of_code() {
-        let variants: usize = SECTIONS.iter().map(|(_, rows)| rows.len()).sum();
-        assert_eq!(variants, 133, "add new codes to FURTHER_SECTIONS");
-    }
-
-    #[test]
-    fn each_kind_has_a_row_in_the_table_of_codes() {
-        for kind in ErrorKind::ALL {
-            let code = Code::from(*kind);
-            assert!(codes().any(|(name, _)| name == code.name()), "{kind:?}");
-            assert_eq!(code.name(), kind.code());
-        }
-    }
 
     #[test]
     fn refusals_and_unknown_outcomes_have_different_exit_codes() {

@@ -1,14 +1,14 @@
 //! Generates the page of error codes, and the constants for Go and Python.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::codes::{FURTHER_SECTIONS, SECTIONS};
+use folkmoot_proto::{ErrorFacts, ErrorKind, Retry};
+
 use super::exit::{JOB_MEANINGS, JOBS, MEANINGS};
 
 const INTRODUCTION: &str = r#"# Error and exit codes
 
-<!-- Generated from client/admin/src/errors: FOLKMOOT_GOLDEN=write cargo test -p folkmoot-admin -->
+<!-- Generated from kernel/proto/src/kind.rs: FOLKMOOT_GOLDEN=write cargo xtask test the_page_of_codes -->
 
 Scripts can rely on these codes, but not on messages. With `--output json`, an error is one line on stderr:
 
@@ -19,16 +19,28 @@ Scripts can rely on these codes, but not on messages. With `--output json`, an e
 A refused write has no effect. A plugin can reject a call with codes of its own, which have exit code 1.
 In Rust, `error.kind().code()` returns the code. Go and Python have a constant for each code, such as `folkmoot.ErrNoNode`
 and `folkmoot.codes.NO_NODE`.
+
+*Retry* is `later` if you can repeat the request after a pause. It is `new session` if the work must begin again, as
+[a service](../use/services.md) does. An error's own flag `retryable` can be more exact, because it depends on the cause.
+The next columns have the exit code, HTTP's status and ZooKeeper's code, with the usual value first.
+A plugin's rejection has status 409 and is not retryable, whatever its code.
 "#;
 
-const ORIGIN: &str = "Code generated from client/admin/src/errors/codes.rs. DO NOT EDIT.";
+const ORIGIN: &str = "Code generated from kernel/proto/src/kind.rs. DO NOT EDIT.";
 
-/// Returns the name and meaning of each code.
-pub(super) fn codes() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let rows = SECTIONS.iter().flat_map(|(_, rows)| *rows);
-    let further = FURTHER_SECTIONS.iter().flat_map(|(_, rows)| *rows);
-    rows.map(|(name, _, meaning)| (*name, *meaning))
-        .chain(further.copied())
+/// Returns the code and the facts of each row.
+fn rows() -> impl Iterator<Item = (&'static str, &'static ErrorFacts)> {
+    ErrorKind::ALL
+        .iter()
+        .map(|kind| (kind.code(), kind.facts()))
+}
+
+fn curable() -> impl Iterator<Item = (&'static str, &'static ErrorFacts)> {
+    rows().filter(|(_, facts)| facts.retry == Retry::NewSession)
+}
+
+fn list(values: &[impl ToString]) -> String {
+    Vec::from_iter(values.iter().map(ToString::to_string)).join(", ")
 }
 
 fn page() -> String {
@@ -40,44 +52,57 @@ fn page() -> String {
     };
     let (general, jobs) = (exits(MEANINGS), exits(JOB_MEANINGS));
     let mut page = format!("{INTRODUCTION}\n## Exit codes\n\n{general}\n{JOBS}\n\n{jobs}");
-    for (title, rows) in SECTIONS {
-        page += &format!("\n## {title}\n\n|Code|Exit|Meaning and remedy|\n|---|---|---|\n");
-        for (name, exits, meaning) in *rows {
-            let exits: Vec<_> = exits.iter().map(u8::to_string).collect();
-            page += &format!("|`{name}`|{}|{meaning}|\n", exits.join(", "));
-        }
-    }
-    for (title, rows) in FURTHER_SECTIONS {
-        page += &format!("\n## {title}\n\n|Code|Meaning and remedy|\n|---|---|\n");
-        for (name, meaning) in *rows {
-            page += &format!("|`{name}`|{meaning}|\n");
+    for title in ErrorFacts::SECTIONS {
+        page += &format!("\n## {title}\n\n");
+        page += "|Code|Retry|Exit|HTTP|ZooKeeper|Meaning and remedy|\n|---|---|---|---|---|---|\n";
+        for (code, facts) in rows().filter(|(_, facts)| facts.section == *title) {
+            let retry = match facts.retry {
+                Retry::Later => "later",
+                Retry::NewSession => "new session",
+                _ => "",
+            };
+            let (exit, http) = (list(facts.exit_codes), list(facts.http_statuses));
+            let (zookeeper, meaning) = (list(facts.zookeeper_codes), facts.meaning);
+            page += &format!("|`{code}`|{retry}|{exit}|{http}|{zookeeper}|{meaning}|\n");
         }
     }
     page
 }
 
 fn go() -> String {
+    let capitalised = |word: &str| match word {
+        "acl" => word.to_uppercase(),
+        _ => word[..1].to_uppercase() + &word[1..],
+    };
+    let name = |code: &str| code.split('-').map(capitalised).collect::<String>();
     let mut file = format!("// {ORIGIN}\n\npackage folkmoot\n\n");
     file += "// The codes of the manual's page on errors. Some occur only on the command line.\nconst (\n";
-    for (name, meaning) in codes() {
-        let capitalised = |word: &str| match word {
-            "acl" => word.to_uppercase(),
-            _ => word[..1].to_uppercase() + &word[1..],
-        };
-        let constant: String = name.split('-').map(capitalised).collect();
-        file += &format!("\t// {meaning}\n\tErr{constant} Code = \"{name}\"\n");
+    for (code, ErrorFacts { meaning, .. }) in rows() {
+        file += &format!("\t// {meaning}\n\tErr{} Code = \"{code}\"\n", name(code));
     }
-    file + ")\n"
+    file +=
+        ")\n\n// curable are the errors that are not retryable, but can pass with a new session.\n";
+    file += "var curable = []error{\n";
+    for (code, _) in curable() {
+        file += &format!("\tErr{},\n", name(code));
+    }
+    file + "}\n"
 }
 
 fn python() -> String {
+    let name = |code: &str| code.to_uppercase().replace('-', "_");
     let summary = "The values of `FolkmootError.code`, which the manual's page on errors explains.";
     let mut file = format!("# {ORIGIN}\n\"\"\"{summary}\"\"\"\n\nfrom typing import Final\n\n");
-    for (name, _) in codes() {
-        let constant = name.to_uppercase().replace('-', "_");
-        file += &format!("{constant}: Final = \"{name}\"\n");
+    for (code, _) in rows() {
+        file += &format!("{}: Final = \"{code}\"\n", name(code));
     }
-    file
+    file += "\n# The errors that are not retryable, but can pass with a new session.\n";
+    file += "_curable: Final = {\n";
+    // Python has the errors of the command line. Any other code comes from a plugin.
+    for (code, _) in curable().filter(|(_, facts)| !facts.exit_codes.is_empty()) {
+        file += &format!("    {},\n", name(code));
+    }
+    file + "}\n"
 }
 
 #[test]
@@ -96,13 +121,5 @@ fn the_page_of_codes_and_the_constants_are_current() {
             is_current,
             "{path}: run this test with FOLKMOOT_GOLDEN=write"
         );
-    }
-}
-
-#[test]
-fn each_code_has_one_row() {
-    let mut seen = BTreeSet::new();
-    for (name, _) in codes() {
-        assert!(seen.insert(name), "{name}");
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use folkmoot_admin::errors::exit::UNKNOWN;
 use folkmoot_admin::{Code, Failure};
 use folkmoot_client::{
     CallError, ConnectError, ErrorKind, MapError, ReadError, Refusal, WatchError, WriteError,
@@ -30,26 +31,48 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
-    pub(crate) fn new(status: StatusCode, code: &str, message: impl Display) -> Self {
+    /// Returns an error with the usual status and flags of its kind.
+    pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Self {
+        let usual = kind.facts().http_statuses.first();
+        let status = usual.and_then(|status| StatusCode::from_u16(*status).ok());
         Self {
-            status,
-            code: code.to_owned(),
+            status: status.unwrap_or(StatusCode::CONFLICT),
+            code: kind.code().to_owned(),
             message: message
                 .to_string()
                 .chars()
                 .take(MESSAGE_CHARS_MAX)
                 .collect(),
-            retryable: false,
-            outcome_unknown: false,
+            retryable: kind.is_retryable(),
+            outcome_unknown: kind.facts().exit_codes.contains(&UNKNOWN),
             details: Map::new(),
         }
     }
 
     pub(crate) fn bad_request(message: impl Display) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad-request", message)
+        Self::new(ErrorKind::BadRequest, message)
     }
 
-    /// Records that the same request can succeed later, and is safe to repeat.
+    /// Returns an error with one of the further statuses of its kind.
+    pub(crate) fn with_status(kind: ErrorKind, status: StatusCode, message: impl Display) -> Self {
+        let is_listed = kind.facts().http_statuses.contains(&status.as_u16());
+        assert!(is_listed, "the row of {kind:?} lacks the status {status}");
+        Self {
+            status,
+            ..Self::new(kind, message)
+        }
+    }
+
+    /// Returns a plugin's rejection. It can have any code, which must not look like a failure of the
+    /// server.
+    fn rejection(failure: &Failure) -> Self {
+        Self {
+            code: failure.code.name().to_owned(),
+            ..Self::new(ErrorKind::Rejected, failure)
+        }
+    }
+
+    /// Records that this request is safe to repeat and can succeed, unlike others with its code.
     pub(crate) fn retryable(mut self) -> Self {
         self.retryable = true;
         self
@@ -87,47 +110,28 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// Returns the status for a code. A refusal because of the present state is a conflict.
-fn status_of(code: &Code) -> StatusCode {
-    use Code::*;
-    match code {
-        BadPath | Reserved | BadMember | BadMap | BadTimeout | BadArguments | BadName
-        | MapRefused | Configuration => StatusCode::BAD_REQUEST,
-        AccessDenied | Forbidden => StatusCode::FORBIDDEN,
-        NoNode | UnknownMount | UnknownMember | UnknownMap | UnknownPartition
-        | UnknownComponent | UnknownSession => StatusCode::NOT_FOUND,
-        Compacted => StatusCode::GONE,
-        TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-        MountThrottled | TooManyViews | TooManyReads => StatusCode::TOO_MANY_REQUESTS,
-        NoLeader | NoAnswer | NoServerReachable | SessionRefused | PluginLoading
-        | UpgradeNeeded | OldRelease => StatusCode::SERVICE_UNAVAILABLE,
-        _ if code.name() == "internal-error" => StatusCode::INTERNAL_SERVER_ERROR,
-        OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
-        DiskFull | MemoryFull => StatusCode::INSUFFICIENT_STORAGE,
-        _ => StatusCode::CONFLICT,
-    }
-}
-
 impl From<Failure> for ApiError {
     fn from(failure: Failure) -> Self {
-        let mut error = Self::new(status_of(&failure.code), failure.code.name(), &failure);
-        error.retryable = matches!(error.status.as_u16(), 429 | 503 | 507);
-        error.outcome_unknown = matches!(failure.code, Code::OutcomeUnknown | Code::BadReply);
-        error
+        match ErrorKind::from_code(failure.code.name()) {
+            Some(kind) => Self::new(kind, failure),
+            None => Self::rejection(&failure),
+        }
     }
 }
 
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
-        // A plugin can use any code, which must not look like a failure of the server.
-        let is_of_plugin = matches!(refusal, Refusal::Rejected { .. })
-            && refusal.kind() != ErrorKind::InternalError;
-        let mut error = Self::from(Failure::from(WriteError::Refused(refusal)));
-        if is_of_plugin {
-            (error.status, error.retryable) = (StatusCode::CONFLICT, false);
-            error.outcome_unknown = false;
+        let is_of_plugin = match refusal.kind() {
+            ErrorKind::Rejected => true,
+            // The released form of this refusal lacks the kernel's mark.
+            ErrorKind::UpgradeNeeded => refusal != Refusal::upgrade_needed(),
+            _ => false,
+        };
+        let failure = Failure::from(WriteError::Refused(refusal));
+        match is_of_plugin {
+            true => Self::rejection(&failure),
+            false => failure.into(),
         }
-        error
     }
 }
 
@@ -153,7 +157,7 @@ impl From<NotAdmitted> for ApiError {
 
 impl From<BeyondShare> for ApiError {
     fn from(refusal: BeyondShare) -> Self {
-        Self::new(StatusCode::TOO_MANY_REQUESTS, "too-many-requests", refusal).retryable()
+        Self::new(ErrorKind::TooManyRequests, refusal)
     }
 }
 
@@ -173,3 +177,53 @@ macro_rules! through_failure {
 }
 
 through_failure!(CallError, ConnectError, MapError, ReadError, WatchError);
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::reply::{self, KernelRefusal};
+
+    use super::*;
+
+    /// Returns the status of the response, and whether it invites another attempt.
+    fn sent(error: ApiError, code: &str) -> (u16, bool) {
+        let body = serde_json::to_value(&error).unwrap();
+        let response = error.into_response();
+        let invites = response.headers().contains_key(header::RETRY_AFTER);
+        assert_eq!(body["code"], code);
+        assert_eq!(body["retryable"], invites, "{code}");
+        (response.status().as_u16(), invites)
+    }
+
+    #[test]
+    fn each_row_reaches_http_unless_a_plugin_uses_its_code() {
+        for &kind in ErrorKind::ALL {
+            let code = kind.code();
+            if let Some(&status) = kind.facts().http_statuses.first() {
+                let error = ApiError::from(Code::from(kind).because("why"));
+                let is_unknown = matches!(code, "outcome-unknown" | "bad-reply");
+                assert_eq!(error.outcome_unknown, is_unknown, "{code}");
+                assert_eq!(sent(error, code), (status, kind.is_retryable()), "{code}");
+            }
+            let rejection = ApiError::from(Refusal::Rejected {
+                code: code.to_owned(),
+                message: "why".to_owned(),
+                details: Vec::new(),
+            });
+            assert!(!rejection.outcome_unknown, "{code}");
+            assert_eq!(sent(rejection, code), (409, false), "{code}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_of_the_kernel_follows_its_row() {
+        for (refusal, expected) in [
+            (KernelRefusal::FormerLeases { seconds: 7 }, (409, true)),
+            (KernelRefusal::UpgradeNeeded, (503, false)),
+            (KernelRefusal::InternalError, (500, false)),
+        ] {
+            let code = refusal.kind().code();
+            let refusal = Refusal::from(reply::Refusal::Kernel(refusal));
+            assert_eq!(sent(refusal.into(), code), expected, "{code}");
+        }
+    }
+}

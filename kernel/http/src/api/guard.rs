@@ -14,6 +14,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use folkmoot_io::urgency::Urgency;
+use folkmoot_proto::ErrorKind;
 use folkmoot_proto::access::{BearerToken, Team};
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
 use folkmoot_server::{BeyondShare, NotAdmitted, PoolPermit, Presented};
@@ -81,17 +82,12 @@ impl Rate {
 }
 
 fn too_many(message: String) -> ApiError {
-    ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too-many-requests", message).retryable()
+    ApiError::new(ErrorKind::TooManyRequests, message)
 }
 
 /// Returns the refusal of a client whose team has its share of the connections.
 pub(super) fn too_many_connections(refusal: BeyondShare) -> ApiError {
-    ApiError::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "too-many-connections",
-        refusal,
-    )
-    .retryable()
+    ApiError::new(ErrorKind::TooManyConnections, refusal)
 }
 
 /// Returns whether a request keeps a session alive or closes it. A team at its share can do both.
@@ -194,7 +190,7 @@ fn check_site(parts: &Parts) -> Result<(), ApiError> {
     let message = "pages of other web sites may not use this API: open the dashboard instead";
     match is_own {
         true => Ok(()),
-        false => Err(ApiError::new(StatusCode::FORBIDDEN, "other-site", message)),
+        false => Err(ApiError::new(ErrorKind::OtherSite, message)),
     }
 }
 
@@ -215,7 +211,7 @@ fn check_host(parts: &Parts, hosts: &[String]) -> Result<(), ApiError> {
 }
 
 fn unauthenticated(message: impl std::fmt::Display) -> ApiError {
-    ApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", message)
+    ApiError::new(ErrorKind::Unauthenticated, message)
 }
 
 fn not_admitted(refusal: NotAdmitted) -> ApiError {
@@ -281,7 +277,7 @@ async fn read_body<'a>(
 ) -> Result<(Vec<u8>, (SemaphorePermit<'a>, PoolPermit)), ApiError> {
     let too_large = || {
         let message = format!("the body has more than {BODY_BYTES_MAX} bytes: send less at once");
-        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+        ApiError::new(ErrorKind::TooLarge, message)
     };
     if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
         return Err(too_large());
@@ -309,7 +305,7 @@ async fn read_body<'a>(
     let read = timeout(BODY_TIMEOUT, read).await.unwrap_or_else(|_| {
         let seconds = BODY_TIMEOUT.as_secs();
         let message = format!("the body has not arrived within {seconds} s: send it at once");
-        Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "too-slow", message).retryable())
+        Err(ApiError::new(ErrorKind::TooSlow, message).retryable())
     })?;
     // A form cannot have this method, and a script of another site needs the server's consent to it.
     if parts.method == Method::PUT && parts.uri.path().starts_with(RAW) {
@@ -319,9 +315,9 @@ async fn read_body<'a>(
     let kind = text(parts, header::CONTENT_TYPE.as_str());
     let kind = kind.and_then(|kind| kind.split(';').next()).map(str::trim);
     match kind.is_some_and(|kind| kind.eq_ignore_ascii_case("application/json")) {
-        false if !read.0.is_empty() => Err(ApiError::new(
+        false if !read.0.is_empty() => Err(ApiError::with_status(
+            ErrorKind::BadRequest,
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "bad-request",
             "the body must be JSON: send `Content-Type: application/json`, as `curl --json` does, \
              or PUT a raw value to /v1/raw/PATH",
         )),

@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use axum::http::{Method, StatusCode, Uri};
 use axum::{Router, middleware};
+use folkmoot_proto::ErrorKind;
 
 pub(crate) use self::caller::Callers;
 use self::error::ApiError;
@@ -57,7 +58,7 @@ async fn no_route(uri: Uri) -> ApiError {
         "there is no route {:.100}: see /v1/openapi.json",
         uri.path()
     );
-    ApiError::new(StatusCode::NOT_FOUND, "no-route", message)
+    ApiError::new(ErrorKind::NoRoute, message)
 }
 
 async fn wrong_method(method: Method) -> ApiError {
@@ -65,5 +66,5 @@ async fn wrong_method(method: Method) -> ApiError {
         "this route has no method {:.20}: see /v1/openapi.json",
         method.as_str()
     );
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no-route", message)
+    ApiError::with_status(ErrorKind::NoRoute, StatusCode::METHOD_NOT_ALLOWED, message)
 }

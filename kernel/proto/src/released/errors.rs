@@ -209,7 +209,7 @@ impl Refusal {
     /// changes nothing.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        reply::Refusal::from(self.clone()).is_retryable()
+        self.kind().is_retryable()
     }
 
     /// Returns the refusal of a write after which the state would have `actual` bytes.

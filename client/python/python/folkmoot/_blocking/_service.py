@@ -26,18 +26,6 @@ _PAUSE_LAST = 4.0
 _STEADY = 30.0
 _CHECK_EVERY = 0.1
 
-# The errors that are not retryable, but can pass with a new session.
-_CURABLE = {
-    codes.SESSION_ENDED,
-    codes.OUTCOME_UNKNOWN,
-    codes.GRANT_LOST,
-    codes.GUARD_FAILED,
-    codes.MEMBER_IN_USE,
-    codes.MEMBER_LEFT,
-    codes.COMPACTED,
-    codes.WATCH_ENDED,
-}
-
 
 class Stop:
     """The request that a service's work returns: its session has ended, or `shutdown` is set."""
@@ -125,7 +113,7 @@ def _has_expired(session: Session) -> bool:
 
 def _is_curable(error: BaseException) -> bool:
     if isinstance(error, FolkmootError):
-        return not isinstance(error, Forked) and (error.retryable or error.code in _CURABLE)
+        return not isinstance(error, Forked) and (error.retryable or error.code in codes._curable)
     # A task group raises a group of exceptions, whose class Python 3.10 lacks.
     if isinstance(grouped := getattr(error, "exceptions", None), tuple):
         return all(_is_curable(inner) for inner in grouped)

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use folkmoot_admin::Code;
+use folkmoot_proto::ErrorKind;
 use folkmoot_proto::client::{AttachRefused, NotAdmitted};
 use folkmoot_relay::{Failure, Response, Unavailable};
 
@@ -13,14 +14,13 @@ impl From<Failure> for ApiError {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Unavailable(reason) => unavailable(reason),
-            Failure::Ended => Self::new(
+            Failure::Ended => Self::with_status(
+                ErrorKind::SessionEnded,
                 StatusCode::GONE,
-                Code::SessionEnded.name(),
                 "the session has ended, with its grants: open another one",
             ),
             Failure::WrongSecret => Self::new(
-                StatusCode::FORBIDDEN,
-                Code::WrongSecret.name(),
+                ErrorKind::WrongSecret,
                 "the session has another secret, or belongs to another identity: check the header \
                  Folkmoot-Session and the credential",
             ),
@@ -43,15 +43,12 @@ impl From<Failure> for ApiError {
                 )
                 .into(),
             Failure::UnknownWait => Self::new(
-                StatusCode::NOT_FOUND,
-                Code::UnknownWait.name(),
+                ErrorKind::UnknownWait,
                 "this request began no wait, or its result was acknowledged: use the number in the \
                  response with status 202",
             ),
             Failure::Invalid(message) => Self::bad_request(message),
-            Failure::TooLarge(message) => {
-                Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
-            }
+            Failure::TooLarge(message) => Self::new(ErrorKind::TooLarge, message),
         }
     }
 }
@@ -59,7 +56,7 @@ impl From<Failure> for ApiError {
 fn unavailable(reason: Unavailable) -> ApiError {
     let error = |code: Code, problem: &str| {
         let message = format!("{problem}: repeat the same request, here or at another server");
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code.name(), message).retryable()
+        ApiError::from(code.because(message))
     };
     match reason {
         Unavailable::NotAdmitted(NotAdmitted::NoLeader) => {

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use folkmoot_admin::Code;
-use folkmoot_client::{ConnectError, WatchError};
+use folkmoot_client::{ConnectError, ErrorKind, WatchError};
 use folkmoot_proto::client::{AttachRefused, NotAdmitted, ServerFrame, Watch};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{SessionSecret, Zxid};
@@ -153,6 +152,10 @@ fn failed(failure: Failure) -> ApiError {
 /// Returns the error of a watch that has lost its stream.
 pub(super) fn interrupted(reason: &str) -> ApiError {
     let message = format!("the watch was interrupted ({reason}): resume it, on any server");
-    let code = Code::WatchEnded;
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code.name(), message).retryable()
+    ApiError::with_status(
+        ErrorKind::WatchEnded,
+        StatusCode::SERVICE_UNAVAILABLE,
+        message,
+    )
+    .retryable()
 }
