@@ -13,7 +13,9 @@ use folkmoot_proto::{ClusterId, LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::ClientConfig;
-use crate::error::{AttemptError, BackupError, ChangeError, ConfigError, ConnectError, RenewError};
+use crate::error::{
+    AttemptError, BackupError, ChangeError, ConfigError, ConnectError, LinkError, RenewError,
+};
 use crate::session::Session;
 use crate::session::driver::Driver;
 use crate::transport::connector::{Connector, secure_bytes};
@@ -57,7 +59,7 @@ impl Client {
         let mut linked = links.link(None, Urgency::New).await;
         while let Err(error) = linked {
             if !error.awaits_leader() && !error.is_busy() {
-                return Err(error);
+                return Err(error.into());
             }
             let left = limit.saturating_sub(began.elapsed());
             let again = tokio::time::timeout(left, links.link(None, Urgency::New));
@@ -156,6 +158,10 @@ impl Client {
     pub async fn close(&self) {
         self.links.close().await;
     }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.links.is_closed()
+    }
 }
 
 /// The status of one endpoint, as [`cluster_status`] returns it.
@@ -233,7 +239,8 @@ pub async fn cluster_report(config: ClientConfig) -> Result<Vec<EndpointReport>,
     };
     connector.close().await;
     let report = |(endpoint, answer): (String, StatusAnswer)| {
-        EndpointReport::new(endpoint, answer.map(|answer| answer.report))
+        let report = answer.map(|answer| answer.report);
+        EndpointReport::new(endpoint, report.map_err(AttemptError::from))
     };
     Ok(answers.into_iter().map(report).collect())
 }
@@ -316,13 +323,13 @@ async fn ask_leader(
         let leader = answered(&answers)
             .find(|(_, answer)| answer.report.0.consensus_role() == ConsensusRole::Leader);
         let asked = match leader {
-            None => Err(denial(&answers).map_or(ChangeError::NoLeader, ChangeError::Attempt)),
+            None => Err(denial(&answers).map_or(ChangeError::NoLeader, ChangeError::from)),
             Some((endpoint, leader)) => {
                 let ask = async |server: &mut Greeted| server.change_servers(request).await;
                 let answer = connector.change(endpoint, ask).await;
                 let answer = answer.map_err(|error| match (error, &leader.source) {
-                    (error @ AttemptError::NoAnswer { .. }, Source::Relay) => failed(format!(
-                        "server {} leads, but at {endpoint} there is {error}: behind a forwarded \
+                    (error @ LinkError::NoAnswer { .. }, Source::Relay) => failed(format!(
+                        "server {} leads, but at {endpoint} there is {error}; behind a forwarded \
                          port, forward that of the leader",
                         leader.report.0.server
                     )),
@@ -366,10 +373,10 @@ pub async fn back_up(
 }
 
 /// Returns a server's refusal of this identity, unless another server has answered.
-fn denial(answers: &[(String, StatusAnswer)]) -> Option<AttemptError> {
+fn denial(answers: &[(String, StatusAnswer)]) -> Option<LinkError> {
     let errors = answers.iter().map(|(_, answer)| answer.as_ref().err());
     let mut errors = errors.collect::<Option<Vec<_>>>()?.into_iter();
-    errors.find(|error| error.denial().is_some()).cloned()
+    errors.find(|error| error.is_denied()).cloned()
 }
 
 /// The progress of a server in the log.
@@ -384,7 +391,7 @@ struct Position {
 }
 
 /// Returns the positions of the servers that answer.
-async fn positions(connector: &Arc<Connector>) -> Result<Vec<Position>, AttemptError> {
+async fn positions(connector: &Arc<Connector>) -> Result<Vec<Position>, LinkError> {
     let answers = ask_cluster(connector).await;
     denial(&answers).map_or(Ok(()), Err)?;
     let positions = answered(&answers).filter_map(|(endpoint, answer)| {
@@ -405,7 +412,7 @@ async fn positions(connector: &Arc<Connector>) -> Result<Vec<Position>, AttemptE
 
 /// Returns a server that has applied the present log of the leader: a follower, if there is one in
 /// time. The leader's own state is not enough, because a follower can acknowledge a write first.
-async fn up_to_date_server<F: Future<Output = Result<Vec<Position>, AttemptError>>>(
+async fn up_to_date_server<F: Future<Output = Result<Vec<Position>, LinkError>>>(
     follower_timeout: Duration,
     timeout: Duration,
     mut ask: impl FnMut() -> F,
@@ -440,7 +447,7 @@ const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for any server.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-type StatusAnswer = Result<Answer, AttemptError>;
+type StatusAnswer = Result<Answer, LinkError>;
 
 /// The report of a server.
 struct Answer {
@@ -541,7 +548,7 @@ async fn ask_all(
         .collect();
     let mut answers = Vec::new();
     for (endpoint, task) in tasks {
-        let stopped = |error: tokio::task::JoinError| AttemptError::Failed {
+        let stopped = |error: tokio::task::JoinError| LinkError::Failed {
             reason: error.to_string(),
         };
         answers.push((

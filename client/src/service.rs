@@ -9,10 +9,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::transport::connector::secure_bytes;
-use crate::transport::wire::{CLOSED, failed};
 use crate::{
-    CallError, Client, ConnectError, ErrorKind, GrantError, MapError, ReadError, Session,
-    SessionState, WatchError, WriteError,
+    CallError, Client, ErrorKind, GrantError, MapError, ReadError, Session, SessionState,
+    WatchError, WriteError,
 };
 
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -73,8 +72,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Any other error of the work while its session lives, or a [`ConnectError`] that is not
-    /// retryable.
+    /// Any other error of the work while its session lives, or a
+    /// [`ConnectError`](crate::ConnectError) that is not retryable.
     pub async fn run<Work: Future<Output = Result<(), ServiceError>>>(
         &self,
         shutdown: impl Future,
@@ -98,7 +97,7 @@ impl Client {
             pause = (pause * 2).clamp(PAUSE_FIRST, PAUSE_LAST);
             let session = match opened {
                 Ok(session) => session,
-                Err(error) if error.is_retryable() && !is_closed(&error) => {
+                Err(error) if error.is_retryable() && !self.is_closed() => {
                     tracing::warn!(%error, "cannot open a session: trying again");
                     continue;
                 }
@@ -145,13 +144,6 @@ async fn ended(session: &Session) {
 fn jitter(pause: Duration) -> Duration {
     let [random, ..] = secure_bytes();
     pause * (257 + u32::from(random)) / 512
-}
-
-/// Returns whether the cause is [`Client::close`].
-fn is_closed(error: &ConnectError) -> bool {
-    let closed = failed(CLOSED.to_owned());
-    matches!(error, ConnectError::NoServerReachable { attempts }
-        if attempts.iter().any(|attempt| attempt.error == closed))
 }
 
 fn can_pass(kind: ErrorKind) -> bool {

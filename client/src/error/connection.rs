@@ -4,17 +4,9 @@ use std::time::Duration;
 
 use folkmoot_proto::ClusterId;
 use folkmoot_proto::client::{AttachRefused, Closure};
-use folkmoot_proto::released::{denial_in, is_not_caught_up};
+use folkmoot_proto::released::denial_in;
 
 use super::ConfigError;
-
-/// The reason in [`AttemptError::Failed`] if a server has refused the handshake.
-const BUSY: &str = "the server takes no further connections at present: try again, or see \
-                    `folkmoot cluster status`";
-
-/// The fraction of a millisecond that marks a closed port in [`AttemptError::NoAnswer`]. Released
-/// programs match that variant with all its fields, so it cannot get another one.
-const CLOSED_PORT_NANOS: u32 = 1;
 
 /// The reason a connection to one endpoint failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,11 +18,10 @@ pub enum AttemptError {
         /// The error of the resolver.
         reason: String,
     },
-    /// The server did not answer in time. The message adds if its host refused the TCP connection.
+    /// The server did not answer in time.
     #[error(
-        "no answer over UDP or TCP within {} ms{}",
-        .after.as_millis(),
-        closed_port_advice(after).unwrap_or_default()
+        "no answer over UDP or TCP within {} ms: check that a server runs and listens at that port",
+        .after.as_millis()
     )]
     NoAnswer {
         /// How long the client waited.
@@ -75,13 +66,6 @@ pub enum AttemptError {
     },
 }
 
-/// Returns the cause and the advice, if the time has the mark of [`AttemptError::closed_port`].
-fn closed_port_advice(after: &Duration) -> Option<&'static str> {
-    (after.subsec_nanos() % 1_000_000 == CLOSED_PORT_NANOS).then_some(
-        ": the host refused the TCP connection, so check that a server runs and listens at that port",
-    )
-}
-
 /// Returns the advice for a certificate that is not valid at this time. A server sends only the text
 /// of its TLS library's error.
 fn validity_advice(reason: &str) -> Option<&'static str> {
@@ -104,23 +88,6 @@ impl From<Closure> for AttemptError {
 }
 
 impl AttemptError {
-    /// Returns the error for a server without the time or the room for another connection.
-    pub(crate) fn busy() -> Self {
-        let reason = BUSY.to_owned();
-        Self::Failed { reason }
-    }
-
-    pub(crate) fn is_busy(&self) -> bool {
-        matches!(self, Self::Failed { reason } if reason == BUSY)
-    }
-
-    /// Returns the error for a host that refuses TCP, and does not answer over UDP `within` this time.
-    pub(crate) fn closed_port(within: Duration) -> Self {
-        let nanos = within.subsec_millis() * 1_000_000 + CLOSED_PORT_NANOS;
-        let after = Duration::new(within.as_secs(), nanos);
-        Self::NoAnswer { after }
-    }
-
     /// Returns the reason if the server refuses this client's identity, or a request for which it
     /// lacks the right.
     #[must_use]
@@ -206,21 +173,6 @@ impl ConnectError {
             return None;
         };
         attempts.iter().find_map(|attempt| attempt.error.denial())
-    }
-
-    /// Returns whether a server answers, but cannot decide on the identity before it has a leader.
-    pub(crate) fn awaits_leader(&self) -> bool {
-        let awaits = |attempt: &Attempt| match &attempt.error {
-            AttemptError::Failed { reason } => is_not_caught_up(reason),
-            _ => false,
-        };
-        matches!(self, Self::NoServerReachable { attempts } if attempts.iter().any(awaits))
-    }
-
-    /// Returns whether a server runs, but is too busy for another connection.
-    pub(crate) fn is_busy(&self) -> bool {
-        let is_busy = |attempt: &Attempt| attempt.error.is_busy();
-        matches!(self, Self::NoServerReachable { attempts } if attempts.iter().any(is_busy))
     }
 
     /// Returns whether the same call can succeed later.

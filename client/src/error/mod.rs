@@ -9,6 +9,7 @@
 
 mod connection;
 mod kinds;
+mod link;
 mod operator;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use folkmoot_proto::released::{ReadRefusal, Refusal};
 use folkmoot_proto::reply;
 
 pub use self::connection::{Attempt, AttemptError, ConnectError};
+pub(crate) use self::link::{LinkError, Unreachable};
 pub use self::operator::{BackupError, ChangeError, RenewError};
 
 /// The reason a client configuration is not usable. Retrying does not help: correct the

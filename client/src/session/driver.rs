@@ -29,7 +29,7 @@ use self::denials::Denials;
 pub(crate) use self::grants::Following;
 use self::reads::Readers;
 pub(crate) use self::sink::{WatchSink, event_bytes};
-use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
+use crate::error::{ConnectError, NoResponse, ReadError, Unreachable, WriteError};
 use crate::partitions::map_watch::MapState;
 use crate::session::clock::{self, Alarm};
 use crate::session::pending::{FollowUp, PendingRequest};
@@ -94,7 +94,7 @@ impl Attachment {
 }
 
 type Connecting =
-    Pin<Box<dyn Future<Output = Result<(Arc<Link>, FrameStream), ConnectError>> + Send>>;
+    Pin<Box<dyn Future<Output = Result<(Arc<Link>, FrameStream), Unreachable>> + Send>>;
 
 /// The state of the task.
 pub(crate) struct Driver {
@@ -513,7 +513,7 @@ fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
 
 async fn finished(
     connecting: &mut Option<Connecting>,
-) -> Result<(Arc<Link>, FrameStream), ConnectError> {
+) -> Result<(Arc<Link>, FrameStream), Unreachable> {
     match connecting {
         Some(connecting) => connecting.as_mut().await,
         None => std::future::pending().await,

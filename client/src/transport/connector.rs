@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::ClientConfig;
-use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
+use crate::error::{ConfigError, LinkError, Unreachable};
 use crate::transport::dialler::{ATTEMPT_TIMEOUT, Dialler, first_of};
 use crate::transport::fallback::TURNS;
 use crate::transport::link::{Greeted, Link};
@@ -70,7 +70,7 @@ struct State {
 }
 
 struct Failure {
-    error: ConnectError,
+    error: Unreachable,
     urgency: Urgency,
     at: Instant,
     /// The rounds that have failed in a row, and the time of the next one.
@@ -142,7 +142,7 @@ impl Connector {
         self: &Arc<Self>,
         avoid: Option<u64>,
         urgency: Urgency,
-    ) -> Result<Arc<Link>, ConnectError> {
+    ) -> Result<Arc<Link>, Unreachable> {
         let avoid = self.wait_out_outage(avoid).await;
         let asked = Instant::now();
         let mut state = self.state.lock().await;
@@ -189,7 +189,7 @@ impl Connector {
     }
 
     /// Tries each endpoint once, after a pause if the last round has failed.
-    async fn round(&self, state: &mut State, urgency: Urgency) -> Result<Connected, ConnectError> {
+    async fn round(&self, state: &mut State, urgency: Urgency) -> Result<Connected, Unreachable> {
         state
             .failure
             .take_if(|last| last.at.elapsed() > FAILURE_LASTS);
@@ -434,13 +434,13 @@ impl Connector {
     }
 
     /// Returns the first connection that passes the check.
-    async fn race<Checked: Future<Output = Result<Greeted, AttemptError>> + Send + 'static>(
+    async fn race<Checked: Future<Output = Result<Greeted, LinkError>> + Send + 'static>(
         &self,
         order: Vec<String>,
         cluster: Option<ClusterId>,
         dialler: Dialler,
         check: fn(Greeted) -> Checked,
-    ) -> Result<Connected, ConnectError> {
+    ) -> Result<Connected, Unreachable> {
         let mut failed = Vec::new();
         let attempts = order.into_iter().map(|endpoint| {
             let mut dialler = dialler.clone();
@@ -452,14 +452,14 @@ impl Connector {
             async move {
                 match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check).await {
                     Ok(greeted) => Ok(Connected { endpoint, greeted }),
-                    Err(error) => Err(Attempt { endpoint, error }),
+                    Err(error) => Err((endpoint, error)),
                 }
             }
         });
-        let is_busy = |attempt: &Attempt| attempt.error.is_busy();
+        let is_busy = |(_, error): &(String, LinkError)| error.is_busy();
         first_of(attempts.collect(), &self.patience, is_busy, &mut failed)
             .await
-            .ok_or(ConnectError::NoServerReachable { attempts: failed })
+            .ok_or(Unreachable(failed))
     }
 
     pub(super) fn dialler(&self, urgency: Urgency) -> Dialler {
@@ -477,7 +477,7 @@ impl Connector {
     }
 
     /// Opens a separate connection to an endpoint.
-    pub(crate) async fn connect(&self, endpoint: &str) -> Result<Greeted, AttemptError> {
+    pub(crate) async fn connect(&self, endpoint: &str) -> Result<Greeted, LinkError> {
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
         let keep = |greeted| std::future::ready(Ok(greeted));
         self.dialler(Urgency::Operator)
@@ -489,8 +489,8 @@ impl Connector {
     pub(crate) async fn ask<T>(
         &self,
         endpoint: &str,
-        ask: impl AsyncFnOnce(&mut Greeted) -> Result<T, AttemptError>,
-    ) -> Result<T, AttemptError> {
+        ask: impl AsyncFnOnce(&mut Greeted) -> Result<T, LinkError>,
+    ) -> Result<T, LinkError> {
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
         let ask = |mut greeted: Greeted| async move {
             let answer = ask(&mut greeted).await;
@@ -506,13 +506,17 @@ impl Connector {
     pub(crate) async fn change<T>(
         &self,
         endpoint: &str,
-        ask: impl AsyncFnOnce(&mut Greeted) -> Result<T, AttemptError>,
-    ) -> Result<T, AttemptError> {
+        ask: impl AsyncFnOnce(&mut Greeted) -> Result<T, LinkError>,
+    ) -> Result<T, LinkError> {
         let mut greeted = self.connect(endpoint).await?;
         let after = self.config.connect_timeout;
         let answer = limit(after, TURNS, ask(&mut greeted)).await;
         greeted.wire.close(CLOSED);
-        answer.unwrap_or(Err(AttemptError::NoAnswer { after }))
+        answer.unwrap_or(Err(LinkError::NoAnswer { after }))
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        *self.closing.borrow()
     }
 
     /// Closes all connections, and waits up to 250 ms for the servers to confirm it.

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::error::AttemptError;
+use crate::error::LinkError;
 use crate::transport::fallback::{Answer, Dial, TURNS};
 use crate::transport::link::Greeted;
 use crate::transport::patience::{Patience, lapse, limit};
@@ -50,12 +50,12 @@ pub(super) struct Dialler {
 impl Dialler {
     /// Resolves a name. Then connects to the first of its addresses that answers, and passes the
     /// connection to `then`, both `within` this time.
-    pub(super) async fn attempt<T, Then: Future<Output = Result<T, AttemptError>>>(
+    pub(super) async fn attempt<T, Then: Future<Output = Result<T, LinkError>>>(
         &self,
         endpoint: &str,
         within: Duration,
         then: impl FnOnce(Greeted) -> Then,
-    ) -> Result<T, AttemptError> {
+    ) -> Result<T, LinkError> {
         if *self.closing.borrow() {
             return Err(failed(CLOSED.to_owned()));
         }
@@ -64,7 +64,7 @@ impl Dialler {
             Ok(found) => found.map_err(|error| error.to_string()),
             Err(_) => Err("no name server answers".to_owned()),
         };
-        let mut addresses = found.map_err(|reason| AttemptError::Unresolved { reason })?;
+        let mut addresses = found.map_err(|reason| LinkError::Unresolved { reason })?;
         let skipped = self.skipped % addresses.len().max(1);
         addresses.rotate_left(skipped);
         // Try one address of each family first, because often one family has no route.
@@ -76,7 +76,7 @@ impl Dialler {
         self.renewal.renew().await;
         let attempt = async { then(self.connect_any(addresses).await?).await };
         let result = limit(within, TURNS + 4, attempt).await;
-        result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
+        result.unwrap_or(Err(LinkError::NoAnswer { after: within }))
     }
 
     async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Answer {
@@ -101,22 +101,17 @@ impl Dialler {
         let first = first_of(
             attempts.collect(),
             &self.patience,
-            AttemptError::is_busy,
+            LinkError::is_busy,
             &mut failed,
         );
         let first = limit(ADDRESSES_TIMEOUT + STAGGER / 2, TURNS + 2, first).await;
         first.flatten().unwrap_or_else(|| {
             let after = ADDRESSES_TIMEOUT;
-            let silence = AttemptError::NoAnswer { after };
+            let silence = LinkError::NoAnswer { after };
             // A server's rejection is more helpful than an address that cannot be reached.
-            let rank = |error: &AttemptError| {
-                let is_unanswered = matches!(error, AttemptError::NoAnswer { .. });
-                (
-                    error.is_retryable(),
-                    !error.is_busy(),
-                    is_unanswered,
-                    *error == silence,
-                )
+            let rank = |error: &LinkError| {
+                let is_unanswered = matches!(error, LinkError::NoAnswer { .. });
+                (error.is_retryable(), !error.is_busy(), is_unanswered)
             };
             Err(failed.into_iter().min_by_key(rank).unwrap_or(silence))
         })
@@ -180,13 +175,13 @@ mod tests {
             if is_silent {
                 std::future::pending::<()>().await;
             }
-            Err::<(), _>(AttemptError::busy())
+            Err::<(), _>(LinkError::Busy)
         };
         let (attempts, mut failed) = (vec![attempt(true), attempt(false)], Vec::new());
         let patience = Patience::new(Duration::from_secs(10));
-        let first = first_of(attempts, &patience, AttemptError::is_busy, &mut failed);
+        let first = first_of(attempts, &patience, LinkError::is_busy, &mut failed);
         assert_eq!(timeout(Duration::from_secs(60), first).await, Ok(None));
-        assert_eq!(failed, [AttemptError::busy()]);
+        assert_eq!(failed, [LinkError::Busy]);
     }
 
     fn bind(credentials: &ClientConfig) -> quinn::Endpoint {
@@ -295,14 +290,11 @@ mod tests {
         let failed = dial
             .run(Instant::now() + ADDRESSES_TIMEOUT, ADDRESSES_TIMEOUT)
             .await;
-        assert!(matches!(failed, Err(AttemptError::NoAnswer { .. })));
-        let after = ADDRESSES_TIMEOUT;
-        let silence = AttemptError::NoAnswer { after }.to_string();
-        assert_eq!(silence, "no answer over UDP or TCP within 1800 ms");
-        let text = failed.err().unwrap().to_string();
-        assert!(
-            text.starts_with(&format!("{silence}: the host refused")),
-            "{text}"
+        let (error, after) = (failed.err().unwrap(), ADDRESSES_TIMEOUT);
+        assert_eq!(error, LinkError::NoAnswer { after });
+        assert_eq!(
+            error.to_string(),
+            "no answer over UDP or TCP within 1800 ms: check that a server runs and listens at that port"
         );
     }
 
@@ -314,7 +306,7 @@ mod tests {
         let dialler = Connector::new(credentials()).unwrap().dialler(Urgency::New);
         let connected = dialler.connect_any(addresses).await.err();
         assert!(
-            matches!(connected, Some(AttemptError::NotTrusted { .. })),
+            matches!(connected, Some(LinkError::NotTrusted { .. })),
             "{connected:?}"
         );
     }

@@ -13,7 +13,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::error::AttemptError;
+use crate::error::LinkError;
 use crate::transport::link::{self, Greeted};
 use crate::transport::patience::{Patience, jitter, limit};
 use crate::transport::tcp::{self, Obstacle};
@@ -40,7 +40,7 @@ pub(super) const TURNS: u32 = 12;
 const LAST_CHANCE_MIN: Duration = Duration::from_millis(50);
 
 /// The answer to a hello from a server whose certificate is trusted.
-pub(super) type Answer = Result<Greeted, AttemptError>;
+pub(super) type Answer = Result<Greeted, LinkError>;
 
 /// An attempt to connect to an address.
 pub(super) struct Dial {
@@ -58,11 +58,7 @@ pub(super) struct Dial {
 impl Dial {
     /// Returns the first answer over either transport. Without one at the time `until`, the error
     /// says that there was none `within` the caller's limit.
-    pub(super) async fn run(
-        self,
-        until: Instant,
-        within: Duration,
-    ) -> Result<Answer, AttemptError> {
+    pub(super) async fn run(self, until: Instant, within: Duration) -> Result<Answer, LinkError> {
         let (has_handshake, mut obstacle) = (AtomicBool::new(false), Obstacle::Silence);
         let fallback = async {
             let is_refused = tokio::select! {
@@ -88,14 +84,8 @@ impl Dial {
         }
         first.unwrap_or_else(|| {
             Err(match obstacle {
-                // After a handshake over UDP, a server does run there.
-                Obstacle::ClosedPort if !has_handshake.load(Ordering::Relaxed) => {
-                    AttemptError::closed_port(within)
-                }
-                Obstacle::ClosedPort | Obstacle::Silence => {
-                    AttemptError::NoAnswer { after: within }
-                }
-                Obstacle::Error(AttemptError::Failed { reason }) => {
+                Obstacle::Silence => LinkError::NoAnswer { after: within },
+                Obstacle::Error(LinkError::Failed { reason }) => {
                     failed(format!("no answer over UDP, and over TCP: {reason}"))
                 }
                 Obstacle::Error(error) => error,
@@ -105,7 +95,7 @@ impl Dial {
 
     /// Waits for ever unless a server answers. A refusal does not end this, because the server may be
     /// about to start.
-    async fn over_quic(&self, has_handshake: &AtomicBool) -> Result<Answer, AttemptError> {
+    async fn over_quic(&self, has_handshake: &AtomicBool) -> Result<Answer, LinkError> {
         let Some(socket) = &self.socket else {
             return std::future::pending().await;
         };
@@ -122,7 +112,7 @@ impl Dial {
     }
 
     /// Tries TCP until a server answers. Records the last failure in `obstacle`.
-    async fn fall_back(&self, obstacle: &mut Obstacle) -> Result<Answer, AttemptError> {
+    async fn fall_back(&self, obstacle: &mut Obstacle) -> Result<Answer, LinkError> {
         let mut pause = RETRY_AFTER;
         loop {
             let (began, settings) = (Instant::now(), (&self.settings, self.urgency));
@@ -131,12 +121,12 @@ impl Dial {
                     let answer = self.greet(Wire::Tcp(connection)).await;
                     return Ok(self.last_chance(began.elapsed()).await.unwrap_or(answer));
                 }
-                Err(Obstacle::Error(error @ AttemptError::CertificateRefused { .. })) => {
+                Err(Obstacle::Error(error @ LinkError::CertificateRefused { .. })) => {
                     return Err(error);
                 }
                 Err(Obstacle::Error(error)) if error.is_busy() => return Err(error),
                 // Another program can have the TCP port, so QUIC keeps its time.
-                Err(Obstacle::Error(error @ AttemptError::NotTrusted { .. })) => {
+                Err(Obstacle::Error(error @ LinkError::NotTrusted { .. })) => {
                     *obstacle = Obstacle::Error(error);
                     return std::future::pending().await;
                 }

@@ -17,7 +17,7 @@ use folkmoot_proto::servers::ChangeRefused;
 use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick, Zxid};
 use tokio::sync::{mpsc, watch};
 
-use crate::error::{AttemptError, BackupError};
+use crate::error::{BackupError, LinkError};
 use crate::session::clock;
 use crate::transport::patience::Patience;
 use crate::transport::silence::{Awaited, Expectations, Silence, Waiting};
@@ -95,7 +95,7 @@ impl Greeted {
         wire: Wire,
         token: Option<BearerToken>,
         cluster: Option<ClusterId>,
-    ) -> Result<Self, AttemptError> {
+    ) -> Result<Self, LinkError> {
         let Some(version) = wire.version() else {
             return Err(no_common_version(&wire).await);
         };
@@ -127,7 +127,7 @@ impl Greeted {
         let welcome = welcome.await?;
         let actual = welcome.cluster;
         if let Some(expected) = cluster.filter(|expected| *expected != actual) {
-            return Err(AttemptError::OtherCluster { expected, actual });
+            return Err(LinkError::OtherCluster { expected, actual });
         }
         Ok(Self {
             wire,
@@ -237,7 +237,7 @@ impl Link {
     }
 
     /// Opens a stream for a session.
-    pub(crate) async fn open_stream(&self) -> Result<FrameStream, AttemptError> {
+    pub(crate) async fn open_stream(&self) -> Result<FrameStream, LinkError> {
         self.wire.open(self.version).await
     }
 
@@ -265,14 +265,14 @@ impl Link {
 
 /// Returns the error for a connection without a common version. The server closes it with a reason
 /// that names the versions that it supports.
-async fn no_common_version(wire: &Wire) -> AttemptError {
-    let AttemptError::Failed { reason } = wire.closed().await else {
-        return AttemptError::Failed {
+async fn no_common_version(wire: &Wire) -> LinkError {
+    let LinkError::Failed { reason } = wire.closed().await else {
+        return LinkError::Failed {
             reason: "no common version of the protocol".to_owned(),
         };
     };
     let (oldest, newest) = (Version::OLDEST, Version::NEWEST);
-    AttemptError::Failed {
+    LinkError::Failed {
         reason: format!("{reason}, and this client versions {oldest} to {newest}"),
     }
 }
@@ -301,7 +301,7 @@ fn report() -> impl FnMut(ControlReply) -> Option<Report> {
 /// The requests that have a connection of their own.
 impl Greeted {
     /// Returns whether the server has a leader, and has caught up with it. It reports that after its welcome.
-    pub(crate) async fn has_leader(&mut self) -> Result<bool, AttemptError> {
+    pub(crate) async fn has_leader(&mut self) -> Result<bool, LinkError> {
         let select = |reply| match reply {
             ControlReply::Leader { leader } => Some(leader.is_some()),
             _ => None,
@@ -310,7 +310,7 @@ impl Greeted {
     }
 
     /// Asks the server for its status and its health.
-    pub(crate) async fn status(&mut self) -> Result<Report, AttemptError> {
+    pub(crate) async fn status(&mut self) -> Result<Report, LinkError> {
         let requests: &[_] = match self.control.version() >= Version::V3 {
             true => &[ControlRequest::Health, ControlRequest::Status],
             false => &[ControlRequest::Status],
@@ -338,7 +338,7 @@ impl Greeted {
     pub(crate) async fn change_servers(
         &mut self,
         request: &ControlRequest,
-    ) -> Result<Result<ServerId, ChangeRefused>, AttemptError> {
+    ) -> Result<Result<ServerId, ChangeRefused>, LinkError> {
         let select = |reply| match reply {
             ControlReply::ServersChanged { result } => Some(*result),
             _ => None,
@@ -356,7 +356,7 @@ impl Greeted {
     pub(crate) async fn renew(
         &mut self,
         request: &ControlRequest,
-    ) -> Result<Result<(), String>, AttemptError> {
+    ) -> Result<Result<(), String>, LinkError> {
         let select = |reply| match reply {
             ControlReply::CertificateRenewed { result } => Some(result),
             _ => None,
@@ -374,7 +374,7 @@ impl Greeted {
     pub(crate) async fn join(
         &mut self,
         request: &JoinRequest,
-    ) -> Result<Result<JoinReply, JoinRefused>, AttemptError> {
+    ) -> Result<Result<JoinReply, JoinRefused>, LinkError> {
         if self.control.version() < Version::V4 {
             return Ok(Err(JoinRefused::NoDeposit));
         }
@@ -439,9 +439,9 @@ impl Greeted {
 }
 
 /// Returns the error of a backup's stream, unless the connection was `closed` with a denial.
-fn backup_lost(closed: Option<AttemptError>, error: quinn::ReadError) -> BackupError {
-    let denied = closed.filter(|closed| closed.denial().is_some());
-    denied.map_or(BackupError::Lost(error), BackupError::Attempt)
+fn backup_lost(closed: Option<LinkError>, error: quinn::ReadError) -> BackupError {
+    let denied = closed.filter(LinkError::is_denied);
+    denied.map_or(BackupError::Lost(error), BackupError::from)
 }
 
 /// Sends requests on the control stream, and waits for the reply that `select` accepts.
@@ -450,7 +450,7 @@ async fn ask<T>(
     control: &mut FrameStream,
     requests: &[ControlRequest],
     mut select: impl FnMut(ControlReply) -> Option<T>,
-) -> Result<T, AttemptError> {
+) -> Result<T, LinkError> {
     for request in requests {
         let queued = control.queue(request);
         queued.map_err(|error| failed(error.to_string()))?;
@@ -574,11 +574,11 @@ const NO_APPLICATION_PROTOCOL: u64 = 0x100 + 120;
 
 /// Converts the error of a connection. The result suggests how to correct the cause, where
 /// possible.
-pub(crate) fn connection_error(error: quinn::ConnectionError) -> AttemptError {
+pub(crate) fn connection_error(error: quinn::ConnectionError) -> LinkError {
     use quinn::ConnectionError;
     match error {
         ConnectionError::TransportError(error) if TLS_ALERTS.contains(&u64::from(error.code)) => {
-            AttemptError::NotTrusted {
+            LinkError::NotTrusted {
                 reason: error.reason,
             }
         }
@@ -593,19 +593,19 @@ pub(crate) fn connection_error(error: quinn::ConnectionError) -> AttemptError {
             if code == NO_APPLICATION_PROTOCOL {
                 failed(NOT_FOR_CLIENTS.to_owned())
             } else if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED {
-                AttemptError::busy()
+                LinkError::Busy
             } else if TLS_ALERTS.contains(&code) {
                 // The TLS library of a server puts this before the server's own reasons.
                 let reason = reason.trim_start_matches("unexpected error: ").to_owned();
-                AttemptError::CertificateRefused { reason }
+                LinkError::CertificateRefused { reason }
             } else {
-                AttemptError::Failed { reason }
+                LinkError::Failed { reason }
             }
         }
         ConnectionError::ApplicationClosed(close) => {
             failed(String::from_utf8_lossy(&close.reason).into_owned())
         }
-        error => AttemptError::Failed {
+        error => LinkError::Failed {
             reason: error.to_string(),
         },
     }

@@ -7,7 +7,7 @@ use folkmoot_io::urgency::Urgency;
 use tokio::sync::Mutex;
 
 use crate::ClientConfig;
-use crate::error::{Attempt, AttemptError, ConnectError};
+use crate::error::{LinkError, Unreachable};
 use crate::transport::connector::Connector;
 use crate::transport::link::{Greeted, Link};
 use crate::transport::wire::{Transport, Wire};
@@ -41,14 +41,13 @@ impl Links {
         &self,
         avoid: Option<u64>,
         urgency: Urgency,
-    ) -> Result<Arc<Link>, ConnectError> {
+    ) -> Result<Arc<Link>, Unreachable> {
         match self {
             Self::Cluster(connector) => connector.link(avoid, urgency).await,
-            Self::Local(local) => local.link().await.map_err(|error| {
-                let endpoint = ENDPOINT.to_owned();
-                let attempts = vec![Attempt { endpoint, error }];
-                ConnectError::NoServerReachable { attempts }
-            }),
+            Self::Local(local) => local
+                .link()
+                .await
+                .map_err(|error| Unreachable::at(ENDPOINT, error)),
         }
     }
 
@@ -57,6 +56,11 @@ impl Links {
             Self::Cluster(connector) => connector.transport(),
             Self::Local(_) => None,
         }
+    }
+
+    /// Returns whether the client can never connect again.
+    pub(crate) fn is_closed(&self) -> bool {
+        matches!(self, Self::Cluster(connector) if connector.is_closed())
     }
 
     pub(crate) async fn close(&self) {
@@ -68,7 +72,7 @@ impl Links {
 }
 
 impl Local {
-    async fn link(&self) -> Result<Arc<Link>, AttemptError> {
+    async fn link(&self) -> Result<Arc<Link>, LinkError> {
         let mut current = self.current.lock().await;
         if let Some(open) = current.as_ref().filter(|link| !link.is_closed()) {
             return Ok(open.clone());

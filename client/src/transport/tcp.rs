@@ -19,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::error::AttemptError;
+use crate::error::LinkError;
 use crate::transport::tls::Settings;
 use crate::transport::wire::{CLOSE_TIMEOUT, CLOSED, NOT_FOR_CLIENTS};
 
@@ -30,12 +30,11 @@ const CONNECTION_WINDOW_BYTES: u32 = i32::MAX.unsigned_abs();
 /// The reason why TCP has not connected so far.
 pub(crate) enum Obstacle {
     Silence,
-    ClosedPort,
-    Error(AttemptError),
+    Error(LinkError),
 }
 
-impl From<AttemptError> for Obstacle {
-    fn from(error: AttemptError) -> Self {
+impl From<LinkError> for Obstacle {
+    fn from(error: LinkError) -> Self {
         Self::Error(error)
     }
 }
@@ -76,7 +75,7 @@ impl Connection {
         let stream = TcpStream::connect(address)
             .await
             .map_err(|error| match error.kind() {
-                io::ErrorKind::ConnectionRefused => Obstacle::ClosedPort,
+                io::ErrorKind::ConnectionRefused => Obstacle::Silence,
                 _ => Obstacle::Error(handshake_error(&error)),
             })?;
         let activity = Arc::<Activity>::default();
@@ -266,24 +265,24 @@ async fn multiplex(
     reason.await.unwrap_or_else(lost)
 }
 
-fn not_for_clients() -> AttemptError {
-    AttemptError::Failed {
+fn not_for_clients() -> LinkError {
+    LinkError::Failed {
         reason: NOT_FOR_CLIENTS.to_owned(),
     }
 }
 
-fn handshake_error(error: &io::Error) -> AttemptError {
+fn handshake_error(error: &io::Error) -> LinkError {
     let reason = error.to_string();
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(_)) => AttemptError::NotTrusted { reason },
+        Some(rustls::Error::InvalidCertificate(_)) => LinkError::NotTrusted { reason },
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateExpired)) => {
             let reason = "certificate expired, or not valid yet".to_owned();
-            AttemptError::CertificateRefused { reason }
+            LinkError::CertificateRefused { reason }
         }
         Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
             not_for_clients()
         }
-        Some(rustls::Error::AlertReceived(AlertDescription::InternalError)) => AttemptError::busy(),
+        Some(rustls::Error::AlertReceived(AlertDescription::InternalError)) => LinkError::Busy,
         // Unlike QUIC, TLS over TCP has no room for the server's own words.
         Some(rustls::Error::AlertReceived(
             AlertDescription::BadCertificate
@@ -292,10 +291,10 @@ fn handshake_error(error: &io::Error) -> AttemptError {
             | AlertDescription::HandshakeFailure
             | AlertDescription::UnknownCA
             | AlertDescription::UnsupportedCertificate,
-        )) => AttemptError::CertificateRefused {
+        )) => LinkError::CertificateRefused {
             reason: format!("{reason}; the server's log has the details"),
         },
         Some(_) => not_for_clients(),
-        None => AttemptError::Failed { reason },
+        None => LinkError::Failed { reason },
     }
 }

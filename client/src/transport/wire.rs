@@ -7,7 +7,7 @@ use folkmoot_io::pipes;
 use folkmoot_proto::client::Closure;
 use folkmoot_proto::handshake::Version;
 
-use crate::error::AttemptError;
+use crate::error::LinkError;
 use crate::transport::link::connection_error;
 use crate::transport::stream::FrameStream;
 use crate::transport::{tcp, tls};
@@ -75,7 +75,7 @@ impl Wire {
     }
 
     /// Opens a stream. The first one is the control stream.
-    pub(crate) async fn open(&self, version: Version) -> Result<FrameStream, AttemptError> {
+    pub(crate) async fn open(&self, version: Version) -> Result<FrameStream, LinkError> {
         Ok(match self {
             Self::Quic(connection) => {
                 let halves = connection.open_bi().await.map_err(connection_error)?;
@@ -98,7 +98,7 @@ impl Wire {
     }
 
     /// Returns the reason if the connection is closed.
-    pub(crate) fn close_reason(&self) -> Option<AttemptError> {
+    pub(crate) fn close_reason(&self) -> Option<LinkError> {
         match self {
             Self::Quic(connection) => connection.close_reason().map(connection_error),
             Self::Tcp(connection) => connection.close_reason().map(failed),
@@ -107,7 +107,7 @@ impl Wire {
     }
 
     /// Waits until the connection is closed, and returns the reason.
-    pub(crate) async fn closed(&self) -> AttemptError {
+    pub(crate) async fn closed(&self) -> LinkError {
         match self {
             Self::Quic(connection) => connection_error(connection.closed().await),
             Self::Tcp(connection) => failed(connection.closed().await),
@@ -116,7 +116,7 @@ impl Wire {
     }
 
     /// Returns why a stream was `lost` that the server ends only together with its connection.
-    pub(crate) async fn explain(&self, lost: impl ToString) -> AttemptError {
+    pub(crate) async fn explain(&self, lost: impl ToString) -> LinkError {
         if let Self::Tcp(connection) = self {
             // The reason has a stream of its own, and can arrive later.
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, connection.closed()).await;
@@ -127,6 +127,6 @@ impl Wire {
 }
 
 /// Returns the error for the reason of a connection's end, which can be the server's.
-pub(crate) fn failed(reason: String) -> AttemptError {
+pub(crate) fn failed(reason: String) -> LinkError {
     Closure::decode(reason).into()
 }

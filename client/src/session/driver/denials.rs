@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::error::{Attempt, AttemptError, ConnectError};
+use crate::error::{Attempt, AttemptError, ConnectError, LinkError, Unreachable};
 use crate::session::clock;
 
 /// The refusals in a row after which a session is not opened. Each comes from another server, or
@@ -39,7 +39,7 @@ impl Denials {
 
 impl Driver {
     /// Handles an attempt in which no server has accepted a connection.
-    pub(super) fn handle_unreachable(&mut self, error: &ConnectError) {
+    pub(super) fn handle_unreachable(&mut self, error: &Unreachable) {
         // The new cluster can grant this session's locks before its lease has ended.
         if let Some(other) = replacement(error, &self.links.config().endpoints) {
             tracing::warn!("the session has ended: {other}");
@@ -49,7 +49,7 @@ impl Driver {
         if error.is_retryable() {
             self.denials.since = None;
         }
-        self.handle_refusal(error.denial());
+        self.handle_refusal(error.denial().as_deref());
     }
 
     /// Handles a server that does not serve the session, with its denial if it has one, before the
@@ -105,13 +105,10 @@ impl Driver {
 
 /// Returns a server's refusal, if all `configured` endpoints belong to another cluster. With fewer,
 /// one of them may be wrong, and the session's own cluster can return.
-fn replacement<'a>(error: &'a ConnectError, configured: &[String]) -> Option<&'a AttemptError> {
-    let ConnectError::NoServerReachable { attempts } = error else {
-        return None;
-    };
+fn replacement<'a>(error: &'a Unreachable, configured: &[String]) -> Option<&'a LinkError> {
     let refusal = |endpoint: &String| {
-        let attempt = attempts.iter().find(|own| own.endpoint == *endpoint)?;
-        matches!(attempt.error, AttemptError::OtherCluster { .. }).then_some(&attempt.error)
+        let (_, error) = error.0.iter().find(|(own, _)| own == endpoint)?;
+        matches!(error, LinkError::OtherCluster { .. }).then_some(error)
     };
     let refusals: Option<Vec<_>> = configured.iter().map(refusal).collect();
     refusals?.pop()
@@ -126,18 +123,11 @@ mod tests {
     #[test]
     fn a_cluster_counts_as_replaced_only_at_all_configured_endpoints() {
         let (expected, actual) = (ClusterId([1; 16]), ClusterId([2; 16]));
-        let other = AttemptError::OtherCluster { expected, actual };
+        let other = LinkError::OtherCluster { expected, actual };
         let after = std::time::Duration::ZERO;
-        let errors = [
-            ("a", other.clone()),
-            ("b", AttemptError::NoAnswer { after }),
-        ];
-        let attempts = errors.map(|(endpoint, error)| Attempt {
-            endpoint: endpoint.to_owned(),
-            error,
-        });
-        let attempts = attempts.to_vec();
-        let error = ConnectError::NoServerReachable { attempts };
+        let errors = [("a", other.clone()), ("b", LinkError::NoAnswer { after })];
+        let attempts = errors.map(|(endpoint, error)| (endpoint.to_owned(), error));
+        let error = Unreachable(attempts.to_vec());
         assert_eq!(replacement(&error, &["a".into()]), Some(&other));
         assert_eq!(replacement(&error, &["a".into(), "b".into()]), None);
     }

@@ -8,7 +8,7 @@ use folkmoot_io::urgency::Urgency;
 use tokio::time::Instant;
 
 use super::{Attachment, Connecting, Driver};
-use crate::error::ConnectError;
+use crate::error::Unreachable;
 use crate::session::clock;
 use crate::transport::link::Link;
 use crate::transport::patience::pause_after;
@@ -61,25 +61,18 @@ impl Driver {
         Box::pin(async move {
             tokio::time::sleep(pause).await;
             let link = links.link(avoid, urgency).await?;
-            let stream = link.open_stream().await.map_err(|error| {
-                let attempt = crate::error::Attempt {
-                    endpoint: link.endpoint.clone(),
-                    error,
-                };
-                ConnectError::NoServerReachable {
-                    attempts: vec![attempt],
-                }
-            })?;
+            let stream = link.open_stream().await;
+            let stream = stream.map_err(|error| Unreachable::at(&link.endpoint, error))?;
             Ok((link, stream))
         })
     }
 
     pub(super) fn handle_connected(
         &mut self,
-        connected: Result<(Arc<Link>, FrameStream), ConnectError>,
+        connected: Result<(Arc<Link>, FrameStream), Unreachable>,
     ) {
         self.connecting = None;
-        let is_only_busy = |error: &ConnectError| error.is_busy() && error.denial().is_none();
+        let is_only_busy = |error: &Unreachable| error.is_busy() && error.denial().is_none();
         let overdue = self.attachment.as_ref().and_then(|own| own.overdue.clone());
         if let Some(reason) = overdue.filter(|_| !connected.as_ref().is_err_and(is_only_busy)) {
             self.detach(&reason);
@@ -125,7 +118,7 @@ impl Driver {
                     .opened
                     .take_if(|_| !(has_stream || (is_busy && has_time)))
                 {
-                    Some(opened) => _ = opened.send(Err(error)),
+                    Some(opened) => _ = opened.send(Err(error.into())),
                     None => self.handle_unreachable(&error),
                 }
             }

@@ -310,11 +310,7 @@ async fn an_overdue_session_keeps_its_stream_while_the_other_servers_are_busy() 
         driver.connect_if_needed();
         (driver.attachment.is_some(), driver.connecting.is_some())
     };
-    let failure = |error| {
-        let endpoint = "second".to_owned();
-        let attempts = vec![crate::error::Attempt { endpoint, error }];
-        Err(ConnectError::NoServerReachable { attempts })
-    };
+    let failure = |error| Err(Unreachable::at("second", error));
     let after = |millis| clock::now().plus_millis(millis);
     assert_eq!(at(&mut driver, after(3_000)), (true, true));
     receive(&mut driver, attached);
@@ -324,7 +320,7 @@ async fn an_overdue_session_keeps_its_stream_while_the_other_servers_are_busy() 
     assert_eq!(at(&mut driver, late), (true, true));
     let ending = |lease: &mut LeaseView| lease.expires_at = clock::now();
     driver.lease.send_modify(ending);
-    driver.handle_connected(failure(crate::AttemptError::busy()));
+    driver.handle_connected(failure(crate::error::LinkError::Busy));
     assert_eq!(at(&mut driver, late), (true, true));
     assert_eq!(driver.avoid, Some(link.generation));
     driver.core.handle_heartbeat_ack(late, late, None);
@@ -339,7 +335,7 @@ async fn an_overdue_session_keeps_its_stream_while_the_other_servers_are_busy() 
     let later = late.plus_millis(5_000);
     assert_eq!(at(&mut driver, later), (true, true));
     let after = Duration::ZERO;
-    driver.handle_connected(failure(crate::AttemptError::NoAnswer { after }));
+    driver.handle_connected(failure(crate::error::LinkError::NoAnswer { after }));
     assert_eq!(
         (at(&mut driver, later), driver.avoid),
         ((false, true), None)

@@ -244,12 +244,6 @@ pub fn denial_in(text: &str) -> Option<&str> {
     text.get(text.find(DENIED)?..)
 }
 
-/// Returns whether a released error's text has a [`Closure::NotCaughtUp`].
-#[must_use]
-pub fn is_not_caught_up(text: &str) -> bool {
-    text.contains(NOT_CAUGHT_UP)
-}
-
 fn denial(text: &str, prefix: &str) -> Option<Denial> {
     text.strip_prefix(prefix).map(Denial::new)
 }

@@ -15,7 +15,5 @@ pub use self::calls::malformed_call;
 pub(crate) use self::conversions::{
     AWAITS_APPROVAL, DENIED, NOT_CAUGHT_UP, OTHER_CLUSTER, split_rejection,
 };
-pub use self::conversions::{
-    denial_in, is_kernel_mark, is_long_path, is_not_caught_up, rejection_kind,
-};
+pub use self::conversions::{denial_in, is_kernel_mark, is_long_path, rejection_kind};
 pub use self::errors::{ReadRefusal, Refusal, Reply, WatchEnd};

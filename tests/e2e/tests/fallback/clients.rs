@@ -191,8 +191,8 @@ fn the_error_names_both_transports() {
             "{error}"
         );
     }
-    let cause = "the host refused the TCP connection";
-    assert_eq!(error.to_string().matches(cause).count(), 1, "{error}");
+    let advice = "check that a server runs and listens at that port";
+    assert_eq!(error.to_string().matches(advice).count(), 1, "{error}");
     assert!(error.is_retryable());
 }
 
