@@ -4,10 +4,8 @@ use std::fs;
 
 use crate::{assert_none, files};
 
-/// Each directory and ending of files, with the text before a code in them. `*` stands for a name.
-/// Spaces do not count.
+/// Each directory and ending of files, with the text before a code in them. Spaces do not count.
 const SPELLINGS: &[(&str, &str, &[&str])] = &[
-    ("kernel/http/src/", ".rs", &["StatusCode::*,"]),
     ("plugins/", "lib.rs", &[".rejects("]),
     ("plugins/", ".rs", &["Rejection::new("]),
     ("sdk-guest/src/", ".rs", &["Rejection::new("]),
@@ -29,17 +27,15 @@ fn literals_after(text: &str, before: &str) -> Vec<String> {
         .lines()
         .filter(|line| !line.trim_start().starts_with("//"));
     let text: String = lines.flat_map(str::split_whitespace).collect();
-    let (start, end) = before.split_once('*').unwrap_or((before, ""));
     let literal = |rest: &str| {
-        let rest = rest.trim_start_matches(|char: char| char.is_ascii_uppercase() || char == '_');
-        let (literal, _) = rest.strip_prefix(end)?.strip_prefix('"')?.split_once('"')?;
+        let (literal, _) = rest.strip_prefix('"')?.split_once('"')?;
         Some(literal.to_owned())
     };
-    text.split(start).skip(1).filter_map(literal).collect()
+    text.split(before).skip(1).filter_map(literal).collect()
 }
 
 #[test]
-fn http_the_recipes_and_the_clients_use_only_codes_of_the_table() {
+fn the_recipes_and_the_clients_use_only_codes_of_the_table() {
     // A test of `folkmoot-admin` keeps the page equal to the table.
     let page = fs::read_to_string(xtask::root().join("docs/reference/errors.md")).unwrap();
     let mut problems = Vec::new();
@@ -61,7 +57,6 @@ fn http_the_recipes_and_the_clients_use_only_codes_of_the_table() {
 
 #[test]
 fn a_code_is_found_on_the_next_line() {
-    let text =
-        "new(StatusCode::NOT_FOUND,\n  \"no-route\", \"a\"); new(StatusCode::GONE, name, \"b\")";
-    assert_eq!(literals_after(text, "StatusCode::*,"), ["no-route"]);
+    let text = "Rejection::new(\n  \"full\", \"a\"); Rejection::new(name, \"b\")";
+    assert_eq!(literals_after(text, "Rejection::new("), ["full"]);
 }

@@ -267,3 +267,30 @@ fn a_holder_that_knows_no_revocations_loses_its_session() {
     assert!(!exists());
     assert_ne!(holder.end().code, Some(0));
 }
+
+/// Starts a server that grants nothing for this time, as after a recovery.
+fn with_former_leases(millis: u64) -> Cluster {
+    let cluster = Cluster::init(1);
+    let folders = [cluster.folder(), cluster.server_folder(1)];
+    let files = folders.map(|folder| folder.join("bootstrap.json"));
+    for file in files.iter().filter(|file| file.exists()) {
+        let mut keys: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+        keys["grants_from"] = json!(millis);
+        std::fs::write(file, keys.to_string()).unwrap();
+    }
+    cluster.start_all()
+}
+
+#[test]
+fn r61_a_lock_waits_for_former_leases_as_for_a_holder() {
+    let cluster = with_former_leases(3_600_000);
+    for wait in ["0", "2"] {
+        let lock = ["lock", "/locks/a", "--wait", wait, "--", "true"];
+        cluster
+            .cli()
+            .run(&lock)
+            .failed(75, "held", "may still hold locks");
+    }
+    let cluster = with_former_leases(8_000);
+    cluster.cli().run_ok(&words("lock /locks/a -- true"));
+}
