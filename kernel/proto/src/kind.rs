@@ -169,7 +169,7 @@ kinds! {
         "The group has no partition map: create one."
     MapExists "map-exists"                            Never      [1]           [409]      [-8]   WRITES
         "The group has a map: change that one."
-    UnknownPartition "unknown-partition"              Never      [1]           [404]      [-8]   WRITES
+    UnknownPartition "unknown-partition"              Never      [1]           [404, 409] [-8]   WRITES
         "The partition never existed, or was split: read the map."
     PartitionBusy "partition-busy"                    Never      [1]           [409]      [-8]   WRITES
         "The partition's state prevents this: try later."
@@ -203,7 +203,7 @@ kinds! {
         "The access control list forbids this: use another identity."
     BadAcl "bad-acl"                                  Never      [1]           [409]      [-114] WRITES
         "The access control list is invalid: correct it."
-    BadArguments "bad-arguments"                      Never      [1]           [400]      [-8]   WRITES
+    BadArguments "bad-arguments"                      Never      [1]           [400, 409] [-8]   WRITES
         "An argument is invalid: correct it."
     MemoryFull "memory-full"                          Later      [1]           [507]      [-7]   READS
         "The state has no room: delete nodes, or add memory."
@@ -213,7 +213,7 @@ kinds! {
         "The identity lacks the right that the message names: see `auth whoami`."
     InternalError "internal-error"                    Never      [1]           [500]      [-1]   FURTHER
         "A server met a bug, and the request had no effect: report it."
-    UpgradeNeeded "upgrade-needed"                    Never      [1]           [503]      [-8]   CLIENTS
+    UpgradeNeeded "upgrade-needed"                    Never      [1]           [503, 409] [-8]   CLIENTS
         "A server's release lacks this: upgrade all servers."
     UnknownOperation "unknown-operation"              Never      [1]           [409]      [-8]   JOBS
         "The mount lacks this operation: correct its name."
@@ -221,7 +221,7 @@ kinds! {
         "The node has no session: delete it instead."
     OwnSession "own-session"                          Never      [1]           [409]      [-8]   JOBS
         "A session cannot expire itself: close it."
-    UnknownSession "unknown-session"                  Never      [1]           [404]      [-8]   JOBS
+    UnknownSession "unknown-session"                  Never      [1]           [404, 409] [-8]   JOBS
         "The session is not open: see `session list`."
     UnknownName "unknown-name"                        Never      [1]           [409]      [-8]   FURTHER
         "The component does not have this name: see `folkmoot plugin list`."

@@ -23,7 +23,7 @@ and `folkmoot.codes.NO_NODE`.
 *Retry* is `later` if you can repeat the request after a pause. It is `new session` if the work must begin again, as
 [a service](../use/services.md) does. An error's own flag `retryable` can be more exact, because it depends on the cause.
 The next columns have the exit code, HTTP's status and ZooKeeper's code, with the usual value first.
-A plugin's rejection has status 409 and is not retryable, whatever its code.
+A plugin's rejection has status 409 and is not retryable, whatever its code. Status 503 is always retryable.
 "#;
 
 const ORIGIN: &str = "Code generated from kernel/proto/src/kind.rs. DO NOT EDIT.";

@@ -35,15 +35,25 @@ impl ApiError {
     pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Self {
         let usual = kind.facts().http_statuses.first();
         let status = usual.and_then(|status| StatusCode::from_u16(*status).ok());
+        Self::with_status(kind, status.unwrap_or(StatusCode::CONFLICT), message)
+    }
+
+    /// Returns an error with one of the statuses in the row of its kind.
+    pub(crate) fn with_status(kind: ErrorKind, status: StatusCode, message: impl Display) -> Self {
+        let listed = kind.facts().http_statuses;
+        debug_assert!(
+            listed.is_empty() || listed.contains(&status.as_u16()),
+            "the row of {kind:?} lacks the status {status}"
+        );
         Self {
-            status: status.unwrap_or(StatusCode::CONFLICT),
+            status,
             code: kind.code().to_owned(),
             message: message
                 .to_string()
                 .chars()
                 .take(MESSAGE_CHARS_MAX)
                 .collect(),
-            retryable: kind.is_retryable(),
+            retryable: kind.is_retryable() || status == StatusCode::SERVICE_UNAVAILABLE,
             outcome_unknown: kind.facts().exit_codes.contains(&UNKNOWN),
             details: Map::new(),
         }
@@ -51,16 +61,6 @@ impl ApiError {
 
     pub(crate) fn bad_request(message: impl Display) -> Self {
         Self::new(ErrorKind::BadRequest, message)
-    }
-
-    /// Returns an error with one of the further statuses of its kind.
-    pub(crate) fn with_status(kind: ErrorKind, status: StatusCode, message: impl Display) -> Self {
-        let is_listed = kind.facts().http_statuses.contains(&status.as_u16());
-        assert!(is_listed, "the row of {kind:?} lacks the status {status}");
-        Self {
-            status,
-            ..Self::new(kind, message)
-        }
     }
 
     /// Returns a plugin's rejection. It can have any code, which must not look like a failure of the
@@ -121,16 +121,15 @@ impl From<Failure> for ApiError {
 
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
-        let is_of_plugin = match refusal.kind() {
-            ErrorKind::Rejected => true,
-            // The released form of this refusal lacks the kernel's mark.
-            ErrorKind::UpgradeNeeded => refusal != Refusal::upgrade_needed(),
-            _ => false,
-        };
+        let (kind, is_rejection) = (refusal.kind(), matches!(refusal, Refusal::Rejected { .. }));
         let failure = Failure::from(WriteError::Refused(refusal));
-        match is_of_plugin {
-            true => Self::rejection(&failure),
-            false => failure.into(),
+        match kind {
+            ErrorKind::Rejected => Self::rejection(&failure),
+            // Released programs expect the status of a plugin's rejection for the kernel's too.
+            _ if is_rejection && kind != ErrorKind::InternalError => {
+                Self::with_status(kind, StatusCode::CONFLICT, failure)
+            }
+            _ => failure.into(),
         }
     }
 }
@@ -202,7 +201,8 @@ mod tests {
                 let error = ApiError::from(Code::from(kind).because("why"));
                 let is_unknown = matches!(code, "outcome-unknown" | "bad-reply");
                 assert_eq!(error.outcome_unknown, is_unknown, "{code}");
-                assert_eq!(sent(error, code), (status, kind.is_retryable()), "{code}");
+                let invites = kind.is_retryable() || code == "upgrade-needed";
+                assert_eq!(sent(error, code), (status, invites), "{code}");
             }
             let rejection = ApiError::from(Refusal::Rejected {
                 code: code.to_owned(),
@@ -215,10 +215,12 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_of_the_kernel_follows_its_row() {
+    fn a_refusal_of_the_kernel_is_a_conflict_unless_it_is_a_bug() {
+        let reason = "why".to_owned();
         for (refusal, expected) in [
             (KernelRefusal::FormerLeases { seconds: 7 }, (409, true)),
-            (KernelRefusal::UpgradeNeeded, (503, false)),
+            (KernelRefusal::UpgradeNeeded, (409, false)),
+            (KernelRefusal::BadArguments { reason }, (409, false)),
             (KernelRefusal::InternalError, (500, false)),
         ] {
             let code = refusal.kind().code();

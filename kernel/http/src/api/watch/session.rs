@@ -157,5 +157,4 @@ pub(super) fn interrupted(reason: &str) -> ApiError {
         StatusCode::SERVICE_UNAVAILABLE,
         message,
     )
-    .retryable()
 }
