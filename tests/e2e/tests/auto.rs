@@ -356,9 +356,7 @@ fn r61_a_new_cluster_has_what_only_the_archive_has_and_a_damaged_volume_does_not
     );
     assert_ne!(fleet.healthy(), first);
     assert_eq!(fleet.cli().value("/late"), "kept");
-    let join = || fleet.cli().run(&words("member join g --id a -- true"));
-    let joined = || Some(join()).filter(|ran| !ran.stderr.contains("former-leases"));
-    let _ = wait_until("the end of the former leases", joined, String::new).succeeded();
+    fleet.cli().run_ok(&words("member join g --id a -- true"));
 }
 
 #[test]

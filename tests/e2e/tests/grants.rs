@@ -282,7 +282,7 @@ fn with_former_leases(millis: u64) -> Cluster {
 }
 
 #[test]
-fn r61_a_lock_waits_for_former_leases_as_for_a_holder() {
+fn r61_a_lock_and_a_member_wait_for_former_leases() {
     let cluster = with_former_leases(3_600_000);
     for wait in ["0", "2"] {
         let lock = ["lock", "/locks/a", "--wait", wait, "--", "true"];
@@ -291,6 +291,12 @@ fn r61_a_lock_waits_for_former_leases_as_for_a_holder() {
             .run(&lock)
             .failed(75, "held", "may still hold locks");
     }
+    let joined = cluster
+        .cli()
+        .run(&words("member join g --id a --wait 2 -- true"));
+    joined.failed(1, "former-leases", "may still hold locks");
+    let cluster = with_former_leases(8_000);
+    cluster.cli().run_ok(&words("member join g --id a -- true"));
     let cluster = with_former_leases(8_000);
     cluster.cli().run_ok(&words("lock /locks/a -- true"));
 }

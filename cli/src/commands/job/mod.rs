@@ -34,8 +34,8 @@ const REPLY_BYTES_MAX: usize = 127 * 1024;
 /// The exit code that shells use for SIGTERM.
 const TERMINATED: u8 = 143;
 
-/// The pause between two calls while the leases of a replaced cluster can run.
-const FORMER_LEASES_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two requests while the leases of a replaced cluster can run.
+pub(super) const FORMER_LEASES_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs a command, and returns its exit code.
 pub(crate) async fn run(global: &Global, command: Grants, out: Output) -> Result<u8, Failure> {
