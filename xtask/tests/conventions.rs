@@ -3,7 +3,7 @@
 use crate::{assert_none, files};
 
 /// The modules of `kernel/core`. Each imports only those before it.
-const CORE: &str = "mutation state access log checkpoint consensus health policy transaction audit plugin \
+const CORE: &str = "mutation fairness state access log checkpoint consensus health policy transaction audit plugin \
     turn partitions detection inspection execution driver";
 
 /// The modules of `kernel/server`, in the same way.

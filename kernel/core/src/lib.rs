@@ -4,6 +4,7 @@
 //! A module imports only those before it in this list.
 //!
 //! - [`mutation`]: switches that turn off single rules, to prove that a check notices.
+//! - [`fairness`]: the queue, the token bucket and the pool with which teams share a server.
 //! - [`state`]: the replicated state, the leader's overlay, and how effects are applied.
 //! - [`access`]: the rights that each request needs.
 //! - [`log`]: how log records are encoded in segments, and how they are recovered.
@@ -31,6 +32,7 @@ pub mod consensus;
 pub mod detection;
 pub mod driver;
 pub mod execution;
+pub mod fairness;
 pub mod health;
 pub mod inspection;
 pub mod log;

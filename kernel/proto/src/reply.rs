@@ -353,7 +353,7 @@ impl Refusal {
         }
     }
 
-    /// The same for a team's [share](crate::access::share) of a pool, such as `groups`.
+    /// The same for a team's share of a pool, such as `groups`.
     #[must_use]
     pub fn beyond_share(team: &str, measure: &str, limit: u64, actual: u64) -> Self {
         Self::quota_exceeded(&[SHARE_OF, team].concat(), measure, limit, actual)

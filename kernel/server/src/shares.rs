@@ -7,8 +7,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 
+use folkmoot_core::fairness::Pool;
 use folkmoot_io::urgency::Urgency;
-use folkmoot_proto::access::{Pool, Team};
+use folkmoot_proto::access::Team;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::lock::lock;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use folkmoot_proto::access::Pool;
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame};
 use folkmoot_proto::ended::EndedSession;
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, ReadContext};
@@ -14,6 +13,7 @@ use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, Session
 use super::memory_limit::MemoryLimit;
 use super::quotas::Quotas;
 use super::{Bug, ExecutionAction, ExecutionConfig, StreamId, results};
+use crate::fairness::Pool;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Discard, PluginRuntime};
 use crate::policy::client::Questions;

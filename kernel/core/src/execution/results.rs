@@ -1,13 +1,14 @@
 //! The teams' shares of the room for results that sessions keep (rule R55).
 
 use folkmoot_proto::SessionId;
-use folkmoot_proto::access::{Team, share};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::zookeeper::CALL_RESULTS;
 
 use super::memory_limit::{MemoryLimit, SMALL_REPLY_BYTES};
 use crate::access::team_of;
+use crate::fairness::share;
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};
 use crate::state::{View, is_within, reply_bytes};

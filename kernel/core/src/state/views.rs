@@ -8,7 +8,7 @@ use core::ops::Bound;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use folkmoot_proto::access::{Pool, Team};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::record::StateMeta;
 
 use super::committed::State;
@@ -18,6 +18,7 @@ use super::size::record_bytes;
 use super::tree::NodeId;
 use super::value::{Node, Value};
 use super::view::View;
+use crate::fairness::Pool;
 
 /// The id of an open view, never reused by the same state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{
     Access, Applied, ClusterPart, Credential, Revocations, Right, Rights, SASL_PREFIX, SetAccess,
-    Target, ZOOKEEPER, share,
+    Target, ZOOKEEPER,
 };
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal, Reply};
@@ -18,6 +18,7 @@ use super::revocations::{check_level, demands_on, let_expire};
 use super::sessions::end_session;
 use super::{KERNEL_MOUNT, TransactionBuilder};
 use crate::access::{cut, identity_of, may_own, rights_of};
+use crate::fairness::share;
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};
 use crate::state::{LEVEL_OF_ACCESS, LEVEL_OF_GATEWAY_NAMES, View, Wait, usage};

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::access::share;
 use folkmoot_proto::batch::{Completion, Origin, Txn};
 use folkmoot_proto::codec::{Compact, number_bytes};
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
@@ -17,6 +16,7 @@ use folkmoot_proto::{LogTime, MountId, RequestId, SessionId};
 use super::bounds::Bounds;
 use super::shares::Demand;
 use super::tree::{check_count, check_limit};
+use crate::fairness::share;
 use crate::mutation::planted::{self, Site};
 use crate::mutation::{self, Mutation};
 use crate::state::{

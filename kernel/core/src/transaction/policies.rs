@@ -2,7 +2,7 @@
 //! The memo of their waits also marks the request for a comparison (`plugin shadow`), and for an
 //! installation.
 
-use folkmoot_proto::access::{Team, share};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::limits::POLICY_CONFIG_BYTES_MAX;
 use folkmoot_proto::partition::PolicyConfig;
@@ -13,6 +13,7 @@ use super::components::world_of_policy;
 use super::tree::{check_count, check_limit};
 use super::{KERNEL_MOUNT, TransactionBuilder};
 use crate::access::team_of;
+use crate::fairness::share;
 use crate::state::View;
 
 /// Time limit for the whole request, in milliseconds on the log clock. It allows for queueing, and

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::SessionId;
-use folkmoot_proto::access::{Access, Target, Team, share};
+use folkmoot_proto::access::{Access, Target, Team};
 use folkmoot_proto::reply::Refusal;
 
 use crate::access::identity_of;
+use crate::fairness::share;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 

@@ -12,8 +12,8 @@ mod gateway;
 mod patterns;
 mod revocations;
 mod rights;
-mod shares;
 mod target;
+mod team;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -29,8 +29,8 @@ pub use self::gateway::{Certified, SASL_PREFIX, shown_identity, subject_in};
 pub use self::patterns::Patterns;
 pub use self::revocations::{Exported, Revocations};
 pub use self::rights::{Decision, Denial, Rights};
-pub use self::shares::{Pool, Team, share};
 pub use self::target::{BadTarget, ClusterPart, Right, Target, UnknownRight};
+pub use self::team::Team;
 pub use self::usage::{Gauge, QuotaUsage, RoleUsage, Usages};
 use crate::{Digest, SessionId};
 

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use folkmoot_core::fairness::Pool;
 use folkmoot_proto::MountId;
-use folkmoot_proto::access::{Pool, Team};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::client::{CalledPlugin, PluginUsage};
 
 /// The sums of all recipes and policies.

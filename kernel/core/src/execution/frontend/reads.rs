@@ -14,7 +14,7 @@ pub(super) mod zookeeper;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::access::{Credential, Pool, Team};
+use folkmoot_proto::access::{Credential, Team};
 use folkmoot_proto::client::{ClientFrame, Query, Read, ReadOutcome, ReadRefusal};
 use folkmoot_proto::ended::EndedSession;
 use folkmoot_proto::group::check_name;
@@ -34,6 +34,7 @@ use crate::access::{self, Reader};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::execution::rotation::Rotation;
+use crate::fairness::Pool;
 use crate::mutation::planted::{self, Site};
 use crate::state::{LEVEL_OF_SAMPLES, View, ViewId};
 

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use folkmoot_proto::WatchId;
-use folkmoot_proto::access::{Pool, Team};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::limits::Limits;
 
 use super::WatcherKey;
 use crate::execution::StreamId;
+use crate::fairness::Pool;
 use crate::mutation::{self, Mutation};
 use crate::state::reply_bytes;
 

@@ -21,7 +21,7 @@ mod watcher;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use folkmoot_proto::access::{Pool, Team, share};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::client::{ChangeKind, ServerFrame, Watch, WatchEnd};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{NodePath, Tick, WatchId, Zxid};
@@ -34,6 +34,7 @@ pub use self::roles::RoleWatches;
 use self::scopes::Scopes;
 use self::watcher::{Phase, Watcher};
 use super::StreamId;
+use crate::fairness::{Pool, share};
 use crate::mutation::{self, Mutation};
 use crate::state::{AppliedTxn, NodeChange, State, ViewId};
 

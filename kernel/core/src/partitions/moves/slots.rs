@@ -3,12 +3,13 @@
 use core::ops::ControlFlow;
 
 use folkmoot_proto::MapId;
-use folkmoot_proto::access::{Target, Team, share};
+use folkmoot_proto::access::{Target, Team};
 use folkmoot_proto::limits::MOVES_IN_FLIGHT_MAX;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::reply::Refusal;
 
 use super::urgency::{Class, InFlight};
+use crate::fairness::share;
 use crate::state::{Key, View};
 
 const PLACES: u64 = MOVES_IN_FLIGHT_MAX as u64;

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use folkmoot_proto::access::{Credential, Pool, Team};
+use folkmoot_proto::access::{Credential, Team};
 use folkmoot_proto::client::MOVING;
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Tick, Zxid};
 
 use crate::access::Asker;
 use crate::execution::{ConnectionId, StreamId};
+use crate::fairness::Pool;
 use crate::state::{State, View};
 
 /// The time after which the leader is asked again to attach a stream, in milliseconds. It doubles

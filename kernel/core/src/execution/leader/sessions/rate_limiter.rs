@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::access::{Rights, share};
+use folkmoot_proto::access::Rights;
 use folkmoot_proto::{SessionId, Tick};
 
 use crate::access::rights_of;
+use crate::fairness::share;
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};
 use crate::state::{View, usage};

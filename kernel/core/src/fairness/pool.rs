@@ -5,10 +5,8 @@
 //! Shared-Memory Packet Switches").
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-/// The names of some roles, in order and with commas between them.
-pub type Team = Arc<str>;
+use folkmoot_proto::access::Team;
 
 /// Returns how much of a pool a team can hold, while all others together hold `others`.
 #[must_use]
@@ -67,7 +65,6 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{Access, Target};
 
     #[test]
     fn each_team_leaves_room_for_the_next() {
@@ -83,20 +80,5 @@ mod tests {
             pool.remove(Some(team), pool.held_by(team));
         }
         assert_eq!(pool, Pool::default());
-    }
-
-    #[test]
-    fn administrators_are_no_team() {
-        let json = r#"{"role": {
-            "ops": {"members": ["ops/*", "pay/boss"], "manage": ["*"]},
-            "all": {"members": ["*"], "read": ["*"]},
-            "pay": {"members": ["pay/*"], "write": ["group:pay.*"], "manage": ["group:pay.a"]}}}"#;
-        let access = Access::new(1, serde_json::from_str(json).unwrap()).unwrap();
-        assert_eq!(access.team_of("pay/api"), Some("all,pay".into()));
-        for identity in ["root", "ops/ann", "pay/boss"] {
-            assert_eq!(access.team_of(identity), None);
-        }
-        assert_eq!(access.team_on(Target::Group("pay.a")), Some("pay".into()));
-        assert_eq!(access.team_on(Target::Group("other")), None);
     }
 }
