@@ -4,8 +4,8 @@
 //! as an action, and its result returns as an input: late, or never. The caller checks the result.
 
 pub(crate) mod client;
+pub(crate) mod scheduler;
 mod schema;
-pub(crate) mod turns;
 
 use folkmoot_proto::Digest;
 use folkmoot_proto::access::Team;

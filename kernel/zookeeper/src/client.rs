@@ -28,11 +28,11 @@ use crate::backlog::Backlog;
 use crate::errors;
 use crate::identity::Login;
 use crate::jute::{Malformed, Reader};
+use crate::large_reads::ReadPhase;
 use crate::lease::{Due, Lease};
 use crate::records::{self, Change, Hello, Local, Purpose, Request};
 use crate::sasl::Exchange;
 use crate::statistics::Traffic;
-use crate::turns::Turn;
 use crate::words::Connection;
 use crate::{Action, Shared};
 
@@ -633,7 +633,7 @@ impl Client {
         if self.phase != Phase::Ended {
             self.phase = Phase::Ended;
             cx.watches.forget(self.id);
-            self.change_turn(Turn::None, cx);
+            self.change_turn(ReadPhase::None, cx);
             cx.act(Action::Close { client: self.id });
         }
     }

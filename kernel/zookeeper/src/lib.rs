@@ -25,6 +25,7 @@ mod digest;
 mod errors;
 mod identity;
 mod jute;
+mod large_reads;
 mod lease;
 mod records;
 pub mod sasl;
@@ -33,7 +34,6 @@ pub mod source;
 mod statistics;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod watches;
 pub mod words;
 
@@ -52,9 +52,9 @@ use self::client::Client;
 pub use self::digest::DigestAlgorithm;
 pub use self::identity::Certificate;
 use self::identity::Naming;
+use self::large_reads::{LargeReads, ReadPhase};
 pub use self::records::kernel_path;
 use self::statistics::Totals;
-use self::turns::{Turn, Turns};
 use self::watches::Watches;
 
 /// The longest time between two touches of the sessions whose clients have sent something, in milliseconds.
@@ -157,7 +157,7 @@ pub(crate) struct Shared {
     config: GatewayConfig,
     naming: Naming,
     watches: Watches,
-    turns: Turns,
+    large_reads: LargeReads,
     /// The last transaction that the kernel has reported.
     zxid: u64,
     leader: Option<ServerId>,
@@ -213,7 +213,7 @@ impl Gateway {
                 config,
                 naming: Naming::default(),
                 watches: Watches::default(),
-                turns: Turns::default(),
+                large_reads: LargeReads::default(),
                 zxid: 0,
                 leader: None,
                 leader_changed: now,
@@ -322,7 +322,7 @@ impl Gateway {
             if let Some(due) = client.timeout() {
                 self.due.remove(&(due, id));
             }
-            client.change_turn(Turn::None, &mut self.shared);
+            client.change_turn(ReadPhase::None, &mut self.shared);
             if let Some((session, _)) = client.session() {
                 self.by_session.remove(&(session, id));
             }
@@ -540,7 +540,11 @@ impl Gateway {
 
     /// Returns the next action.
     pub fn poll_action(&mut self) -> Option<Action> {
-        while let Some(id) = self.shared.turns.next(self.shared.config.reply_bytes_max) {
+        while let Some(id) = self
+            .shared
+            .large_reads
+            .next(self.shared.config.reply_bytes_max)
+        {
             self.with_client(id, Client::take_turn);
         }
         self.shared.actions.pop_front()

@@ -8,6 +8,7 @@
 //! - `team`: the owner of a recording or a shadow.
 
 mod done;
+mod inspector;
 mod migration;
 mod parts;
 mod policy_shadow;
@@ -15,7 +16,6 @@ mod recorder;
 mod recording;
 mod replay;
 mod shadow;
-mod team;
 
 pub(crate) use self::done::Done;
 pub use self::parts::mark_difference;

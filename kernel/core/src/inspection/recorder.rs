@@ -20,8 +20,8 @@ use folkmoot_proto::{
 };
 
 use super::Done;
+use super::inspector::Inspector;
 use super::recording::{Item, RecordedCall, frame, head};
-use super::team::Team;
 use crate::plugin::{Call, Caller, FaultKind};
 use crate::state::{Key, Mount, NodeLayout, PathKey, Speculative, View, encode_recorded};
 use crate::transaction::TransactionBuilder;
@@ -50,13 +50,13 @@ pub(crate) struct Recorder {
     recordings: Vec<Recording>,
     reads: VecDeque<Read>,
     /// The team of the last answered read. The teams take turns.
-    last_team: Team,
+    last_team: Inspector,
     next_read_at: Tick,
 }
 
 #[derive(Clone, Debug)]
 struct Read {
-    team: Team,
+    team: Inspector,
     from: ServerId,
     reader: RecordingReader,
     part: RecordingPart,
@@ -64,7 +64,7 @@ struct Read {
 
 #[derive(Debug)]
 struct Recording {
-    team: Team,
+    team: Inspector,
     /// The session that reads it, and the session's number of the recording.
     reader: (SessionId, u64),
     mount: MountId,
@@ -117,7 +117,7 @@ impl Recorder {
         from: ServerId,
         (reader, part): (RecordingReader, RecordingPart),
     ) -> Option<FrontendMessage> {
-        let team = Team::inspecting(view, reader.session, Target::Path(&part.mount));
+        let team = Inspector::new(view, reader.session, Target::Path(&part.mount));
         if self.reads.iter().filter(|read| read.team == team).count() < WAITING_READS_MAX {
             self.reads.push_back(Read {
                 team,
@@ -171,7 +171,7 @@ impl Recorder {
         }
         crate::access::recording(view, session, &part.mount)?;
         let refused = |reason| Err(ReadRefusal::NotRecorded { reason });
-        let team = Team::inspecting(view, session, Target::Path(&part.mount));
+        let team = Inspector::new(view, session, Target::Path(&part.mount));
         let reader = (session, part.recording);
         let is_own = |recording: &Recording| recording.reader.0 == session;
         let own = self.recordings.iter().find(|recording| is_own(recording));
@@ -264,7 +264,7 @@ impl Recorder {
 }
 
 impl Recording {
-    fn new(team: Team, reader: (SessionId, u64), mount: &Mount, view: &impl View) -> Self {
+    fn new(team: Inspector, reader: (SessionId, u64), mount: &Mount, view: &impl View) -> Self {
         // Only the limits matter. A recording must not contain the addresses of the servers.
         let server = BootstrapServer {
             id: ServerId(1),

@@ -15,9 +15,9 @@ use folkmoot_proto::{Digest, MountId, RequestId, SessionId, Tick, Ticket, Zxid};
 use serde_json::{Value, json};
 
 use super::done::{Done, Likeness};
+use super::inspector::Inspector;
 use super::migration::{Migrations, Upgrade};
 use super::policy_shadow::{Compared, PolicyShadow};
-use super::team::Team;
 use crate::detection::Detection;
 use crate::partitions::Maps;
 use crate::plugin::{Call, CallCost, Discard, GuestCall, PluginRuntime, RECIPE};
@@ -49,7 +49,7 @@ struct Comparison {
     ticket: Ticket,
     /// The session of that request.
     session: SessionId,
-    team: Team,
+    team: Inspector,
     subject: Subject,
     candidate: Digest,
     began: Tick,
@@ -89,7 +89,7 @@ impl Shadow {
         name: &str,
         (candidate, millis): (Digest, u32),
     ) -> Result<Outcome, Refusal> {
-        let team = Team::inspecting(draft.view(), session, target_of(name));
+        let team = Inspector::new(draft.view(), session, target_of(name));
         let subject = subject_of(draft.view(), name, candidate)?;
         check_count(
             "milliseconds of a shadow",

@@ -12,8 +12,8 @@ use folkmoot_proto::{ReadId, SessionId, Tick};
 
 use super::{Answer, Client, Kind, Phase, RETRY_MS, UnderWay};
 use crate::jute::Write as _;
+use crate::large_reads::{READING_BYTES_MAX, ReadPhase};
 use crate::records::{self, Item, Local, Purpose, Reads, Request, client_path};
-use crate::turns::{READING_BYTES_MAX, Turn};
 use crate::watches::{Event, Kinds};
 use crate::{Action, Shared, errors};
 
@@ -37,7 +37,7 @@ pub(super) struct Reading {
     sent: usize,
     /// The number of requests that wait for a turn. They come after the others.
     postponed: usize,
-    turn: Turn,
+    turn: ReadPhase,
     /// The size of the replies in the present turn, or in the last one.
     turn_bytes: usize,
 }
@@ -53,17 +53,17 @@ impl Reading {
 
     /// Returns whether further reads must wait for those of a turn.
     pub(super) fn is_held_up(&self) -> bool {
-        self.needs_turn() || matches!(self.turn, Turn::Reading { .. })
+        self.needs_turn() || matches!(self.turn, ReadPhase::Reading { .. })
     }
 
     pub(super) fn awaits_turn(&self) -> bool {
-        matches!(self.turn, Turn::Wanted | Turn::Reading { .. })
+        matches!(self.turn, ReadPhase::Wanted | ReadPhase::Reading { .. })
     }
 
     /// Returns when [`Client::review_turn`] must be called.
     pub(super) fn timeout(&self) -> Option<Tick> {
         match self.turn {
-            Turn::Writing { until, .. } => Some(until),
+            ReadPhase::Writing { until, .. } => Some(until),
             _ => None,
         }
     }
@@ -265,34 +265,36 @@ impl Client {
                 break;
             }
         }
-        self.change_turn(Turn::Reading { bytes }, cx);
+        self.change_turn(ReadPhase::Reading { bytes }, cx);
         self.read(first, queries, limits, cx);
     }
 
     /// Moves the client's turn on, as far as its reads and its connection permit.
     pub(super) fn review_turn(&mut self, now: Tick, cx: &mut Shared) {
-        if matches!(self.reading.turn, Turn::Reading { .. }) && self.reading.sent == 0 {
+        if matches!(self.reading.turn, ReadPhase::Reading { .. }) && self.reading.sent == 0 {
             let (bytes, until) = (self.reading.turn_bytes, now.plus_millis(WRITING_MS));
             self.backlog.note_large();
-            self.change_turn(Turn::Writing { bytes, until }, cx);
+            self.change_turn(ReadPhase::Writing { bytes, until }, cx);
         }
         let is_behind = self.backlog.is_behind();
-        if matches!(self.reading.turn, Turn::Writing { until, .. } if !is_behind || until <= now) {
-            self.change_turn(Turn::None, cx);
+        if matches!(self.reading.turn, ReadPhase::Writing { until, .. } if !is_behind || until <= now)
+        {
+            self.change_turn(ReadPhase::None, cx);
         }
-        if self.reading.turn == Turn::None && self.reading.needs_turn() && !is_behind {
-            self.change_turn(Turn::Wanted, cx);
+        if self.reading.turn == ReadPhase::None && self.reading.needs_turn() && !is_behind {
+            self.change_turn(ReadPhase::Wanted, cx);
         }
     }
 
-    pub(crate) fn change_turn(&mut self, to: Turn, cx: &mut Shared) {
+    pub(crate) fn change_turn(&mut self, to: ReadPhase, cx: &mut Shared) {
         let team = || cx.watches.team(&self.credential.identity);
-        cx.turns.change(self.id, team, &mut self.reading.turn, to);
+        cx.large_reads
+            .change(self.id, team, &mut self.reading.turn, to);
     }
 
     /// Handles the refusal of the next read because of its size.
     fn postpone(&mut self, cx: &mut Shared) {
-        let had_turn = matches!(self.reading.turn, Turn::Reading { .. });
+        let had_turn = matches!(self.reading.turn, ReadPhase::Reading { .. });
         let next = incomplete(&mut self.under_way).next();
         if had_turn && next.is_some_and(|reads| reads.purpose == Purpose::Several) {
             return self.refuse_several(cx);
@@ -440,7 +442,7 @@ impl Client {
             }
             part
         });
-        if matches!(self.reading.turn, Turn::Reading { .. }) {
+        if matches!(self.reading.turn, ReadPhase::Reading { .. }) {
             self.reading.turn_bytes += part.len();
         }
         reads.parts.push(part);

@@ -13,7 +13,7 @@ use crate::execution::context::Context;
 use crate::inspection::Recorder;
 use crate::mutation::{self, Mutation};
 use crate::policy::client::{Asker, Question};
-use crate::policy::turns::Turns;
+use crate::policy::scheduler::PolicyScheduler;
 use crate::policy::{PolicyCall, PolicyCallId};
 use crate::state::{Savepoint, Speculative, Stamp, View};
 use crate::transaction::TransactionBuilder;
@@ -45,7 +45,7 @@ pub(in crate::execution) struct Executor {
     /// The overlay before the present transaction, while there is one.
     unfinished: Option<Savepoint>,
     pub(super) suspensions: Suspensions,
-    pub(super) policy_turns: Turns,
+    pub(super) policy_turns: PolicyScheduler,
 }
 
 impl Executor {
@@ -67,7 +67,7 @@ impl Executor {
             recorder: Recorder::default(),
             unfinished: None,
             suspensions: Suspensions::default(),
-            policy_turns: Turns::default(),
+            policy_turns: PolicyScheduler::default(),
         }
     }
 

@@ -25,10 +25,10 @@ type Refusal = Box<(Announcement, Refused)>;
 
 /// The recent refusals of this server, by team and operation.
 #[derive(Clone, Debug, Default)]
-pub(in crate::execution::frontend) struct Refusals(BTreeMap<(Option<Team>, String), Lane>);
+pub(in crate::execution::frontend) struct Refusals(BTreeMap<(Option<Team>, String), Recent>);
 
 #[derive(Clone, Debug, Default)]
-struct Lane {
+struct Recent {
     /// The time from which the whole burst is available again.
     rested: Tick,
     /// The refusals whose lines are not applied yet, each with the time of its next message.
@@ -52,13 +52,13 @@ impl Refusals {
         };
         let team = access.team_of(&request.credential.identity);
         let team = team.filter(|_| !mutation::is_on(Mutation::RefusalsShareRate));
-        let lane = self
+        let recent = self
             .0
             .entry((team, request.intent.operation.clone()))
             .or_default();
-        refused.unlogged = lane.held.take().map_or(0, |held| held.1.unlogged + 1);
-        lane.held = Some(Box::new((request, refused)));
-        lane.send_due(cx, leader);
+        refused.unlogged = recent.held.take().map_or(0, |held| held.1.unlogged + 1);
+        recent.held = Some(Box::new((request, refused)));
+        recent.send_due(cx, leader);
     }
 
     pub(in crate::execution::frontend) fn send_due(
@@ -66,28 +66,29 @@ impl Refusals {
         cx: &mut Context,
         leader: Option<ServerId>,
     ) {
-        self.0.retain(|_, lane| {
-            lane.send_due(cx, leader);
-            lane.is_waiting() || lane.rested > cx.tick()
+        self.0.retain(|_, recent| {
+            recent.send_due(cx, leader);
+            recent.is_waiting() || recent.rested > cx.tick()
         });
     }
 
     /// Handles an applied announcement of this server. Returns whether it is that of a refusal.
     pub(super) fn confirm(&mut self, number: u64) -> bool {
-        self.0.values_mut().any(|lane| {
-            let before = lane.unconfirmed.len();
-            lane.unconfirmed
+        self.0.values_mut().any(|recent| {
+            let before = recent.unconfirmed.len();
+            recent
+                .unconfirmed
                 .retain(|(refusal, _)| refusal.0.id.number != number);
-            lane.unconfirmed.len() < before
+            recent.unconfirmed.len() < before
         })
     }
 
     pub(in crate::execution::frontend) fn is_waiting(&self) -> bool {
-        self.0.values().any(Lane::is_waiting)
+        self.0.values().any(Recent::is_waiting)
     }
 }
 
-impl Lane {
+impl Recent {
     fn is_waiting(&self) -> bool {
         self.held.is_some() || !self.unconfirmed.is_empty()
     }

@@ -65,11 +65,11 @@ impl Account {
 #[derive(Debug, Default)]
 pub(in crate::execution::leader) struct MountHealth {
     /// Mounts without a team are limited only one by one.
-    teams: BTreeMap<Option<Arc<str>>, Team>,
+    teams: BTreeMap<Option<Arc<str>>, TeamHealth>,
 }
 
 #[derive(Debug, Default)]
-struct Team {
+struct TeamHealth {
     time: Time,
     mounts: BTreeMap<MountId, Health>,
 }
@@ -102,7 +102,7 @@ struct Time {
 }
 
 impl MountHealth {
-    fn find(&self, account: &Account) -> Option<(&Team, Option<&Health>)> {
+    fn find(&self, account: &Account) -> Option<(&TeamHealth, Option<&Health>)> {
         let team = self.teams.get(&account.team)?;
         Some((team, team.mounts.get(&account.mount)))
     }

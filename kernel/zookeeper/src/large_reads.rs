@@ -15,9 +15,9 @@ pub(crate) const READING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The size of the replies that are being written to clients. No turn begins beyond it.
 const WRITING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The turn of one client.
+/// The phase of one client's turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum ReadPhase {
     #[default]
     None,
     /// The client is in the queue.
@@ -31,38 +31,38 @@ pub(crate) enum Turn {
 
 /// The turns of all clients.
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct LargeReads {
     /// The waiting clients of each team that has some. The teams take turns too (rule R55).
     queue: VecDeque<(Option<Team>, VecDeque<StreamId>)>,
     reading_bytes: usize,
     writing_bytes: usize,
 }
 
-impl Turns {
+impl LargeReads {
     /// Changes the turn of a client.
     pub(crate) fn change(
         &mut self,
         client: StreamId,
         team: impl FnOnce() -> Option<Team>,
-        turn: &mut Turn,
-        to: Turn,
+        turn: &mut ReadPhase,
+        to: ReadPhase,
     ) {
         match core::mem::replace(turn, to) {
-            Turn::None | Turn::Wanted => {}
-            Turn::Reading { bytes } => self.reading_bytes -= bytes,
-            Turn::Writing { bytes, .. } => self.writing_bytes -= bytes,
+            ReadPhase::None | ReadPhase::Wanted => {}
+            ReadPhase::Reading { bytes } => self.reading_bytes -= bytes,
+            ReadPhase::Writing { bytes, .. } => self.writing_bytes -= bytes,
         }
         match to {
-            Turn::None => {}
-            Turn::Wanted => {
+            ReadPhase::None => {}
+            ReadPhase::Wanted => {
                 let team = team();
                 match self.queue.iter_mut().find(|(other, _)| *other == team) {
                     Some((_, clients)) => clients.push_back(client),
                     None => self.queue.push_back((team, [client].into())),
                 }
             }
-            Turn::Reading { bytes } => self.reading_bytes += bytes,
-            Turn::Writing { bytes, .. } => self.writing_bytes += bytes,
+            ReadPhase::Reading { bytes } => self.reading_bytes += bytes,
+            ReadPhase::Writing { bytes, .. } => self.writing_bytes += bytes,
         }
     }
 
@@ -85,16 +85,16 @@ mod tests {
 
     #[test]
     fn r55_teams_take_turns_at_large_reads() {
-        let mut turns = Turns::default();
+        let mut large_reads = LargeReads::default();
         for (id, team) in (1..).zip(["shop", "shop", "shop", "pay"]) {
-            turns.change(
+            large_reads.change(
                 StreamId(id),
                 || Some(team.into()),
-                &mut Turn::None,
-                Turn::Wanted,
+                &mut ReadPhase::None,
+                ReadPhase::Wanted,
             );
         }
-        let order = Vec::from_iter(std::iter::from_fn(|| turns.next(usize::MAX)));
+        let order = Vec::from_iter(std::iter::from_fn(|| large_reads.next(usize::MAX)));
         assert_eq!(order, [1, 4, 2, 3].map(StreamId));
     }
 }

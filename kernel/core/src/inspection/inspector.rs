@@ -10,11 +10,11 @@ use crate::state::View;
 /// The role that lets a session manage the inspected plugin. An identity would not do, because a
 /// team can have any number of them. `root`, and all clients without a document, have no role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Team(Option<String>);
+pub(super) struct Inspector(Option<String>);
 
-impl Team {
+impl Inspector {
     /// Returns the team for which a session inspects a target.
-    pub(super) fn inspecting(view: &impl View, session: SessionId, target: Target<'_>) -> Self {
+    pub(super) fn new(view: &impl View, session: SessionId, target: Target<'_>) -> Self {
         let role = rights_of(view, session).granting_role(Right::Manage, target);
         Self(role.map(str::to_owned))
     }

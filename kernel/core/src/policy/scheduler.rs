@@ -20,7 +20,7 @@ const MEMORY_MICROS: [u64; 3] = [1_000_000, 5_000_000, 5_000_000];
 
 /// The questions that wait for their turn.
 #[derive(Debug, Default)]
-pub(crate) struct Turns([Thread; 3]);
+pub(crate) struct PolicyScheduler([Thread; 3]);
 
 #[derive(Debug, Default)]
 struct Thread {
@@ -33,7 +33,7 @@ struct Thread {
     charged_at: Tick,
 }
 
-impl Turns {
+impl PolicyScheduler {
     /// Adds a question, in place of an earlier one of its asker.
     pub(crate) fn push(&mut self, question: Question, call: Box<PolicyCall>) {
         let Some(thread) = self.0.get_mut(usize::from(question.asker.lane())) else {
