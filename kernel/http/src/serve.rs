@@ -12,7 +12,7 @@ use axum::response::Response;
 use folkmoot_io::accept::next_connection;
 use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::Team;
-use folkmoot_server::{BeyondShare, ConnectionPermits, Entrance, Handshakes, SharedPool, team_at};
+use folkmoot_server::{BeyondShare, ConnectionPermits, Entrance, Handshakes, SharedPool};
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -91,7 +91,7 @@ impl Peer {
         if self.state.has_credential.load(Ordering::Relaxed) {
             return Ok(response);
         }
-        let (strangers, team) = (&self.state.strangers, team_at(self.address.ip()));
+        let (strangers, team) = (&self.state.strangers, Team::at(self.address.ip()));
         let place = strangers.take(Some(&team), STRANGERS_RESPONSES_MAX);
         let place = place.ok_or(io::ErrorKind::QuotaExceeded)?;
         Ok(keep_until_sent(response, place).await)
@@ -148,7 +148,7 @@ impl Listener {
         loop {
             let (stream, from) = next_connection(&socket, what).await;
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-            let Some(slot) = slots.take(Some(&team_at(from.ip())), self.connections_max) else {
+            let Some(slot) = slots.take(Some(&Team::at(from.ip())), self.connections_max) else {
                 tracing::warn!(%from, "refused a connection: {what}.listen has too many");
                 if let Some(api) = &self.api {
                     api.handshakes.refused(

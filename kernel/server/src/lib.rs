@@ -62,7 +62,7 @@ pub use metrics::{Check, Metrics};
 pub use options::{CheckpointPolicy, ServerOptions};
 pub use problems::{ProblemKind, Problems};
 pub use server::Server;
-pub use shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores, team_at};
+pub use shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
 pub use store::{Progress, Store, StoreError};
 pub use tls::http::HttpCertificates;
 pub use transport::server_tls::{ServerStream, ServerTls};

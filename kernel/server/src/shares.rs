@@ -4,7 +4,6 @@
 //! client has proved an identity, its address can take the part of its team.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 
 use folkmoot_core::fairness::Pool;
@@ -22,12 +21,6 @@ use crate::lock::lock;
 pub struct BeyondShare {
     pub team: Team,
     pub pool: &'static str,
-}
-
-/// Returns the team of an address. No role can have its name.
-#[must_use]
-pub fn team_at(address: IpAddr) -> Team {
-    format!("at {}", address.to_canonical()).into()
 }
 
 /// A pool whose users hold a [`PoolPermit`]. Cheap to clone.
@@ -190,6 +183,8 @@ impl TeamSemaphores {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use futures_util::FutureExt as _;
 
     use super::*;
@@ -198,7 +193,7 @@ mod tests {
     fn one_address_cannot_take_all_connections() {
         let places = SharedPool::default();
         let take_all = |last| {
-            let from = team_at(IpAddr::from([10, 0, 0, last]));
+            let from = Team::at(IpAddr::from([10, 0, 0, last]));
             Vec::from_iter(std::iter::from_fn(|| places.take(Some(&from), 64)))
         };
         let taken = [1, 2, 3, 4, 5].map(take_all);

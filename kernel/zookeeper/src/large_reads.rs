@@ -4,9 +4,8 @@
 //! The size of a reply is unknown until it is read. So each read is first tried with a low limit. If
 //! the kernel refuses it, the client waits for a turn, in which the read has no limit.
 
-use std::collections::VecDeque;
-
 use folkmoot_core::execution::StreamId;
+use folkmoot_core::fairness::FairQueue;
 use folkmoot_proto::Tick;
 use folkmoot_proto::access::Team;
 
@@ -32,8 +31,8 @@ pub(crate) enum ReadPhase {
 /// The turns of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct LargeReads {
-    /// The waiting clients of each team that has some. The teams take turns too (rule R55).
-    queue: VecDeque<(Option<Team>, VecDeque<StreamId>)>,
+    /// The waiting clients. Their teams take turns too (rule R55).
+    queue: FairQueue<Option<Team>, StreamId>,
     reading_bytes: usize,
     writing_bytes: usize,
 }
@@ -54,13 +53,7 @@ impl LargeReads {
         }
         match to {
             ReadPhase::None => {}
-            ReadPhase::Wanted => {
-                let team = team();
-                match self.queue.iter_mut().find(|(other, _)| *other == team) {
-                    Some((_, clients)) => clients.push_back(client),
-                    None => self.queue.push_back((team, [client].into())),
-                }
-            }
+            ReadPhase::Wanted => self.queue.push(team(), client),
             ReadPhase::Reading { bytes } => self.reading_bytes += bytes,
             ReadPhase::Writing { bytes, .. } => self.writing_bytes += bytes,
         }
@@ -70,12 +63,7 @@ impl LargeReads {
     pub(crate) fn next(&mut self, reply_bytes_max: usize) -> Option<StreamId> {
         let has_room = self.reading_bytes < READING_BYTES_MAX
             && self.writing_bytes < WRITING_BYTES_MAX.min(reply_bytes_max);
-        let (team, mut clients) = self.queue.pop_front_if(|_| has_room)?;
-        let next = clients.pop_front();
-        if !clients.is_empty() {
-            self.queue.push_back((team, clients));
-        }
-        next
+        if has_room { self.queue.pop() } else { None }
     }
 }
 

@@ -10,8 +10,8 @@ use folkmoot_proto::Now;
 use folkmoot_proto::access::Team;
 use folkmoot_proto::client::ClientFrame;
 
-use super::rotation::Rotation;
 use super::{ClientEvent, ConnectionId, Execution, StreamId};
+use crate::fairness::FairQueue;
 
 /// An event's room in the server's queue. Keeping it slows the client down, and limits what waits.
 type Permit = Box<dyn Debug + Send + Sync>;
@@ -20,7 +20,7 @@ type Permit = Box<dyn Debug + Send + Sync>;
 pub(super) struct Deferred {
     /// Each has an event, and one place in `order`.
     streams: BTreeMap<StreamId, Queue>,
-    order: Rotation<StreamId>,
+    order: FairQueue<Option<Team>, StreamId>,
 }
 
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Deferred {
         if queue.events.is_empty() {
             self.streams.remove(&stream);
         } else {
-            self.order.push(queue.team.as_ref(), stream);
+            self.order.push(queue.team.clone(), stream);
         }
         next
     }
@@ -98,7 +98,7 @@ impl Execution {
         let queue = self.deferred.streams.entry(stream).or_default();
         if queue.events.is_empty() {
             (queue.team, queue.connection) = self.frontend.source_of(stream);
-            self.deferred.order.push(queue.team.as_ref(), stream);
+            self.deferred.order.push(queue.team.clone(), stream);
         }
         if let ClientEvent::Frame { connection, .. } | ClientEvent::Open { connection, .. } = &event
         {

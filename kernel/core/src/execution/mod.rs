@@ -23,7 +23,6 @@ mod quotas;
 mod recounts;
 mod request;
 mod results;
-mod rotation;
 pub mod testbed;
 #[cfg(test)]
 mod tests;

@@ -44,7 +44,10 @@ impl Excess {
         match drains && self.held <= self.share + self.share / 10 {
             true => Ok(()),
             false => Err(Refusal::beyond_share(
-                &self.team, what, self.share, self.held,
+                &self.team.to_string(),
+                what,
+                self.share,
+                self.held,
             )),
         }
     }

@@ -15,6 +15,13 @@ pub const fn share(limit: u64, others: u64) -> u64 {
     left - left / 4
 }
 
+/// Returns how much of a queue a team can fill. It is less than a [`share`], because all other teams
+/// wait behind it.
+#[must_use]
+pub const fn queue_share(limit: usize) -> usize {
+    limit.div_ceil(8)
+}
+
 /// The use of a pool, in total and by team. Users without a team count only in the total.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pool {
@@ -64,7 +71,35 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn users_stay_within_the_limit_and_can_return_everything(
+            limit in 0..2000_u64,
+            wishes in vec((0..4_usize, 0..1000_u64), 0..30),
+        ) {
+            let teams = ["a", "b", "c"].map(Team::from);
+            let (mut pool, mut taken) = (Pool::default(), Vec::new());
+            for (user, wish) in wishes {
+                let (team, free) = (teams.get(user), limit - pool.total());
+                let amount = wish.min(pool.room(team, limit));
+                let reserved = if team.is_some() { free / 4 } else { 0 };
+                pool.add(team, amount);
+                prop_assert!(pool.total() + reserved <= limit);
+                let newcomer = pool.room(Some(&Team::from("new")), limit);
+                prop_assert!(4 * newcomer >= 3 * (limit - pool.total()));
+                taken.push((team, amount));
+            }
+            for (team, amount) in taken {
+                pool.remove(team, amount);
+            }
+            prop_assert_eq!(pool, Pool::default());
+        }
+    }
 
     #[test]
     fn each_team_leaves_room_for_the_next() {

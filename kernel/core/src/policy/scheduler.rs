@@ -11,6 +11,7 @@ use folkmoot_proto::{Tick, Zxid};
 
 use super::client::{Asker, Question, Questions};
 use super::{PolicyCall, VERDICT_MS};
+use crate::fairness::FairQueue;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 
@@ -24,8 +25,8 @@ pub(crate) struct PolicyScheduler([Thread; 3]);
 
 #[derive(Debug, Default)]
 struct Thread {
-    /// The oldest comes first. Each asker has at most one.
-    waiting: Vec<(Question, Box<PolicyCall>)>,
+    /// Each asker has at most one.
+    waiting: FairQueue<Option<Team>, (Question, Box<PolicyCall>)>,
     /// The team of the last question, and its beginning, until it is charged.
     running: Option<(Option<Team>, Tick)>,
     /// The recent use in microseconds, as of `charged_at`. Administrators count as one team.
@@ -39,8 +40,10 @@ impl PolicyScheduler {
         let Some(thread) = self.0.get_mut(usize::from(question.asker.lane())) else {
             unreachable!("each asker has a thread");
         };
-        (thread.waiting).retain(|(other, _)| other.asker != question.asker);
-        thread.waiting.push((question, call));
+        (thread.waiting).retain(|_, (other, _)| other.asker != question.asker);
+        let is_fair = !mutation::is_on(Mutation::PoliciesInOrder);
+        let team = call.team.clone().filter(|_| is_fair);
+        thread.waiting.push(team, (question, call));
     }
 
     /// Returns the next question for a thread that is free. The caller must send it.
@@ -57,20 +60,20 @@ impl PolicyScheduler {
                 return None;
             }
             thread.charge(now, memory);
-            (thread.waiting).retain(|(question, _)| is_wanted(view, question, now));
+            (thread.waiting).retain(|_, (question, _)| is_wanted(view, question, now));
             thread.begin_next(now)
         })
     }
 
     pub(crate) fn askers(&self) -> impl Iterator<Item = Asker> {
-        let waiting = self.0.iter().flat_map(|thread| &thread.waiting);
+        let waiting = self.0.iter().flat_map(|thread| thread.waiting.items());
         waiting.map(|(question, _)| question.asker)
     }
 
     /// See [`Questions::overlay_dropped`].
     pub(crate) fn overlay_dropped(&mut self, base: Zxid) {
         for thread in &mut self.0 {
-            (thread.waiting).retain(|(question, _)| question.asker.created() <= base);
+            (thread.waiting).retain(|_, (question, _)| question.asker.created() <= base);
         }
     }
 }
@@ -90,11 +93,9 @@ impl Thread {
     }
 
     fn begin_next(&mut self, now: Tick) -> Option<(Question, Box<PolicyCall>)> {
-        let is_fair = !mutation::is_on(Mutation::PoliciesInOrder);
-        let used = |call: &PolicyCall| self.used.get(&call.team).filter(|_| is_fair).copied();
-        let waiting = self.waiting.iter().enumerate();
-        let (next, _) = waiting.min_by_key(|(_, (_, call))| used(call))?;
-        let (mut question, call) = self.waiting.remove(next);
+        let used = |team: &Option<Team>| self.used.get(team).copied();
+        let least = self.waiting.keys().map(used).min()?;
+        let (mut question, call) = self.waiting.pop_where(|team| used(team) == least)?;
         question.began = now;
         self.running = Some((call.team.clone(), now));
         Some((question, call))

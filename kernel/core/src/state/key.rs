@@ -35,6 +35,7 @@ use core::cmp::Ordering;
 use core::fmt;
 use std::sync::Arc;
 
+use folkmoot_proto::access::Team;
 use folkmoot_proto::partition::{MemberIndex, PartitionId};
 use folkmoot_proto::{
     Digest, LogTime, MapId, MountId, RequestId, SecretHash, SessionId, Ticket, Zxid, split_last,
@@ -231,7 +232,7 @@ pub enum Key {
     /// Index: the number of sessions of a role that limits them, unless it is 0.
     SessionsOf(Arc<str>),
     /// Index: a sum over the sessions of a team, or of all teams, unless it is 0.
-    TeamSum(super::team_sums::Measure, Option<Arc<str>>),
+    TeamSum(super::team_sums::Measure, Option<Team>),
 }
 
 /// Something that the leader does at a certain time.

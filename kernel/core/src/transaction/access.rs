@@ -115,7 +115,11 @@ fn check_room(
         [former, Some(team)] if former.as_ref() != Some(&team) => {
             let own = sum(view, Measure::Sessions, Some(&team));
             let others = view.counters().sessions.saturating_sub(own + 1);
-            check(&team, own, share(view.limits().sessions_max.into(), others))
+            check(
+                &team.to_string(),
+                own,
+                share(view.limits().sessions_max.into(), others),
+            )
         }
         _ => Ok(()),
     }

@@ -547,10 +547,10 @@ impl<'a> Member<'a> {
 
 /// Checks a team's share of the live members, in a group that several roles may join (rule R55).
 fn check_live_share(view: &impl View, session: SessionId, group: &str) -> Result<(), Refusal> {
-    let roles = view
+    let team = view
         .access()
         .and_then(|it| it.team_on(Target::Group(group)));
-    if !roles.is_some_and(|roles| roles.contains(',')) {
+    if team.is_none_or(|team| team.roles().len() < 2) {
         return Ok(());
     }
     let live = live_path(group);

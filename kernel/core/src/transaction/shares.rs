@@ -84,7 +84,12 @@ impl Demand {
         let limit = share(self.limit, self.total.saturating_sub(own as u64));
         match own as u64 + self.more {
             actual if actual <= limit => Ok(()),
-            actual => Err(Refusal::beyond_share(&team, self.measure, limit, actual)),
+            actual => Err(Refusal::beyond_share(
+                &team.to_string(),
+                self.measure,
+                limit,
+                actual,
+            )),
         }
     }
 }

@@ -346,23 +346,19 @@ impl Access {
     pub fn team_of(&self, identity: &str) -> Option<Team> {
         let rights = Rights::new(Some(self), identity);
         if rights.must_log_in() {
-            return Some("(before SASL)".into());
+            return Some(Team::before_login());
         }
-        let roles = Vec::from_iter(rights.roles().map(|(name, _)| name));
-        (!roles.is_empty() && !rights.has(Right::Manage, DOCUMENT)).then(|| roles.join(",").into())
+        if rights.has(Right::Manage, DOCUMENT) {
+            return None;
+        }
+        Team::with_roles(rights.roles().map(|(name, _)| name.into()))
     }
 
     /// Returns the team whose shares a group, a plugin or a mount uses: the roles that may write it,
     /// except those of administrators.
     #[must_use]
     pub fn team_on(&self, target: Target<'_>) -> Option<Team> {
-        let mut roles = Vec::from_iter(self.writers.matching(&target.text()).cloned());
-        roles.sort_unstable();
-        roles.dedup();
-        match roles.len() {
-            0 | 1 => roles.pop(),
-            _ => Some(roles.join(",").into()),
-        }
+        Team::with_roles(self.writers.matching(&target.text()).cloned())
     }
 
     #[must_use]

@@ -23,7 +23,7 @@ use crate::buffers::Account;
 use crate::lock::lock;
 use crate::problems::ProblemKind;
 use crate::services::{QueueShare, Services};
-use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, team_at, usable};
+use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, usable};
 use crate::transport::tcp::{OTHER_FILES, files};
 
 /// The most processor time that a new connection is assumed to take after the answer to its first packet.
@@ -308,7 +308,7 @@ impl Handshakes {
     #[must_use]
     pub fn count_socket(&self, from: IpAddr) -> Option<PoolPermit> {
         let limit = files(|files| files - OTHER_FILES.min(files / 4));
-        let team = self.services.view.gate().access().map(|_| team_at(from));
+        let team = self.services.view.gate().access().map(|_| Team::at(from));
         let counted = self.services.sockets.take(team.as_ref(), limit);
         if counted.is_none() {
             self.refused(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use folkmoot_core::driver::ExecutionInput;
+use folkmoot_core::fairness::queue_share;
 use folkmoot_proto::access::{Credential, Team};
 use folkmoot_proto::intent::{Intent, Refused};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -21,9 +22,6 @@ const CLIENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 const HEARTBEAT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that a frame is counted for in addition to its size, for its place in the queue.
 const FRAME_BYTES_MIN: usize = 256;
-
-/// A team can fill one of this number of parts of either limit. Other teams wait behind that part.
-const PARTS: usize = 8;
 
 /// Space in the queue, until it is dropped.
 #[derive(Debug)]
@@ -183,14 +181,14 @@ impl Budget {
         Self {
             bytes_max,
             free: Arc::new(Semaphore::new(bytes_max)),
-            lanes: TeamSemaphores::new(bytes_max / PARTS),
+            lanes: TeamSemaphores::new(queue_share(bytes_max)),
         }
     }
 
     async fn admit(&self, lane: Option<&Arc<Semaphore>>, bytes: usize) -> Option<Permit> {
         Some(Permit {
             _in_lane: match lane {
-                Some(lane) => acquire(lane, bytes.min(self.bytes_max / PARTS)).await,
+                Some(lane) => acquire(lane, bytes.min(queue_share(self.bytes_max))).await,
                 None => None,
             },
             _in_queue: acquire(&self.free, bytes.min(self.bytes_max)).await?,

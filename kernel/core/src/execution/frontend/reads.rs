@@ -33,8 +33,7 @@ use super::writes::announcements::Announcements;
 use crate::access::{self, Reader};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
-use crate::execution::rotation::Rotation;
-use crate::fairness::Pool;
+use crate::fairness::{FairQueue, Pool};
 use crate::mutation::planted::{self, Site};
 use crate::state::{LEVEL_OF_SAMPLES, View, ViewId};
 
@@ -79,7 +78,7 @@ struct ReadQueue {
     /// which may never be executed.
     behind: BTreeSet<(SessionId, RequestId, u64)>,
     /// Reads that were due when a turn had no time for them. Some may have ended since.
-    overdue: Rotation<u64>,
+    overdue: FairQueue<Option<Team>, u64>,
     /// All other reads. They wait for a barrier, a reply or a watch, and are checked after each
     /// entry.
     next: BTreeSet<u64>,
@@ -329,7 +328,7 @@ impl Reads {
                 && let Some(waiting) = self.queue.waiting.get(&number)
             {
                 self.queue.next.remove(&number);
-                self.queue.overdue.push(waiting.team.as_ref(), number);
+                self.queue.overdue.push(waiting.team.clone(), number);
             } else if let Some(waiting) = self.queue.remove(number) {
                 self.serve_read(cx, env, waiting);
             }

@@ -21,24 +21,24 @@ impl Watches {
     pub(super) fn send_more(&mut self, state: &mut State, key: WatcherKey) {
         let team = self.teams.get(&key.0);
         let Some(watcher) = self.watchers.get(&key) else {
-            self.behind.remove(team, key);
+            self.behind.remove(&team.cloned(), &key);
             return;
         };
         // Only half of the budget, so that a watch has the other half when it becomes live.
         if watcher.queued_bytes > self.budget as usize / 2 {
-            self.behind.remove(team, key);
+            self.behind.remove(&team.cloned(), &key);
             return;
         }
         if !self.has_room(key.0) {
-            self.behind.remove(team, key);
-            self.without_room.insert(team, key);
+            self.behind.remove(&team.cloned(), &key);
+            self.without_room.push(team.cloned(), key);
             return;
         }
         match watcher.phase {
             Phase::Snapshot => self.open_snapshot(state, key),
             Phase::Reading(view) => self.send_snapshot(state, key, view),
             Phase::CatchingUp => self.send_history(state, key),
-            Phase::Live => drop(self.behind.remove(team, key)),
+            Phase::Live => drop(self.behind.remove(&team.cloned(), &key)),
         }
     }
 
@@ -69,7 +69,7 @@ impl Watches {
             watcher.position = watcher.position.max(self.applied);
             let team = self.teams.get(&key.0);
             self.holds.begin(key);
-            self.without_room.insert(team, key);
+            self.without_room.push(team.cloned(), key);
             return;
         }
         watcher.position = zxid;
@@ -112,9 +112,9 @@ impl Watches {
             state.close_view(view);
         }
         self.scopes.remove(&watcher.path, watcher.scope, key);
-        self.behind.remove(team, key);
-        self.without_view.remove(team, key);
-        self.without_room.remove(team, key);
+        self.behind.remove(&team.cloned(), &key);
+        self.without_view.remove(&team.cloned(), &key);
+        self.without_room.remove(&team.cloned(), &key);
         true
     }
 
@@ -134,8 +134,8 @@ impl Watches {
                 self.send_snapshot(state, key, view);
             }
             Err(_) => {
-                self.behind.remove(team, key);
-                self.without_view.insert(team, key);
+                self.behind.remove(&team.cloned(), &key);
+                self.without_view.push(team.cloned(), key);
             }
         }
     }
@@ -208,7 +208,7 @@ impl Watches {
     /// notification.
     fn go_live(&mut self, key: WatcherKey, position: Zxid) {
         let team = self.teams.get(&key.0);
-        self.behind.remove(team, key);
+        self.behind.remove(&team.cloned(), &key);
         let applied = self.applied;
         if let Some(watcher) = self.watchers.get_mut(&key) {
             watcher.phase = Phase::Live;

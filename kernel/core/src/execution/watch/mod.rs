@@ -14,7 +14,6 @@
 mod frames;
 mod history;
 mod holds;
-mod lanes;
 mod roles;
 mod scopes;
 mod watcher;
@@ -29,12 +28,11 @@ use folkmoot_proto::{NodePath, Tick, WatchId, Zxid};
 use self::history::History;
 pub(super) use self::holds::BufferFull;
 use self::holds::HeldFrames;
-use self::lanes::Lanes;
 pub use self::roles::RoleWatches;
 use self::scopes::Scopes;
 use self::watcher::{Phase, Watcher};
 use super::StreamId;
-use crate::fairness::{Pool, share};
+use crate::fairness::{FairSet, Pool, share};
 use crate::mutation::{self, Mutation};
 use crate::state::{AppliedTxn, NodeChange, State, ViewId};
 
@@ -89,9 +87,9 @@ pub struct Watches {
     /// The last transaction passed to [`Watches::on_txn`].
     applied: Zxid,
     /// Watches that are behind and can send more.
-    behind: Lanes,
+    behind: FairSet<Option<Team>, WatcherKey>,
     /// Watches that are behind and wait for a free view.
-    without_view: Lanes,
+    without_view: FairSet<Option<Team>, WatcherKey>,
     /// For each stream, the watch frames that wait to be sent.
     queued: BTreeMap<StreamId, VecDeque<Queued>>,
     backlog: Backlog,
@@ -99,7 +97,7 @@ pub struct Watches {
     watcher_bytes: Pool,
     watcher_bytes_max: usize,
     /// Watches that are behind and wait until other frames were sent.
-    without_room: Lanes,
+    without_room: FairSet<Option<Team>, WatcherKey>,
     /// Distinguishes a watch from an earlier one with the same id.
     next_serial: u64,
     /// The bytes of all changes that were examined in the history, without their values.
@@ -132,8 +130,8 @@ impl Watches {
             holds: HeldFrames::new(limits),
             released: false,
             applied,
-            behind: Lanes::default(),
-            without_view: Lanes::default(),
+            behind: FairSet::default(),
+            without_view: FairSet::default(),
             next_serial: 0,
             searched: 0,
             queued: BTreeMap::new(),
@@ -143,7 +141,7 @@ impl Watches {
             },
             watcher_bytes: Pool::default(),
             watcher_bytes_max: usize::MAX,
-            without_room: Lanes::default(),
+            without_room: FairSet::default(),
             frames: VecDeque::new(),
             budget: limits.watcher_bytes_max,
             watches_max: limits.session_watches_max as usize,
@@ -194,13 +192,13 @@ impl Watches {
         let own = (stream, WatchId::ZERO)..=(stream, WatchId(u64::MAX));
         for (&key, watcher) in self.watchers.range(own) {
             transfer(&mut self.watcher_bytes, watcher_bytes(&watcher.path));
-            for lanes in [
+            for waiting in [
                 &mut self.behind,
                 &mut self.without_view,
                 &mut self.without_room,
             ] {
-                if lanes.remove(former, key) {
-                    lanes.insert(team, key);
+                if waiting.remove(&former.cloned(), &key) {
+                    waiting.push(team.cloned(), key);
                 }
             }
         }
@@ -272,9 +270,12 @@ impl Watches {
             self.holds.begin(key);
         }
         self.watchers.insert(key, watcher);
-        self.behind.insert(team, key);
+        self.behind.push(team.cloned(), key);
         for _ in 0..FIRST_CHUNKS {
-            if self.behind.contains(self.teams.get(&stream), key) {
+            if self
+                .behind
+                .contains(&self.teams.get(&stream).cloned(), &key)
+            {
                 self.send_more(state, key);
             }
         }
@@ -338,7 +339,7 @@ impl Watches {
                 watcher.queued_bytes -= taken;
                 watcher.idle_since = None;
                 if watcher.is_behind() {
-                    self.behind.insert(team, key);
+                    self.behind.push(team.cloned(), key);
                 }
             }
             if front.bytes == 0 {
@@ -350,6 +351,7 @@ impl Watches {
         }
         let has_room = self.has_room(stream);
         self.behind.take_from(&mut self.without_room, |other| {
+            let other = other.as_ref();
             (has_room && other == team) || self.backlog.has_room(other, || false)
         });
     }
@@ -392,9 +394,10 @@ impl Watches {
     pub fn pump(&mut self, state: &mut State, chunks_max: usize) -> bool {
         self.offer_views(state);
         for _ in 0..chunks_max {
-            let Some(key) = self.behind.take_turn() else {
+            let Some((_, &key)) = self.behind.peek() else {
                 break;
             };
+            self.behind.rotate();
             self.send_more(state, key);
         }
         self.offer_views(state);
@@ -402,15 +405,16 @@ impl Watches {
     }
 
     fn offer_views(&mut self, state: &State) {
-        self.behind
-            .take_from(&mut self.without_view, |team| state.has_view_for(team));
+        self.behind.take_from(&mut self.without_view, |team| {
+            state.has_view_for(team.as_ref())
+        });
     }
 
     /// Lets all watches that lack room try again. [`Watches::drained`] skips teams that have room
     /// only for idle streams, because each frame of another team would wake all their watches.
     pub(super) fn offer_room(&mut self) {
         self.behind.take_from(&mut self.without_room, |team| {
-            self.backlog.has_room(team, || true)
+            self.backlog.has_room(team.as_ref(), || true)
         });
     }
 

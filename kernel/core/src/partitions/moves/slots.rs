@@ -78,7 +78,12 @@ impl MoveSlots {
         let actual = (in_map.count() + places.own.before(class) + 1) as u64;
         match places.limit(class) {
             limit if actual <= limit => Ok(()),
-            limit => Err(Refusal::beyond_share(&team, "moves", limit, actual)),
+            limit => Err(Refusal::beyond_share(
+                &team.to_string(),
+                "moves",
+                limit,
+                actual,
+            )),
         }
     }
 

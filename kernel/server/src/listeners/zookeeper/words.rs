@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use bytes::BytesMut;
+use folkmoot_proto::access::Team;
 use folkmoot_zookeeper::words::{Details, Facts, Word};
 use rustix::process::{Resource, getrlimit};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -18,7 +19,7 @@ use super::{CLOSE_TIMEOUT, HELLO_TIMEOUT, Shared};
 use crate::clock;
 use crate::services::ToExecution;
 use crate::services::state_access::StateRequest;
-use crate::shares::{TeamSemaphores, team_at};
+use crate::shares::TeamSemaphores;
 
 /// ZooKeeper's default.
 const TRACE_MASK: i64 = 306;
@@ -41,7 +42,7 @@ impl Words {
     /// Runs a listing in the turn of its address. Listings need no identity, so they get only a quarter
     /// of the time.
     async fn pace<T>(&self, from: SocketAddr, listing: impl Future<Output = T>) -> T {
-        let _turn = self.addresses.turn(Some(&team_at(from.ip()))).await;
+        let _turn = self.addresses.turn(Some(&Team::at(from.ip()))).await;
         let mut free_at = self.free_at.lock().await;
         sleep_until(*free_at).await;
         let (began, answer) = (Instant::now(), listing.await);

@@ -11,13 +11,14 @@ use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{ServerId, Tick};
 
 use crate::execution::context::Context;
+use crate::fairness::TokenBucket;
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_AUDITED_RIGHTS, View};
 
 /// The number of lines that a team gets at once for one operation.
 const BURST: u64 = 10;
-/// The time in which it gets one more, in milliseconds.
-const LINE_MS: u64 = 10_000;
+/// The time in which it gets one more, in nanoseconds.
+const LINE_NANOS: u64 = 10_000_000_000;
 /// The time after which a message to the leader counts as lost, in milliseconds.
 const REPEAT_MS: u64 = 10_000;
 
@@ -29,8 +30,7 @@ pub(in crate::execution::frontend) struct Refusals(BTreeMap<(Option<Team>, Strin
 
 #[derive(Clone, Debug, Default)]
 struct Recent {
-    /// The time from which the whole burst is available again.
-    rested: Tick,
+    lines: TokenBucket,
     /// The refusals whose lines are not applied yet, each with the time of its next message.
     unconfirmed: Vec<(Refusal, Tick)>,
     /// The last refusal beyond the rate. It counts those before it.
@@ -68,7 +68,7 @@ impl Refusals {
     ) {
         self.0.retain(|_, recent| {
             recent.send_due(cx, leader);
-            recent.is_waiting() || recent.rested > cx.tick()
+            recent.is_waiting() || recent.lines.full_at() > cx.tick()
         });
     }
 
@@ -95,11 +95,10 @@ impl Recent {
 
     fn send_due(&mut self, cx: &mut Context, leader: Option<ServerId>) {
         let now = cx.tick();
-        let rested = self.rested.max(now).plus_millis(LINE_MS);
-        let has_room =
-            rested <= now.plus_millis(BURST * LINE_MS) && (self.unconfirmed.len() as u64) < BURST;
-        if let Some(refusal) = self.held.take_if(|_| has_room) {
-            self.rested = rested;
+        let has_room = (self.unconfirmed.len() as u64) < BURST;
+        let may_log =
+            |_: &mut Refusal| has_room && self.lines.try_take(now, LINE_NANOS, BURST * LINE_NANOS);
+        if let Some(refusal) = self.held.take_if(may_log) {
             self.unconfirmed.push((refusal, now));
         }
         for (refusal, due) in &mut self.unconfirmed {

@@ -1,6 +1,7 @@
 //! The further steps of sessions whose end does not fit into one transaction (rule R32).
 
 use core::ops::ControlFlow;
+use std::collections::BTreeMap;
 
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::Team;
@@ -12,6 +13,7 @@ use crate::access::team_of;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::execution::leader::executor::LeaderTurn;
+use crate::fairness::FairSet;
 use crate::plugin::PluginRuntime;
 use crate::state::{Key, Speculative, View};
 use crate::transaction::sessions::advance_end;
@@ -20,7 +22,8 @@ use crate::turn::{Turn, Work};
 /// The order of these steps. Teams take turns, each with its oldest session (rule R55).
 #[derive(Debug, Default)]
 pub(in crate::execution::leader) struct SessionCleanup {
-    last_team: Option<Team>,
+    /// The ending sessions as of the last step, whose team is first.
+    queue: FairSet<Option<Team>, SessionId>,
     last_session: Option<SessionId>,
 }
 
@@ -37,19 +40,26 @@ impl SessionCleanup {
         if !turn.may_execute() || self.last_session.is_some_and(is_in_flight) {
             return None;
         }
-        let mut waiting = Vec::new();
+        let mut waiting = BTreeMap::new();
         applied.scan(&Key::Ending(first), &mut |key, _| {
             let &Key::Ending(session) = key else {
                 return ControlFlow::Break(());
             };
             if may_end(session) {
                 let team = team_of(applied, session);
-                waiting.push((team <= self.last_team, team, session));
+                self.queue.push(team.clone(), session);
+                waiting.insert(session, team);
             }
             ControlFlow::Continue(())
         });
-        let (_, team, session) = waiting.into_iter().min()?;
-        (self.last_team, self.last_session) = (team, Some(session));
+        // Teams that have arrived since the last step go before the team of that step.
+        if self.last_session.is_some() {
+            self.queue.rotate();
+        }
+        self.queue
+            .retain(|team, session| waiting.get(session) == Some(team));
+        let (_, &session) = self.queue.peek()?;
+        self.last_session = Some(session);
         Some(session)
     }
 }

@@ -1,17 +1,16 @@
 //! Paces the bytes that the handlers of events write (rule R55). They belong to no request, so a
 //! timer could otherwise fill the log beyond the rate of its team.
 
-use std::collections::BTreeMap;
-
 use folkmoot_proto::Tick;
 use folkmoot_proto::access::{Target, Team};
 use folkmoot_proto::effect::MountEvent;
 
 use crate::execution::leader::requests::rates::TOKEN_BYTES;
+use crate::fairness::TokenBuckets;
 use crate::state::{Mount, View};
 
-/// The time for which a team saves its rate, in microseconds.
-const BURST_MICROS: u64 = 1_000_000;
+/// The time for which a team saves its rate, in nanoseconds.
+const BURST_NANOS: u64 = 1_000_000_000;
 
 /// Selects one of a team's two debts, so that busy timers do not delay the handover of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,8 +32,7 @@ impl Debt {
 pub(in crate::execution::leader) struct HandlerWrites {
     /// The version of the document. A new one cancels the debts.
     version: u64,
-    /// The time at which the rate of each team has paid for its writes.
-    paid_at: BTreeMap<(Team, Debt), Tick>,
+    buckets: TokenBuckets<(Team, Debt), BURST_NANOS>,
 }
 
 impl HandlerWrites {
@@ -54,15 +52,14 @@ impl HandlerWrites {
             return;
         };
         let rate = |role: &str| access.document().role.get(role)?.writes_per_second;
-        let Some(rate) = team.split(',').filter_map(rate).max() else {
+        let Some(rate) = team.roles().iter().filter_map(|role| rate(role)).max() else {
             return;
         };
         if core::mem::replace(&mut self.version, access.version()) != access.version() {
-            self.paid_at.clear();
+            self.buckets = TokenBuckets::default();
         }
-        let micros = bytes as u64 * 1_000_000 / TOKEN_BYTES as u64 / rate.max(1);
-        let paid_at = self.paid_at.entry((team, debt)).or_default();
-        *paid_at = Tick(paid_at.0.max(now.0).saturating_add(micros));
+        let nanos = bytes as u64 * 1_000_000_000 / TOKEN_BYTES as u64 / rate.max(1);
+        self.buckets.take((team, debt), now, nanos);
     }
 
     /// Returns the time before which the handler of a mount must not run.
@@ -71,10 +68,7 @@ impl HandlerWrites {
             .access()
             .filter(|access| access.version() == self.version);
         let team = access.and_then(|access| access.team_on(Target::Path(&mount.path)));
-        let paid_at = team.and_then(|team| {
-            let debt = Debt::classify(view.first_event(mount.id)?);
-            self.paid_at.get(&(team, debt))
-        });
-        Tick(paid_at.map_or(0, |at| at.0.saturating_sub(BURST_MICROS)))
+        let key = team.and_then(|team| Some((team, Debt::classify(view.first_event(mount.id)?))));
+        key.map_or(Tick::ZERO, |key| self.buckets.due(&key))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use folkmoot_proto::{MountId, Tick};
 
+use crate::fairness::TokenBucket;
 use crate::plugin::CallCost;
 use crate::state::View;
 
@@ -93,11 +94,10 @@ struct Breaker {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Time {
-    /// The used time that the share has not paid yet.
-    debt_nanos: u64,
-    /// The same for a mount's long calls alone, or for a team's heavy ones.
-    long_nanos: u64,
-    debt_at: Tick,
+    /// The time for all calls.
+    all: TokenBucket,
+    /// The time for a mount's long calls alone, or for a team's heavy ones.
+    long: TokenBucket,
     called_at: Tick,
 }
 
@@ -111,10 +111,10 @@ impl MountHealth {
     pub(super) fn is_throttled(&self, account: &Account, identity: &str, now: Tick) -> bool {
         let health = self.find(account).and_then(|(_, health)| health);
         let suspect = health.and_then(|health| health.suspects.get(identity));
-        self.paid_at(account, BURST_NANOS, now) > now
+        self.due(account, BURST_NANOS, now) > now
             || suspect.is_some_and(|breaker| {
                 now < breaker.closed_until
-                    || self.heavy_paid_at(account, now) > now
+                    || self.heavy_due(account, now) > now
                     || self.has_long_debt(account, now)
             })
     }
@@ -134,8 +134,7 @@ impl MountHealth {
     /// Returns whether calls of the mount let others go first, because it or its team has recently
     /// used more than its share. Calls that would be refused for this do not wait.
     pub(in crate::execution::leader) fn yields(&self, account: &Account, now: Tick) -> bool {
-        self.paid_at(account, AHEAD_NANOS, now) > now
-            && self.paid_at(account, BURST_NANOS, now) <= now
+        self.due(account, AHEAD_NANOS, now) > now && self.due(account, BURST_NANOS, now) <= now
     }
 
     /// Records a client's call.
@@ -152,7 +151,7 @@ impl MountHealth {
             return;
         }
         if cost.cpu_nanos > LONG_NANOS {
-            health.time.long_nanos = health.time.long_nanos.saturating_add(cost.cpu_nanos);
+            health.time.charge_long(now, cost);
         }
         if !health.suspects.contains_key(identity) {
             (health.suspects).retain(|_, other| now.millis_since(other.called_at) < SUSPECT_MS);
@@ -203,7 +202,7 @@ impl MountHealth {
         );
         // After an election, the first call of each mount creates its instance.
         if is_wasteful || (is_long && team.mounts.contains_key(&account.mount)) {
-            team.time.long_nanos = team.time.long_nanos.saturating_add(cost.cpu_nanos);
+            team.time.charge_long(now, cost);
         }
         let health = team.mounts.entry(account.mount).or_default();
         health.time.charge(now, of_mount, cost.nanos);
@@ -219,16 +218,16 @@ impl MountHealth {
 
     /// Returns the same for an event that has not failed yet.
     pub(super) fn new_event_due(&self, account: &Account, now: Tick) -> Tick {
-        let paid_at = self.paid_at(account, BURST_NANOS, now);
+        let due = self.due(account, BURST_NANOS, now);
         let health = self.find(account).and_then(|(_, health)| health);
         match health.is_some_and(|health| health.event_was_heavy) {
-            true => paid_at.max(self.heavy_paid_at(account, now)),
-            false => paid_at,
+            true => due.max(self.heavy_due(account, now)),
+            false => due,
         }
     }
 
     /// Returns when the mount and its team will owe at most `nanos`; `now` if they do.
-    fn paid_at(&self, account: &Account, nanos: u64, now: Tick) -> Tick {
+    fn due(&self, account: &Account, nanos: u64, now: Tick) -> Tick {
         let Some((team, health)) = self.find(account) else {
             return now;
         };
@@ -241,24 +240,18 @@ impl MountHealth {
             Time::default()
         };
         // Debts only become smaller, and the shares depend on all mounts.
-        if own.debt_nanos.max(shared.debt_nanos) <= nanos {
+        if own.all.is_within(nanos) && shared.all.is_within(nanos) {
             return now;
         }
         let (of_team, of_mount) = self.shares_permille(account, now);
-        let micros = |time: Time, rate| {
-            let over = time.after(now, rate).debt_nanos.saturating_sub(nanos);
-            over.div_ceil(rate)
-        };
-        let micros = micros(own, of_mount).max(micros(shared, of_team));
-        Tick(now.0.saturating_add(micros))
+        let due = own.all.due(nanos, of_mount);
+        due.max(shared.all.due(nanos, of_team)).max(now)
     }
 
     /// Returns when the team has time for heavy calls again; `now` if it has.
-    fn heavy_paid_at(&self, account: &Account, now: Tick) -> Tick {
+    fn heavy_due(&self, account: &Account, now: Tick) -> Tick {
         let team = self.find(account).filter(|_| account.team.is_some());
-        let debt = team.map_or(0, |(team, _)| team.time.after(now, 0).long_nanos);
-        let over = debt.saturating_sub(LONG_BURST_NANOS);
-        Tick(now.0.saturating_add(over.div_ceil(LONG_SHARE_PERMILLE)))
+        team.map_or(now, |(team, _)| team.time.long_due().max(now))
     }
 
     /// Returns whether the mount has used up its time for long calls, and others are called.
@@ -266,7 +259,7 @@ impl MountHealth {
         let health = self.find(account).and_then(|(_, health)| health);
         let mounts = self.teams.values().flat_map(|team| &team.mounts);
         let mut others = mounts.filter(|(other, _)| **other != account.mount);
-        health.is_some_and(|health| health.time.after(now, 0).long_nanos > LONG_BURST_NANOS)
+        health.is_some_and(|health| health.time.long_due() > now)
             && others.any(|(_, other)| other.time.is_active(now))
     }
 
@@ -298,20 +291,16 @@ impl Time {
     }
 
     fn charge(&mut self, now: Tick, rate_permille: u64, nanos: u64) {
-        *self = self.after(now, rate_permille);
-        self.debt_nanos = self.debt_nanos.saturating_add(nanos);
+        self.all.take(now, nanos, rate_permille);
         self.called_at = now;
     }
 
-    /// Returns the debts after the time since the last call has paid for a part of them. A
-    /// thousandth of a microsecond is a nanosecond, so that nothing is rounded.
-    fn after(mut self, now: Tick, rate_permille: u64) -> Self {
-        let elapsed = now.0.saturating_sub(self.debt_at.0);
-        let paid = |debt: u64, rate| debt.saturating_sub(elapsed.saturating_mul(rate));
-        self.debt_nanos = paid(self.debt_nanos, rate_permille);
-        self.long_nanos = paid(self.long_nanos, LONG_SHARE_PERMILLE);
-        self.debt_at = now;
-        self
+    fn charge_long(&mut self, now: Tick, cost: CallCost) {
+        self.long.take(now, cost.cpu_nanos, LONG_SHARE_PERMILLE);
+    }
+
+    fn long_due(&self) -> Tick {
+        self.long.due(LONG_BURST_NANOS, LONG_SHARE_PERMILLE)
     }
 }
 

@@ -1,7 +1,6 @@
 //! The queue of commands for the leader, and the limits on how much of its time one client can use.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
 
 use folkmoot_proto::access::{Credential, Team};
 use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
@@ -13,6 +12,7 @@ use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick, T
 use crate::access::team_of;
 use crate::execution::leader::Attempt;
 use crate::execution::properties::properties;
+use crate::fairness::{FairQueue, Pool, TokenBuckets, queue_share};
 use crate::state::{State, View};
 
 /// Maximum size of all queued requests: about a second's worth of large values.
@@ -151,23 +151,21 @@ pub(in crate::execution::leader) struct Queue {
     commands: VecDeque<QueuedCommand>,
     /// For the path of each mount beyond its share: its calls, and all later requests of their
     /// sessions.
-    yielding: BTreeMap<String, VecDeque<QueuedCommand>>,
+    yielding: FairQueue<String, QueuedCommand>,
     yielding_count: usize,
     /// For each session with requests in `yielding`: the path, and their number.
     yielding_of: BTreeMap<SessionId, (String, u32)>,
-    /// The path that was looked at last, since the mounts take turns.
-    last_turn: String,
     /// Bytes of all requests.
     bytes: usize,
     /// The number of queued attachments of each session.
     attaching: BTreeMap<SessionId, u32>,
     /// The requests and bytes that each team has added since the queue was last half empty.
-    crowding: BTreeMap<Team, (usize, usize)>,
+    crowding: (Pool, Pool),
 }
 
 impl Queue {
-    /// Returns whether a client's command may be pushed. At most `commands_max` and `bytes_max` fit. The
-    /// sessions of one team get only a quarter of the second half (rule R55).
+    /// Returns whether a client's command may be pushed. At most `commands_max` and `bytes_max` fit. Once
+    /// the queue is half full, a team can add only its [`queue_share`] (rule R55).
     pub(in crate::execution::leader) fn admits(
         &mut self,
         command: &QueuedCommand,
@@ -180,7 +178,7 @@ impl Queue {
         };
         let queued = (self.len(), self.bytes);
         if is_below(queued, 2) {
-            self.crowding.clear();
+            self.crowding = Default::default();
             return true;
         }
         // Large requests must not keep clients from opening and attaching sessions.
@@ -192,10 +190,12 @@ impl Queue {
         let Some(team) = team() else {
             return true;
         };
-        let added = self.crowding.entry(team).or_default();
-        let has_room = is_below(counted(*added), 8);
+        let (commands, bytes) = &mut self.crowding;
+        let fits = |added: &Pool, limit| added.held_by(&team) < queue_share(limit) as u64;
+        let has_room = fits(commands, commands_max) && (!is_request || fits(bytes, bytes_max));
         if has_room {
-            *added = (added.0 + 1, added.1 + command.bytes());
+            commands.add(Some(&team), 1);
+            bytes.add(Some(&team), command.bytes() as u64);
         }
         has_room
     }
@@ -215,17 +215,18 @@ impl Queue {
         guest_allowed: bool,
         yields: impl Fn(&str) -> bool,
     ) -> Option<QueuedCommand> {
-        let is_allowed = |next: &mut QueuedCommand| guest_allowed || !next.calls_guest();
+        let is_allowed = |next: &QueuedCommand| guest_allowed || !next.calls_guest();
         self.set_aside(&yields);
-        let yielding = self.next_turn().and_then(|path| {
-            if !self.commands.is_empty() && yields(&path) {
+        let yielding = match self.yielding.peek() {
+            Some((path, _)) if !self.commands.is_empty() && yields(path) => {
                 // Another mount is looked at next: it may have paid.
-                self.last_turn = path;
-                return None;
+                self.yielding.rotate();
+                None
             }
-            self.pop_yielding(&path, is_allowed)
-        });
-        let command = yielding.or_else(|| self.commands.pop_front_if(is_allowed))?;
+            Some((_, next)) if is_allowed(next) => self.pop_yielding(),
+            _ => None,
+        };
+        let command = yielding.or_else(|| self.commands.pop_front_if(|next| is_allowed(next)))?;
         self.bytes -= command.bytes();
         if let QueuedCommand::Attach { session, .. } = command
             && let Some(count) = self.attaching.get_mut(&session)
@@ -238,26 +239,9 @@ impl Queue {
         Some(command)
     }
 
-    /// Returns the mount with commands in `yielding` that has the next turn.
-    fn next_turn(&self) -> Option<String> {
-        let after = (Bound::Excluded(self.last_turn.as_str()), Bound::Unbounded);
-        let next = self.yielding.range::<str, _>(after).next();
-        let (path, _) = next.or_else(|| self.yielding.first_key_value())?;
-        Some(path.clone())
-    }
-
-    fn pop_yielding(
-        &mut self,
-        path: &str,
-        is_allowed: impl Fn(&mut QueuedCommand) -> bool,
-    ) -> Option<QueuedCommand> {
-        let commands = self.yielding.get_mut(path)?;
-        let command = commands.pop_front_if(is_allowed)?;
-        path.clone_into(&mut self.last_turn);
+    fn pop_yielding(&mut self) -> Option<QueuedCommand> {
+        let command = self.yielding.pop()?;
         self.yielding_count -= 1;
-        if commands.is_empty() {
-            self.yielding.remove(path);
-        }
         if let Some(session) = command.session()
             && let Some((_, count)) = self.yielding_of.get_mut(&session)
         {
@@ -288,7 +272,7 @@ impl Queue {
                 let yielding = self.yielding_of.entry(session);
                 yielding.or_insert_with(|| (path.clone(), 0)).1 += 1;
             }
-            self.yielding.entry(path).or_default().push_back(command);
+            self.yielding.push(path, command);
             self.yielding_count += 1;
         }
     }
@@ -328,19 +312,15 @@ impl Queue {
 /// waits (rule R7). Their clients send it again; meanwhile, other sessions have their turn.
 #[derive(Debug, Default)]
 pub(in crate::execution::leader) struct Pauses {
-    until: BTreeMap<SessionId, Tick>,
-    /// When each team has paid for its expensive requests. These add up, so neither more sessions
+    sessions: TokenBuckets<SessionId, 0>,
+    /// The pauses of each team for its expensive requests. These add up, so neither more sessions
     /// nor smaller maps get a team more time (rule R55).
-    paid_at: BTreeMap<Team, Tick>,
+    teams: TokenBuckets<Team, { KEYS_WITHOUT_PAUSE * PAUSE_NANOS_PER_KEY }>,
 }
 
 /// Returns the keys that do not count towards a pause, because the request's size reflects them.
 pub(super) fn keys_allowed(operation: &Operation) -> u64 {
     properties(operation).parts as u64 * KEYS_PER_OPERATION
-}
-
-fn pause_ms(keys: u64) -> u64 {
-    keys * PAUSE_NANOS_PER_KEY / 1_000_000
 }
 
 impl Pauses {
@@ -352,28 +332,22 @@ impl Pauses {
         keys: u64,
     ) {
         if keys > KEYS_WITHOUT_PAUSE {
-            self.until.retain(|_, until| *until > now);
-            self.until.insert(session, now.plus_millis(pause_ms(keys)));
+            self.sessions.take(session, now, keys * PAUSE_NANOS_PER_KEY);
         }
     }
 
     /// Records how many keys an expensive request of the team touched.
     pub(super) fn charge_team(&mut self, team: Team, now: Tick, keys: u64) {
-        self.paid_at.retain(|_, paid_at| *paid_at > now);
-        let paid_at = self.paid_at.entry(team).or_insert(now);
-        *paid_at = paid_at.plus_millis(pause_ms(keys));
+        self.teams.take(team, now, keys * PAUSE_NANOS_PER_KEY);
     }
 
     /// Returns whether the expensive requests of a team wait.
     pub(super) fn holds_team(&self, team: &Team, now: Tick) -> bool {
-        let allowed = now.plus_millis(pause_ms(KEYS_WITHOUT_PAUSE));
-        self.paid_at
-            .get(team)
-            .is_some_and(|paid_at| *paid_at > allowed)
+        self.teams.due(team) > now
     }
 
     pub(in crate::execution::leader) fn holds(&self, session: SessionId, now: Tick) -> bool {
-        self.until.get(&session).is_some_and(|until| *until > now)
+        self.sessions.due(&session) > now
     }
 }
 

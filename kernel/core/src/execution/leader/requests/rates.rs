@@ -17,6 +17,7 @@ use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick};
 use super::queue::Sender;
 use crate::access::identity_of;
 use crate::execution::properties::properties;
+use crate::fairness::{FairQueue, TokenBuckets};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 
@@ -105,17 +106,10 @@ pub(in crate::execution::leader) struct Rates {
     sizes: BTreeMap<Party, (usize, usize)>,
     /// The sessions with waiting requests, by the kind of their first one. Parties that share a role
     /// take turns, too.
-    lanes: VecDeque<Lane>,
+    waiting: FairQueue<(Party, Kind), SessionId>,
     /// No waiting request can pass before this time.
     due: Option<Tick>,
     decided: VecDeque<Paced>,
-}
-
-#[derive(Debug)]
-struct Lane {
-    party: Party,
-    kind: Kind,
-    sessions: VecDeque<SessionId>,
 }
 
 /// Consecutive requests of a session. There are none after they were dropped.
@@ -128,17 +122,16 @@ struct Held {
     bytes: usize,
 }
 
-/// For each bucket, the time at which it is full again, in nanoseconds.
+/// The buckets of all roles. A party takes from those of each of its roles.
 #[derive(Debug, Default)]
-struct Buckets(BTreeMap<(Arc<str>, Kind), u64>);
+struct Buckets(TokenBuckets<(Arc<str>, Kind), BURST_NANOS>);
 
 impl Buckets {
     /// Returns when all buckets of a party have a token.
     fn due(&self, party: &Party, kind: Kind) -> Tick {
         let times = party.iter();
-        let times = times.filter_map(|(role, _)| self.0.get(&(role.clone(), kind)));
-        let full_at = times.max().copied().unwrap_or_default();
-        Tick(full_at.saturating_sub(BURST_NANOS).div_ceil(1000))
+        let times = times.map(|(role, _)| self.0.due(&(role.clone(), kind)));
+        times.max().unwrap_or_default()
     }
 
     /// Takes the tokens of a request. A large one leaves a debt, and thus never starves.
@@ -148,10 +141,7 @@ impl Buckets {
 
     fn pay(&mut self, party: &Party, Payment(kind, tokens): Payment, now: Tick) {
         for (role, nanos) in party.iter() {
-            let bucket = (role.clone(), kind);
-            let full_at = self.0.entry(bucket).or_default();
-            let from = now.0.saturating_mul(1000).max(*full_at);
-            *full_at = from.saturating_add(nanos * tokens);
+            self.0.take((role.clone(), kind), now, nanos * tokens);
         }
     }
 }
@@ -258,10 +248,9 @@ impl Rates {
             .into_iter()
             .flat_map(|party| party.iter())
         {
-            if let Some(full_at) = self.buckets.0.get_mut(&(role.clone(), Kind::Removal)) {
-                *full_at = full_at.saturating_sub(nanos * tokens);
-                self.due = self.due.map(|due| due.min(now));
-            }
+            let bucket = (role.clone(), Kind::Removal);
+            self.buckets.0.refund(&bucket, nanos * tokens);
+            self.due = self.due.map(|due| due.min(now));
         }
     }
 
@@ -301,19 +290,11 @@ impl Rates {
         party
     }
 
-    /// Appends a session to the lane for its first request.
+    /// Queues a session by the kind of its first request.
     fn line_up(&mut self, party: &Party, kind: Kind, session: SessionId) {
         let due = self.buckets.due(party, kind);
         self.due = Some(self.due.map_or(due, |other| other.min(due)));
-        let mut lanes = self.lanes.iter_mut();
-        match lanes.find(|lane| lane.kind == kind && lane.party == *party) {
-            Some(lane) => lane.sessions.push_back(session),
-            None => self.lanes.push_back(Lane {
-                party: party.clone(),
-                kind,
-                sessions: [session].into(),
-            }),
-        }
+        self.waiting.push((party.clone(), kind), session);
     }
 
     fn hold(&mut self, party: Party, sender: Sender, request: Request) {
@@ -362,25 +343,16 @@ impl Rates {
         if let Some(size) = self.sizes.get_mut(&held.party) {
             *size = (size.0 - held.requests.len(), size.1 - held.bytes);
         }
-        self.lanes.retain_mut(|lane| {
-            lane.sessions.retain(|other| *other != session);
-            !lane.sessions.is_empty()
-        });
+        self.waiting.retain(|_, other| *other != session);
     }
 
-    /// Lets requests pass, one for each turn of a lane, until none has tokens.
+    /// Lets requests pass, one for each turn, until no party has tokens.
     fn release(&mut self, now: Tick) {
-        let due = |buckets: &Buckets, lane: &Lane| buckets.due(&lane.party, lane.kind);
-        while let Some(place) = (self.lanes.iter()).position(|lane| due(&self.buckets, lane) <= now)
-            && let Some(mut lane) = self.lanes.remove(place)
-            && let Some(session) = lane.sessions.pop_front()
-        {
-            if !lane.sessions.is_empty() {
-                self.lanes.push_back(lane);
-            }
+        let due = |buckets: &Buckets, (party, kind): &(Party, Kind)| buckets.due(party, *kind);
+        while let Some(session) = self.waiting.pop_where(|key| due(&self.buckets, key) <= now) {
             self.release_first(session, now);
         }
-        let times = self.lanes.iter().map(|lane| due(&self.buckets, lane));
+        let times = self.waiting.keys().map(|key| due(&self.buckets, key));
         self.due = times.min();
     }
 

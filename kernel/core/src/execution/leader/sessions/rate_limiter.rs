@@ -1,12 +1,10 @@
 //! The limits on new sessions (rule R55).
 
-use std::collections::BTreeMap;
-
 use folkmoot_proto::access::Rights;
 use folkmoot_proto::{SessionId, Tick};
 
 use crate::access::rights_of;
-use crate::fairness::share;
+use crate::fairness::{TokenBuckets, share};
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};
 use crate::state::{View, usage};
@@ -18,11 +16,14 @@ const BRIEF_MS: u64 = 1000;
 /// The brief sessions that a role can have each second, even if its rate of writes is lower.
 const RATE_MIN: u64 = 100;
 /// The time by which a role can be ahead of its rate.
-const BURST_MS: u64 = 2000;
+const BURST_NANOS: u64 = 2_000_000_000;
 
-/// For each role with a rate: the time at which it has paid for its brief sessions.
+/// The buckets for brief sessions, by the version of the document and the role. A new document thus
+/// cancels the debts, as it does for writes.
 #[derive(Debug, Default)]
-pub(in crate::execution::leader) struct SessionRateLimiter(BTreeMap<String, Tick>);
+pub(in crate::execution::leader) struct SessionRateLimiter(
+    TokenBuckets<(u64, String), BURST_NANOS>,
+);
 
 impl SessionRateLimiter {
     /// Returns whether the cluster, the identity's roles and its team have room for another session.
@@ -44,11 +45,7 @@ impl SessionRateLimiter {
             own < share(limit, total.saturating_sub(own))
                 || mutation::is_on(Mutation::SessionsUnshared)
         });
-        let is_ahead = |(role, _)| {
-            self.0
-                .get::<str>(role)
-                .is_some_and(|paid| *paid > now.plus_millis(BURST_MS))
-        };
+        let is_ahead = |(role, _)| self.0.due(&(access.version(), String::from(role))) > now;
         total < limit
             && has_share
             && usage::full_role(view, identity).is_none()
@@ -69,10 +66,11 @@ impl SessionRateLimiter {
         if ripe_at.is_none_or(|at| at <= draft.stamp().log_time) {
             return;
         }
-        self.0.retain(|_, paid| *paid > now);
+        let version = draft.view().access().map_or(0, |access| access.version());
         for (name, role) in rights_of(draft.view(), session).roles() {
             if let Some(rate) = role.writes_per_second {
-                self.0.entry(name.to_owned()).or_insert(now).0 += 1_000_000 / rate.max(RATE_MIN);
+                let nanos = 1_000_000_000 / rate.max(RATE_MIN);
+                self.0.take((version, name.to_owned()), now, nanos);
             }
         }
     }

@@ -102,3 +102,14 @@ fn r55_only_brief_sessions_count_against_the_rate_of_their_role() {
     teams.cluster.pass_ms(1100);
     teams.open("pay/a");
 }
+
+#[test]
+fn r55_a_new_document_cancels_the_debt_for_brief_sessions() {
+    let mut teams = Teams::new(json!({}), json!({"writes_per_second": 10}));
+    let brief = Vec::from_iter((0..300).map(|_| teams.open("pay/a")));
+    for mut client in brief {
+        (teams.cluster.call(&mut client, Operation::CloseSession)).expect("closed");
+    }
+    teams.apply(json!({}), json!({"writes_per_second": 1000}));
+    teams.open("pay/a");
+}
