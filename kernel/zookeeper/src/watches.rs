@@ -153,7 +153,7 @@ impl Watches {
     }
 
     pub(crate) fn team(&self, identity: &str) -> Option<Team> {
-        self.access.as_ref()?.team_of(identity)
+        self.access.as_ref()?.identity_team(identity)
     }
 
     /// Returns the client with the most watches, on the largest machine of the largest team.

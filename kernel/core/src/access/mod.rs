@@ -58,7 +58,7 @@ pub fn identity_of(view: &(impl View + ?Sized), session: SessionId) -> &str {
 
 /// Returns the team whose shares a session uses (rule R55).
 pub fn team_of(view: &(impl View + ?Sized), session: SessionId) -> Option<Team> {
-    view.access()?.team_of(identity_of(view, session))
+    view.access()?.identity_team(identity_of(view, session))
 }
 
 /// Returns the rights of a session.

@@ -431,7 +431,7 @@ impl Controller {
             tables: Some(tables),
             for_operator: false,
             delays_others: false,
-            team: turn.view().access().and_then(|it| it.team_on(group)),
+            team: turn.view().access().and_then(|it| it.target_team(group)),
         };
         self.planner.asked = Some(Asked {
             id: turn.ask(Asker::Map(map), call),

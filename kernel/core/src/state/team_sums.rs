@@ -75,7 +75,8 @@ fn bytes_in_session(view: &impl View, session: SessionId) -> u64 {
 }
 
 fn team_in(view: &impl View, session: SessionId) -> Option<Team> {
-    view.access()?.team_of(&view.credential(session)?.identity)
+    view.access()?
+        .identity_team(&view.credential(session)?.identity)
 }
 
 fn shift<S: Store>(store: &mut S, measure: Measure, team: Option<Team>, before: u64, after: u64) {
@@ -105,7 +106,7 @@ pub(super) fn count_record<S: Store>(store: &mut S, key: &Key, value: Option<&Va
         Key::Credential(session) => {
             let from = team_in(store, session);
             let to = match (store.access(), value) {
-                (Some(access), Some(Value::Credential(new))) => access.team_of(&new.identity),
+                (Some(access), Some(Value::Credential(new))) => access.identity_team(&new.identity),
                 _ => None,
             };
             if from != to {
@@ -178,7 +179,7 @@ impl TeamTally {
                 self.0.entry(id).or_default().1 += kept_bytes(key, Some(value))
             }
             (&Key::Credential(id), Value::Credential(credential)) => {
-                self.0.entry(id).or_default().0 = access.team_of(&credential.identity);
+                self.0.entry(id).or_default().0 = access.identity_team(&credential.identity);
             }
             _ => {}
         }

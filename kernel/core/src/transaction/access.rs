@@ -111,7 +111,7 @@ fn check_room(
             check(name, usage::sessions_of(view, name), limit)?;
         }
     }
-    match [before, after].map(|rights| access.team_of(rights.identity())) {
+    match [before, after].map(|rights| access.identity_team(rights.identity())) {
         [former, Some(team)] if former.as_ref() != Some(&team) => {
             let own = sum(view, Measure::Sessions, Some(&team));
             let others = view.counters().sessions.saturating_sub(own + 1);

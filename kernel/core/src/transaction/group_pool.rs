@@ -68,7 +68,7 @@ fn check_room(draft: &TransactionBuilder, group: &str) -> Result<(), Refusal> {
 /// The groups of that team come first, and among them the one that was left first.
 fn find_idle(draft: &TransactionBuilder, new: &str) -> Option<(String, bool)> {
     let view = draft.view();
-    let team_on = |group: &str| view.access()?.team_on(Target::Group(group));
+    let team_on = |group: &str| view.access()?.target_team(Target::Group(group));
     let team = team_on(new);
     let all = view.children(GROUPS, None, usize::MAX).into_iter();
     let mut left = Vec::from_iter(all.filter_map(|group| {

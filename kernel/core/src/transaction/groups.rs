@@ -549,7 +549,7 @@ impl<'a> Member<'a> {
 fn check_live_share(view: &impl View, session: SessionId, group: &str) -> Result<(), Refusal> {
     let team = view
         .access()
-        .and_then(|it| it.team_on(Target::Group(group)));
+        .and_then(|it| it.target_team(Target::Group(group)));
     if team.is_none_or(|team| team.roles().len() < 2) {
         return Ok(());
     }

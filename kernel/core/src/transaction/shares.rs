@@ -43,8 +43,8 @@ impl Demand {
         held: impl FnOnce(&dyn Fn(Target<'_>) -> bool) -> usize,
     ) -> Result<(), Refusal> {
         self.check(view, |access| {
-            let team = access.team_on(target)?;
-            let own = held(&|other| access.team_on(other).as_ref() == Some(&team));
+            let team = access.target_team(target)?;
+            let own = held(&|other| access.target_team(other).as_ref() == Some(&team));
             Some((team, own))
         })
     }
@@ -57,11 +57,11 @@ impl Demand {
         held: impl FnOnce(&mut dyn FnMut(SessionId) -> bool) -> usize,
     ) -> Result<(), Refusal> {
         self.check(view, |access| {
-            let team = access.team_of(identity_of(view, session))?;
+            let team = access.identity_team(identity_of(view, session))?;
             let mut known = BTreeMap::new();
             let own = held(&mut |other| {
                 let identity = identity_of(view, other);
-                let is_own = || access.team_of(identity).as_ref() == Some(&team);
+                let is_own = || access.identity_team(identity).as_ref() == Some(&team);
                 *known.entry(identity).or_insert_with(is_own)
             });
             Some((team, own))

@@ -343,7 +343,7 @@ impl Access {
 
     /// Returns the team whose shares an identity uses: its roles. An administrator has none.
     #[must_use]
-    pub fn team_of(&self, identity: &str) -> Option<Team> {
+    pub fn identity_team(&self, identity: &str) -> Option<Team> {
         let rights = Rights::new(Some(self), identity);
         if rights.must_log_in() {
             return Some(Team::before_login());
@@ -357,8 +357,20 @@ impl Access {
     /// Returns the team whose shares a group, a plugin or a mount uses: the roles that may write it,
     /// except those of administrators.
     #[must_use]
-    pub fn team_on(&self, target: Target<'_>) -> Option<Team> {
+    pub fn target_team(&self, target: Target<'_>) -> Option<Team> {
         Team::with_roles(self.writers.matching(&target.text()).cloned())
+    }
+
+    /// Returns the name of [`Access::identity_team`], for programs that use `folkmoot-admin`.
+    #[must_use]
+    pub fn team_of(&self, identity: &str) -> Option<Arc<str>> {
+        Some(self.identity_team(identity)?.to_string().into())
+    }
+
+    /// Returns the name of [`Access::target_team`], for the same programs.
+    #[must_use]
+    pub fn team_on(&self, target: Target<'_>) -> Option<Arc<str>> {
+        Some(self.target_team(target)?.to_string().into())
     }
 
     #[must_use]

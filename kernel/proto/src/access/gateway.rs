@@ -140,7 +140,7 @@ mod tests {
         }
         // A client has its session before it can log in, and such sessions have a share.
         let users = access(&["zookeeper:sasl:kafka"], &[]);
-        assert!(admits(Some(&users), ZOOKEEPER) && users.team_of(ZOOKEEPER).is_some());
+        assert!(admits(Some(&users), ZOOKEEPER) && users.identity_team(ZOOKEEPER).is_some());
         assert!(!admits(Some(&access(&["zookeeper:*"], &[])), ZOOKEEPER));
     }
 }

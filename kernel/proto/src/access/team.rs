@@ -83,13 +83,20 @@ mod tests {
             "all": {"members": ["*"], "read": ["*"]},
             "pay": {"members": ["pay/*"], "write": ["group:pay.*"], "manage": ["group:pay.a"]}}}"#;
         let access = Access::new(1, serde_json::from_str(json).unwrap()).unwrap();
-        let team = access.team_of("pay/api").unwrap();
+        let team = access.identity_team("pay/api").unwrap();
         assert_eq!(team.roles(), ["all", "pay"].map(Arc::<str>::from));
-        assert_eq!(team.to_string(), "all,pay");
+        assert_eq!(access.team_of("pay/api").as_deref(), Some("all,pay"));
+        assert_eq!(
+            access.team_on(Target::Group("pay.a")).as_deref(),
+            Some("pay")
+        );
         for identity in ["root", "ops/ann", "pay/boss"] {
-            assert_eq!(access.team_of(identity), None);
+            assert_eq!(access.identity_team(identity), None);
         }
-        assert_eq!(access.team_on(Target::Group("pay.a")), Some("pay".into()));
-        assert_eq!(access.team_on(Target::Group("other")), None);
+        assert_eq!(
+            access.target_team(Target::Group("pay.a")),
+            Some("pay".into())
+        );
+        assert_eq!(access.target_team(Target::Group("other")), None);
     }
 }

@@ -96,7 +96,7 @@ impl Plugins {
 /// Logs a line of a recipe, within the share of its team.
 pub(super) fn log(execution: &Execution, mount: &str, line: &str) {
     let access = execution.state().access();
-    let team = access.and_then(|access| access.team_on(Target::Path(mount)));
+    let team = access.and_then(|access| access.target_team(Target::Path(mount)));
     if folkmoot_host::may_log(team.as_ref()) {
         tracing::info!(target: "folkmoot::plugin", %mount, "{line}");
     }

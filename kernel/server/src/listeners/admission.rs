@@ -94,7 +94,7 @@ impl Authenticated {
     }
 
     pub(crate) fn team(&self, gate: &Gate) -> Option<Team> {
-        gate.access()?.team_of(&self.credential.identity)
+        gate.access()?.identity_team(&self.credential.identity)
     }
 
     /// Does the same as [`Authenticated::check`], and records that the credential is in use.

@@ -117,7 +117,7 @@ impl Observer {
         named.retain(|path, _| state.mount_at(path).is_some());
         let path_of = |mount| Some(state.mount(mount)?.path.as_str());
         let usages = usages.as_deref().unwrap_or_default();
-        let team_on = |path: &str| state.access()?.team_on(Target::Path(path));
+        let team_on = |path: &str| state.access()?.target_team(Target::Path(path));
         self.plugins
             .update(usages, (path_of, team_on), self.names_max);
         let uses = self.plugins.uses.clone();

@@ -57,7 +57,7 @@ impl Expiring {
         if is_temporary || left >= notice(begins, expires) {
             return;
         }
-        let team = access.and_then(|access| access.team_of(identity));
+        let team = access.and_then(|access| access.identity_team(identity));
         let used = Used {
             team: team.clone(),
             proof: credential.proof,

@@ -125,7 +125,7 @@ impl Frontend {
             Notice::SessionOpened { .. } => {}
             Notice::SessionDescribed(ref session) => {
                 let known = cx.state().access().zip(session.identity.as_deref());
-                let team = known.and_then(|(access, identity)| access.team_of(identity));
+                let team = known.and_then(|(access, identity)| access.identity_team(identity));
                 self.parts.reads.record_ended(team, (**session).clone());
             }
             Notice::Announced { id } if id == announcements::own(cx, id.number) => {

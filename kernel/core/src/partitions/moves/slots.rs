@@ -97,7 +97,8 @@ impl MoveSlots {
 }
 
 fn team_on(view: &impl View, map: MapId) -> Option<Team> {
-    view.access()?.team_on(Target::Group(&view.map(map)?.group))
+    view.access()?
+        .target_team(Target::Group(&view.map(map)?.group))
 }
 
 #[cfg(test)]

@@ -74,7 +74,9 @@ impl Tenant {
             is_first && shared.config.sasl.is_some() && self.since.elapsed() < HELLO_TIMEOUT;
         let is_admitted = self.charged.as_ref() == Some(&identity);
         let gate = self.gates.borrow_and_update().clone();
-        let team = gate.access().and_then(|access| access.team_of(&identity));
+        let team = gate
+            .access()
+            .and_then(|access| access.identity_team(&identity));
         let assign = |team| {
             shared
                 .handshakes

@@ -101,7 +101,7 @@ impl Connections {
             let logged = stream
                 .session()
                 .and_then(|session| cx.state().credential(session));
-            access.team_of(&logged.unwrap_or(&stream.credential).identity)
+            access.identity_team(&logged.unwrap_or(&stream.credential).identity)
         });
         watching.set_team(id, team.as_ref());
         self.streams.set_team(id, team.as_ref())

@@ -50,7 +50,7 @@ impl Refusals {
         let Some(access) = cx.state().access().filter(|_| is_supported) else {
             return;
         };
-        let team = access.team_of(&request.credential.identity);
+        let team = access.identity_team(&request.credential.identity);
         let team = team.filter(|_| !mutation::is_on(Mutation::RefusalsShareRate));
         let recent = self
             .0

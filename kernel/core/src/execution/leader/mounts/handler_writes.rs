@@ -48,7 +48,7 @@ impl HandlerWrites {
         let Some(access) = view.access() else {
             return;
         };
-        let Some(team) = access.team_on(Target::Path(mount)) else {
+        let Some(team) = access.target_team(Target::Path(mount)) else {
             return;
         };
         let rate = |role: &str| access.document().role.get(role)?.writes_per_second;
@@ -67,7 +67,7 @@ impl HandlerWrites {
         let access = view
             .access()
             .filter(|access| access.version() == self.version);
-        let team = access.and_then(|access| access.team_on(Target::Path(&mount.path)));
+        let team = access.and_then(|access| access.target_team(Target::Path(&mount.path)));
         let key = team.and_then(|team| Some((team, Debt::classify(view.first_event(mount.id)?))));
         key.map_or(Tick::ZERO, |key| self.buckets.due(&key))
     }

@@ -98,7 +98,7 @@ impl QueuedCommand {
             Self::Refusal(refusal) => &refusal.0.credential,
             Self::Identify(_) | Self::Examined { .. } => return None,
         };
-        view.access()?.team_of(&credential.identity)
+        view.access()?.identity_team(&credential.identity)
     }
 
     fn calls_guest(&self) -> bool {

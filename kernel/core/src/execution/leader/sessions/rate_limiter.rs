@@ -40,7 +40,7 @@ impl SessionRateLimiter {
         let Some((access, identity)) = view.access().zip(identity) else {
             return total < limit;
         };
-        let has_share = access.team_of(identity).is_none_or(|team| {
+        let has_share = access.identity_team(identity).is_none_or(|team| {
             let own = sum(view, Measure::Sessions, Some(&team));
             own < share(limit, total.saturating_sub(own))
                 || mutation::is_on(Mutation::SessionsUnshared)
