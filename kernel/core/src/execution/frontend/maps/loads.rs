@@ -11,6 +11,7 @@ use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{SessionId, Tick};
 
 use crate::execution::context::Context;
+use crate::fairness::TokenBucket;
 use crate::state::{LEVEL_OF_SAMPLES, View};
 
 /// Loads that a session can report in one burst, so that it cannot flood the stream to the leader.
@@ -30,27 +31,16 @@ const SESSIONS_PER_TEAM: u64 = 16;
 #[derive(Clone, Copy, Debug, Default)]
 struct LoadsReported {
     /// The loads that still count towards the limit.
-    sum: u64,
-    at: Tick,
+    bucket: TokenBucket,
 }
 
 impl LoadsReported {
     /// Counts a frame of loads. Returns false if it exceeds the limit of this many sessions.
     fn take(&mut self, now: Tick, (loads, limit): (usize, u64), sessions: u64) -> bool {
-        let again = now
-            .millis_since(self.at)
-            .saturating_mul(sessions * LOADS_PER_S)
-            / 1000;
-        if again > 0 {
-            self.sum = self.sum.saturating_sub(again);
-            self.at = now;
-        }
-        let cost = u64::try_from(loads).unwrap_or(u64::MAX).max(FRAME_LOADS);
-        let has_room = self.sum.saturating_add(cost) <= sessions * limit;
-        if has_room {
-            self.sum += cost;
-        }
-        has_room
+        let load_nanos = 1_000_000_000 / (sessions * LOADS_PER_S);
+        let cost = (loads as u64).max(FRAME_LOADS).saturating_mul(load_nanos);
+        let burst = sessions * limit * load_nanos;
+        self.bucket.try_take(now, cost, burst)
     }
 }
 
