@@ -8,7 +8,7 @@
 //! - `jute`: the encoding. `records`: requests and replies. `errors`: error codes.
 //! - `client`: the session of one connection, and the order of its requests.
 //! - `lease`: when something may be sent to a client. `watches`: the table of watches.
-//! - `turns` and `backlog`: large reads, which wait until there is room for their replies.
+//! - `large_reads` and `backlog`: large reads, which wait until there is room for their replies.
 //! - `identity`: a client's name in roles. `acl`: access control lists. [`sasl`]: users with passwords.
 //! - [`words`]: the commands with four letters, such as `srvr`. `statistics`: their numbers.
 //! - [`saved`]: the files of a ZooKeeper, for `folkmoot import`.

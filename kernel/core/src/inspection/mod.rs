@@ -5,7 +5,7 @@
 //! - [`replay()`]: the same calls with another component, without a cluster.
 //! - `done`: the result and the effects of a call, which all of them compare.
 //! - `migration`: the nodes for a candidate of another state version. `parts`: the fields that differ.
-//! - `team`: the owner of a recording or a shadow.
+//! - `inspector`: the owner of a recording or a shadow.
 
 mod done;
 mod inspector;
