@@ -1,5 +1,7 @@
 //! The teams' shares of the room for results that sessions keep (rule R55).
 
+use core::ops::ControlFlow;
+
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::Team;
 use folkmoot_proto::effect::Effect;
@@ -11,8 +13,11 @@ use crate::access::team_of;
 use crate::fairness::share;
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};
-use crate::state::{View, is_within, reply_bytes};
+use crate::state::{Key, PathKey, View, is_within, reply_bytes};
 use crate::transaction::TransactionBuilder;
+
+/// The number of small result nodes that a session can have, although its team's share is full.
+const SPARE_RESULTS: usize = 4;
 
 /// A team whose results exceed its share.
 pub(super) struct Excess {
@@ -53,7 +58,7 @@ impl Excess {
     }
 }
 
-/// Checks a call that has succeeded. One with a small reply always passes, such as a release.
+/// Checks a call that has succeeded, and frees no space. One with a small reply always passes.
 pub(super) fn check_call(
     room: MemoryLimit,
     draft: &TransactionBuilder,
@@ -101,6 +106,10 @@ pub(super) fn check_write(
         if let Some(mut excess) = Excess::find(view, room, session) {
             // The node replaces a completion, which the gateway acknowledges next.
             let open = view.session(session).filter(|open| open.completions > 0);
+            // A client that has released something waits for this node.
+            if open.is_some() && has_few_results(view, session) {
+                continue;
+            }
             excess.held = excess
                 .held
                 .saturating_sub(open.map_or(0, |open| open.completion_bytes));
@@ -108,4 +117,21 @@ pub(super) fn check_write(
         }
     }
     Ok(())
+}
+
+/// Returns whether the result nodes of a session are few, and together no larger than a small reply.
+fn has_few_results(view: &impl View, session: SessionId) -> bool {
+    let (mut count, mut bytes) = (0, 0);
+    let first = Key::EphemeralOf(session, PathKey::new(CALL_RESULTS));
+    view.scan(&first, &mut |key, _| match key {
+        Key::EphemeralOf(owner, path)
+            if *owner == session && path.is_within(CALL_RESULTS) && count <= SPARE_RESULTS =>
+        {
+            count += 1;
+            bytes += view.node(path.as_str()).map_or(0, |node| node.data.len());
+            ControlFlow::Continue(())
+        }
+        _ => ControlFlow::Break(()),
+    });
+    count <= SPARE_RESULTS && bytes as u64 <= SMALL_REPLY_BYTES
 }

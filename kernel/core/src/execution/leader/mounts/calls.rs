@@ -18,6 +18,7 @@ use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::execution::properties::properties;
+use crate::execution::quotas::frees_space;
 use crate::inspection::Done;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{
@@ -164,10 +165,16 @@ impl Leader {
         let succeeded = matches!(result, Ok(Ok(_)));
         let reply = match result {
             Ok(Ok(GuestOutcome::Reply(bytes))) => Ok(Outcome::Invoked(bytes)),
-            Ok(Ok(GuestOutcome::Wait { deadline, memo })) => draft
-                .check_wait_share(session, mount.id)
-                .and_then(|()| draft.begin_wait(session, request, mount.id, deadline, memo))
-                .map(|()| Outcome::Waiting(Ticket(draft.stamp().zxid.0))),
+            Ok(Ok(GuestOutcome::Wait { deadline, memo })) => {
+                let share = draft.check_wait_share(session, mount.id);
+                let reply = draft
+                    .begin_wait(session, request, mount.id, deadline, memo)
+                    .map(|()| Outcome::Waiting(Ticket(draft.stamp().zxid.0)));
+                match share {
+                    Err(refusal) if !frees_space(&draft, &reply) => Err(refusal),
+                    _ => reply,
+                }
+            }
             Ok(Ok(GuestOutcome::Done)) => Err(fault_refusal(
                 FaultKind::Contract,
                 "the call returned no outcome".to_owned(),

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::super::clients::{create, create_sized, invoke};
 use super::super::cluster::server;
 use super::{Teams, connect_as, said};
+use crate::state::View;
 
 fn result(number: u32) -> Operation {
     TreeOperation::create(
@@ -77,6 +78,47 @@ fn r55_undeleted_results_stop_only_the_calls_of_their_team() {
         .call(&mut pay, Operation::CloseSession)
         .expect("closed");
     teams.call(&mut holder, call).expect("waiting");
+}
+
+#[test]
+fn r55_a_full_share_refuses_neither_a_release_nor_its_result() {
+    let mut teams = Teams::new(json!({}), json!({}));
+    for path in ["/zk", "/zk/zookeeper", CALL_RESULTS] {
+        teams.as_root(create(path)).expect("created");
+    }
+    (teams.cluster).install_and_mount(&mut teams.root, "lock", "/pay/lock");
+    let [mut hoarder, mut holder] = ["pay/a", "pay/b"].map(|name| teams.open(name));
+    let call = |operation: &str| {
+        Operation::ZooKeeperCall(Box::new(Call {
+            identities: Vec::new().into(),
+            mount: "/pay/lock".to_owned(),
+            operation: operation.to_owned(),
+            argument: Vec::new(),
+        }))
+    };
+    (teams.call(&mut holder, invoke("/pay/lock", "acquire"))).expect("granted");
+    for number in 0..20 {
+        teams.call(&mut hoarder, result(number)).expect("created");
+    }
+    let leader = teams.cluster.server(server(1));
+    leader.execution.set_state_limit(800_000);
+
+    teams.cluster.submit(&mut holder, call("release"));
+    let state = teams.cluster.state(server(1));
+    assert!(state.node("/pay/lock/holder").is_none());
+    teams.cluster.frames(&holder);
+
+    let mut ask = |operation| said(teams.call(&mut holder, operation));
+    let small = |number: u32| -> Operation {
+        let path = format!("{CALL_RESULTS}/small-{number}");
+        TreeOperation::create(path, "{}", NodeKind::EPHEMERAL).into()
+    };
+    assert!(ask(call("acquire")).contains("share of 150000"));
+    assert!(ask(result(20)).contains("share of 150000"));
+    for number in 0..4 {
+        assert_eq!(ask(small(number)), "ok");
+    }
+    assert!(ask(small(4)).contains("share of 150000"));
 }
 
 #[test]
