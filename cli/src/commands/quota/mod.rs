@@ -14,7 +14,7 @@ const BAR_WIDTH: usize = 10;
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum Quota {
-    /// List your quotas and the limits of your roles, or all with `read` on `cluster:access`.
+    /// List your quotas, your shares and the limits of your roles, or all with `read` on `cluster:access`.
     List,
 }
 
@@ -36,6 +36,14 @@ fn rows(usages: &Usages) -> Vec<Vec<String>> {
         rows.push(row(&of, "nodes", quota.nodes, number));
         rows.push(row(&of, "bytes", quota.bytes, size));
         rows.push(row(&of, "mounts", quota.mounts, number));
+        for role in usages.used_by.get(name).into_iter().flatten() {
+            let user = format!("used by role {role}");
+            rows.push(
+                [of.as_str(), user.as_str(), "", "", ""]
+                    .map(str::to_owned)
+                    .to_vec(),
+            );
+        }
     }
     let watches = format!("watches on server {}", usages.server);
     for (name, role) in &usages.roles {
@@ -46,6 +54,17 @@ fn rows(usages: &Usages) -> Vec<Vec<String>> {
             ("writes per second", role.writes_per_second),
         ] {
             rows.extend(gauge.map(|gauge| row(&of, what, gauge, number)));
+        }
+    }
+    for (team, shares) in &usages.shares {
+        let of = format!("share of {team}");
+        for (resource, gauge) in shares {
+            let format = if resource.ends_with("bytes") {
+                size
+            } else {
+                number
+            };
+            rows.push(row(&of, &resource.replace('_', " "), *gauge, format));
         }
     }
     rows
@@ -85,6 +104,24 @@ fn size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_users_of_quotas_and_shares_have_rows() {
+        let gauge = serde_json::json!({"used": 1024, "limit": 2048});
+        let usages = serde_json::json!({
+            "server": 1,
+            "quotas": {"q": {"on": ["/q"], "nodes": gauge, "bytes": gauge, "mounts": gauge}},
+            "roles": {},
+            "used_by": {"q": ["pay"]},
+            "shares": {"pay": {"result_bytes": gauge}},
+        });
+        let rows = rows(&serde_json::from_value(usages).unwrap());
+        assert_eq!(rows[3][..2], ["quota q", "used by role pay"]);
+        assert_eq!(
+            rows[4][..4],
+            ["share of pay", "result bytes", "1.0 KiB", "2.0 KiB"]
+        );
+    }
 
     #[test]
     fn a_bar_is_full_only_at_its_limit() {

@@ -2,6 +2,8 @@
 //!
 //! As for the limit of the whole state, only growth that ends above a limit is refused.
 
+pub(super) mod users;
+
 use std::collections::BTreeMap;
 
 use folkmoot_proto::SessionId;

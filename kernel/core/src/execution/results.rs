@@ -38,8 +38,7 @@ impl Excess {
         );
         let team = (total > share(limit, 0)).then(|| team_of(view, session))??;
         let held = sum(view, Measure::ResultBytes, Some(&team));
-        // Results can exceed a share before they are refused, and that must not cost the others theirs.
-        let share = share(limit, total.saturating_sub(held)).max(limit / 16);
+        let share = result_share(view, room, held);
         (held > share).then_some(Self { team, share, held })
     }
 
@@ -56,6 +55,14 @@ impl Excess {
             )),
         }
     }
+}
+
+/// Returns the share of a team whose results have `held` bytes.
+pub(super) fn result_share(view: &impl View, room: MemoryLimit, held: u64) -> u64 {
+    let limit = room.result_bytes_max();
+    let others = sum(view, Measure::ResultBytes, None).saturating_sub(held);
+    // Results can exceed a share before they are refused, and that must not cost the others theirs.
+    share(limit, others).max(limit / 16)
 }
 
 /// Checks a call that has succeeded, and frees no space. One with a small reply always passes.

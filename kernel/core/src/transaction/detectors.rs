@@ -75,7 +75,7 @@ pub(crate) fn choice(view: &impl View, group: &str) -> Option<PolicyConfig> {
 }
 
 /// Returns the target to which the choice for a group belongs.
-pub(super) fn target(group: &str) -> Target<'_> {
+pub(crate) fn target(group: &str) -> Target<'_> {
     match group {
         "" => Target::Cluster(ClusterPart::Detector),
         group => Target::Group(group),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ServerId;
 
-/// The quotas and limited roles that an identity may see.
+/// The quotas, limited roles and shares that an identity may see.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usages {
@@ -14,6 +14,15 @@ pub struct Usages {
     pub server: ServerId,
     pub quotas: BTreeMap<String, QuotaUsage>,
     pub roles: BTreeMap<String, RoleUsage>,
+    /// By quota: the roles that may write or call within its targets, except those of administrators.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub used_by: BTreeMap<String, Vec<String>>,
+    /// By team and resource: the shares that are in use. A limit falls when other teams use more.
+    ///
+    /// The resources are `sessions`, `result_bytes`, `mounts`, `groups`, `partitions` and
+    /// `failure_detectors`. Later releases can add others.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shares: BTreeMap<String, BTreeMap<String, Gauge>>,
 }
 
 impl Usages {
@@ -24,6 +33,8 @@ impl Usages {
             server,
             quotas: BTreeMap::new(),
             roles: BTreeMap::new(),
+            used_by: BTreeMap::new(),
+            shares: BTreeMap::new(),
         }
     }
 }

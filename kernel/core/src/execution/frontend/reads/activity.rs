@@ -10,6 +10,7 @@ use folkmoot_proto::access::{
 use crate::access::rights_of;
 use crate::execution::RoleWatches;
 use crate::execution::context::Context;
+use crate::execution::quotas::users::add_users;
 use crate::state::{AppliedTxn, State, View, usage};
 
 /// The activity under one document.
@@ -55,6 +56,13 @@ impl Activity {
                 }
             }
         }
+    }
+
+    /// Returns the usages with their users. Metrics omit these, because counting them takes longer.
+    pub(in crate::execution::frontend) fn listing(&self, cx: &Context, identity: &str) -> Usages {
+        let mut usages = self.usages(cx, identity);
+        add_users(&mut usages, cx.state(), cx.room, identity);
+        usages
     }
 
     /// Returns the usages that an identity may see.

@@ -110,6 +110,8 @@ pub(super) fn search_bytes(cx: &Context, query: &Query) -> usize {
         Query::Access(query) if matches!(**query, AccessQuery::Preview(_)) => {
             LIST_BYTES + all_sessions()
         }
+        // It visits all mounts, groups and maps.
+        Query::Access(query) if matches!(**query, AccessQuery::Usage) => 16 * LIST_BYTES,
         Query::Sessions(_) | Query::Access(_) => LIST_BYTES,
         _ => 0,
     };

@@ -82,7 +82,7 @@ pub(super) fn answer(
                 },
             })
         }
-        AccessQuery::Usage => json(&activity.usages(cx, identity_of(state, session))),
+        AccessQuery::Usage => json(&activity.listing(cx, identity_of(state, session))),
         AccessQuery::Preview(payload) => json(&dry_run(state, session, &payload)),
     }
 }

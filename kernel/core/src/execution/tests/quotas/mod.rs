@@ -9,6 +9,7 @@ mod pools;
 mod reads;
 mod sessions;
 mod space;
+mod users;
 
 use folkmoot_proto::RequestId;
 use folkmoot_proto::access::{AccessQuery, Credential, ROOT, Usages};
