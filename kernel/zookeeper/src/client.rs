@@ -2,6 +2,7 @@
 //!
 //! ZooKeeper answers the requests of a connection one after the other. Here, several writes or
 //! several reads can be under way, but not both: a read must see earlier writes, and no later ones.
+//! Pings are outside this order.
 
 mod attachment;
 mod calls;
@@ -73,6 +74,10 @@ pub(crate) struct Client {
     lease: Lease,
     /// The time of the last frame from the client.
     pub(crate) heard: Tick,
+    /// The highest zxid in its hello, or in a reply to a request.
+    last_seen: u64,
+    /// The number of pings without a reply.
+    pings: usize,
     /// Replies to requests that came before the client had a session.
     early: Vec<u8>,
     /// Whether authentication has failed. The connection ends after the refusal.
@@ -198,6 +203,8 @@ impl Client {
             password: [0; 16],
             lease: Lease::new(now),
             heard: now,
+            last_seen: 0,
+            pings: 0,
             early: Vec::new(),
             is_refused: false,
             waiting: VecDeque::new(),
@@ -225,7 +232,7 @@ impl Client {
 
     /// Returns the number and the size of the requests that the client waits for.
     pub(crate) fn outstanding(&self) -> (usize, usize) {
-        let count = self.waiting.len() + self.under_way.len();
+        let count = self.waiting.len() + self.under_way.len() + self.pings;
         (count, self.outstanding_bytes + self.lease.held_bytes())
     }
 
@@ -361,6 +368,7 @@ impl Client {
             Phase::Ended => {}
             Phase::New => {
                 let hello = Hello::read(frame)?;
+                self.last_seen = hello.last_seen;
                 self.attach(now, hello, random, cx);
             }
             Phase::Attaching(..) | Phase::Open => {
@@ -374,6 +382,10 @@ impl Client {
                     self.negotiate(now, xid, token, random, cx);
                     return Ok(());
                 }
+                if kind == records::operation::PING && !self.lacks_sasl(cx) {
+                    self.pinged(now, cx);
+                    return Ok(());
+                }
                 let request = records::read_request(kind, frame, &self.named);
                 let malformed = Request::Local(Local::Fails(errors::MARSHALLING));
                 let mut request = request.unwrap_or(malformed);
@@ -382,19 +394,6 @@ impl Client {
                 }
                 if self.lacks_sasl(cx) {
                     request = Request::Local(Local::LacksSasl);
-                }
-                // Without a leader, no confirmation comes, and the reply lets the client stay longer.
-                let is_ping = self.is_greeted && matches!(request, Request::Local(Local::Ping));
-                if is_ping && cx.leader.is_some() {
-                    self.lease.pinged(now);
-                }
-                if let (true, Phase::Attaching(hello, _)) = (is_ping, self.phase) {
-                    self.send(
-                        now,
-                        records::reply(records::PING, hello.last_seen, 0, &[]),
-                        cx,
-                    );
-                    return Ok(());
                 }
                 self.traffic.requested(now, kind);
                 // Entries for `auth` can make a write far larger than its frame.
@@ -449,14 +448,12 @@ impl Client {
                 return;
             };
             self.outstanding_bytes -= done.bytes;
-            let xid = match &done.kind {
-                Kind::CreateRoot => {
-                    self.open(now, cx);
-                    continue;
-                }
-                Kind::Local(Local::Ping) => records::PING,
-                _ => done.xid,
-            };
+            if matches!(done.kind, Kind::CreateRoot) {
+                self.open(now, cx);
+                continue;
+            }
+            let xid = done.xid;
+            self.last_seen = self.last_seen.max(zxid);
             self.traffic.answered(now, xid, zxid, &mut cx.totals);
             self.is_refused |= matches!(done.kind, Kind::Local(Local::LacksSasl));
             let is_last = matches!(

@@ -285,6 +285,13 @@ impl Gateway {
         client.is_some_and(|client| client.has_large_reads())
     }
 
+    /// Returns whether the caller may pass on a client's pings before its earlier frames.
+    #[must_use]
+    pub fn answers_pings(&self, id: StreamId) -> bool {
+        let client = self.clients.get(&id);
+        client.is_some_and(|client| client.answers_pings(&self.shared))
+    }
+
     fn note_heard(&mut self, now: Tick, id: StreamId) {
         if let Some(client) = self.clients.get(&id).filter(|client| !client.is_read_only) {
             let is_urgent = client.is_urgent(now);

@@ -198,7 +198,6 @@ pub(crate) struct Item {
 /// A request that needs nothing from the kernel.
 #[derive(Debug)]
 pub(crate) enum Local {
-    Ping,
     WhoAmI,
     /// Lists the pending calls.
     PendingCalls {
@@ -442,7 +441,6 @@ pub(crate) fn read_request(
                 checks_only: kind == operation::CHECK_WATCHES,
             })
         }
-        operation::PING => Request::Local(Local::Ping),
         operation::WHO_AM_I => Request::Local(Local::WhoAmI),
         operation::RECONFIG => Request::Local(Local::Fails(errors::RECONFIG_DISABLED)),
         // A server before 3.9 writes this to its log, and cannot start again.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use folkmoot_proto::Tick;
 
-use crate::records::operations;
+use crate::records::{PING, operation, operations};
 
 /// A summary of measured values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,6 +102,12 @@ impl Traffic {
         if xid >= 0 {
             self.counts.last_xid = xid;
         }
+    }
+
+    /// Records the reply to a ping, which overtakes the other requests.
+    pub(crate) fn answered_ping(&mut self, now: Tick, zxid: u64, totals: &mut Totals) {
+        self.unanswered.push_front((now, operation::PING));
+        self.answered(now, PING, zxid, totals);
     }
 
     /// Returns the number of `sync` requests without a reply.

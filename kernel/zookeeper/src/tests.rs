@@ -290,6 +290,34 @@ fn a_read_only_session_needs_the_setting_and_ends_with_silence() {
 const GET_DATA: [u8; 14] = [0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 1, b'/', 0];
 const SET_DATA: [u8; 21] = *b"\0\0\0\x02\0\0\0\x05\0\0\0\x01/\0\0\0\0\0\0\0\0";
 
+#[test]
+fn r44_a_ping_overtakes_a_write_while_the_session_is_confirmed() {
+    let mut gateway = serving();
+    let replies = |gateway: &mut Gateway| -> Vec<Vec<u8>> {
+        let bytes = |action| match action {
+            Action::Send { bytes, .. } => Some(bytes),
+            _ => None,
+        };
+        std::iter::from_fn(|| gateway.poll_action())
+            .filter_map(bytes)
+            .collect()
+    };
+    let ping = [-2_i32, 11].map(i32::to_be_bytes).concat();
+    // The client has seen no zxid so far.
+    let expected = [records::reply(records::PING, 0, 0, &[])];
+    for frame in [&SET_DATA[..], &GET_DATA[..], &ping[..]] {
+        gateway.received(NOW, CLIENT, frame, || [0; 16]);
+    }
+    assert_eq!(replies(&mut gateway), expected);
+
+    let later = NOW.plus_millis(2000);
+    gateway.received(later, CLIENT, &ping, || [0; 16]);
+    assert!(replies(&mut gateway).is_empty());
+    gateway.confirmed(later, SessionId(7), later);
+    assert_eq!(replies(&mut gateway), expected);
+    assert_eq!(gateway.outstanding(CLIENT).0, 2);
+}
+
 fn value(read: u64, bytes: Option<usize>) -> ServerFrame {
     let found = |bytes| Box::new(Found::Data(Some(vec![0; bytes]), AclStat::default()));
     let outcome = bytes.map(|bytes| ReadOutcome::ZooKeeper(found(bytes)));

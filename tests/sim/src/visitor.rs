@@ -260,8 +260,8 @@ impl Visitor {
     }
 
     fn use_register(&mut self, ctx: &mut Ctx, tick: Tick) {
-        // On a server that is cut off, a write blocks all later replies, and the visitor gives up.
-        // Only a holder that does not write depends on rule R44.
+        // On a server that is cut off, a write blocks all later replies except those to pings.
+        // So some holders send only pings.
         if matches!(self.step, Step::Hold(_)) && self.attempt.is_multiple_of(2) {
             return;
         }

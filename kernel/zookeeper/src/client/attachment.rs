@@ -185,6 +185,7 @@ impl Client {
         let mut answer = hello.answer(timeout_ms, session, &hello.password, self.is_read_only);
         answer.append(&mut self.early);
         self.send(now, answer, cx);
+        self.answer_pings(now, cx);
         if self.is_refused {
             self.close_after_reply(now, cx);
         }

@@ -246,7 +246,7 @@ impl Client {
         let mut body = Vec::new();
         let (mut zxid, mut error) = (cx.zxid, 0);
         match local {
-            Local::Ping | Local::Close => {}
+            Local::Close => {}
             Local::Synced(path) => body.text(records::client_path(path)),
             Local::LacksSasl => {
                 let (address, failure) = (self.address, Failure::Required);

@@ -3,7 +3,7 @@
 use folkmoot_proto::Tick;
 
 use super::{Client, Phase};
-use crate::{Action, Shared};
+use crate::{Action, Shared, records};
 
 impl Client {
     /// Sends a frame to the client, after those that wait.
@@ -53,6 +53,35 @@ impl Client {
         }
     }
 
+    /// Handles a ping. It overtakes all requests, because the client gives up a silent connection.
+    pub(super) fn pinged(&mut self, now: Tick, cx: &mut Shared) {
+        // Without a leader, no confirmation comes, and the reply lets the client stay longer.
+        if self.is_greeted && cx.leader.is_some() {
+            self.lease.pinged(now);
+        }
+        self.pings += 1;
+        self.answer_pings(now, cx);
+    }
+
+    /// Returns whether a ping would get its reply at once, within the limits of rule R44.
+    pub(crate) fn answers_pings(&self, cx: &Shared) -> bool {
+        self.is_greeted && self.backlog.is_empty() && !self.lacks_sasl(cx)
+    }
+
+    pub(super) fn answer_pings(&mut self, now: Tick, cx: &mut Shared) {
+        while self.pings > 0 && self.answers_pings(cx) {
+            self.pings -= 1;
+            // The zxid must not be ahead of a later reply, or of the events of a resumed watch.
+            let is_idle = self.waiting.is_empty() && self.under_way.is_empty();
+            let zxid = match is_idle && self.phase == Phase::Open {
+                true => cx.zxid,
+                false => self.last_seen,
+            };
+            self.traffic.answered_ping(now, zxid, &mut cx.totals);
+            self.send(now, records::reply(records::PING, zxid, 0, &[]), cx);
+        }
+    }
+
     /// Handles the acknowledgement of a touch that was sent at `sent`.
     pub(crate) fn confirm(&mut self, now: Tick, sent: Tick, cx: &mut Shared) {
         let bytes = self.lease.confirm(now, sent);
@@ -83,6 +112,7 @@ impl Client {
         }
         self.backlog.written(bytes);
         self.send_backlog(now, cx);
+        self.answer_pings(now, cx);
         self.proceed(now, cx);
         is_heard
     }

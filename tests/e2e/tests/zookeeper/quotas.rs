@@ -3,8 +3,8 @@
 use folkmoot_client::{Client, Queue};
 use folkmoot_e2e::{Cluster, wait_until};
 
-use super::wire::{self, CREATE, EXISTS, NO_NODE, body};
-use super::with_gateways;
+use super::wire::{self, CREATE, EXISTS, NO_NODE, PING, PING_ID, body};
+use super::{start, with_gateways};
 use crate::support::client_config;
 
 const QUOTA_EXCEEDED: i32 = -125;
@@ -72,4 +72,21 @@ fn r55_each_limit_has_its_error_and_a_full_queue_drains() {
         let refused = cli.run(&["ls", "/"]).to_string();
         assert!(refused.contains("as its `sessions` permits"), "{refused}");
     });
+}
+
+#[test]
+fn r55_a_ping_overtakes_writes_that_wait_for_their_rate() {
+    let (cluster, gateways) = start(1, "");
+    apply(
+        &cluster,
+        r#"role.zk = { members = ["zookeeper"], write = ["/zk"], writes_per_second = 2 }"#,
+    );
+    let mut client = wire::session(&gateways[0]);
+    // These are more than the listener accepts at a time.
+    for number in 0..500 {
+        client.send(CREATE, body().node(&format!("/{number}"), 0));
+    }
+    client.send_with_id(PING_ID, PING, &body());
+    let mut replies = std::iter::from_fn(|| client.receive()).take(50);
+    assert!(replies.any(|reply| reply.starts_with(&PING_ID.to_be_bytes())));
 }

@@ -5,6 +5,7 @@
 //! queue, because the gateway relies on the order of changes and replies.
 
 mod link;
+mod read_ahead;
 mod refusals;
 mod sockets;
 mod subject;
@@ -49,6 +50,7 @@ use crate::transport::stream::Outgoing;
 use crate::views::Service;
 
 use self::link::GatewayLink;
+use self::read_ahead::ReadAhead;
 use self::refusals::{Refusals, warn_of_lower_limits};
 pub(crate) use self::sockets::{Bound, bind};
 use self::sockets::{Slots, Socket};
@@ -488,6 +490,7 @@ impl Shared {
         mut tenant: Tenant,
     ) {
         let mut reading = READ_BYTES.0;
+        let mut ahead = ReadAhead::new(self, id, connection);
         loop {
             if let Err(refusal) = tenant.follow(self, id) {
                 let reason = refusal.to_string();
@@ -495,16 +498,16 @@ impl Shared {
             }
             let lane = tenant.lane.as_ref();
             let unfinished = &connection.unfinished;
-            unfinished.resize(unfinished.bytes(), buffer.len());
+            unfinished.resize(unfinished.bytes(), buffer.len() + ahead.bytes());
+            let (queue, bytes) = (&self.services.queue, buffer.len());
             // It is kept until the client's requests are few enough again.
             let mut permit = match buffer.chunks(PING.len()).all(|frame| frame == PING) {
-                true => {
-                    self.services
-                        .queue
-                        .admit_heartbeat(lane, buffer.len())
-                        .await
-                }
-                false => self.services.queue.admit(lane, 1, buffer.len()).await,
+                true => queue.admit_heartbeat(lane, bytes).await,
+                false => tokio::select! {
+                    biased;
+                    permit = queue.admit(lane, 1, bytes) => permit,
+                    () = ahead.pass_pings(stream, &mut buffer) => return,
+                },
             };
             loop {
                 let window = tenant.outstanding_bytes_max(&self.services.buffers);
@@ -524,7 +527,11 @@ impl Shared {
                         connection.unread.bytes() > WAITING_BYTES_MAX
                             || self.state().gateway.has_large_reads(id)
                     });
-                    connection.sent.notified().await;
+                    tokio::select! {
+                        biased;
+                        () = connection.sent.notified() => {}
+                        () = ahead.pass_pings(stream, &mut buffer) => return,
+                    }
                 }
                 if is_done {
                     break;
@@ -536,9 +543,8 @@ impl Shared {
                 // An empty buffer would keep the memory of the largest frame.
                 buffer = BytesMut::new();
             }
-            unfinished.resize(unfinished.bytes(), buffer.len());
-            buffer.reserve(reading);
-            match stream.read_buf(&mut buffer).await {
+            unfinished.resize(unfinished.bytes(), buffer.len() + ahead.bytes());
+            match ahead.read(stream, &mut buffer, reading).await {
                 // A busy client gets a larger buffer.
                 Ok(length @ 1..) => {
                     let is_full = length >= reading;
