@@ -11,7 +11,7 @@ use folkmoot_proto::zookeeper::{AclEntry, Found};
 use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, SessionId, Tick, Ticket};
 
 use super::memory_limit::MemoryLimit;
-use super::quotas::{Quotas, frees_space};
+use super::quotas::Quotas;
 use super::{Bug, ExecutionAction, ExecutionConfig, StreamId, results};
 use crate::fairness::Pool;
 use crate::mutation::{self, Mutation};
@@ -238,7 +238,7 @@ impl Context {
         session: SessionId,
         reply: &Reply,
     ) -> Result<(), Refusal> {
-        if reply.is_ok() && !frees_space(draft, reply) {
+        if reply.is_ok() {
             self.quotas
                 .check(draft, Some(session), draft.deletes_node())?;
             results::check_call(self.room, draft, session, reply)?;

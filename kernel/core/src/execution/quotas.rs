@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{ROOT, Target, shown_identity};
-use folkmoot_proto::effect::Effect;
-use folkmoot_proto::reply::{Refusal, Reply};
+use folkmoot_proto::reply::Refusal;
 
 use super::request::Growth;
 use crate::access::identity_of;
 use crate::mutation::{self, Mutation};
-use crate::state::{View, reply_bytes, usage};
+use crate::state::{View, usage};
 use crate::transaction::TransactionBuilder;
 
 /// The least by which a transaction that drains a quota can exceed it, in nodes and in bytes.
@@ -77,21 +76,6 @@ impl Quotas {
         }
         Ok(())
     }
-}
-
-/// Returns whether a call frees space, so that no quota or share refuses it.
-///
-/// Its results count, because sessions keep them. It must not add to the number of nodes: a recipe could
-/// otherwise exchange bytes for nodes without end.
-pub(super) fn frees_space(draft: &TransactionBuilder, reply: &Reply) -> bool {
-    let ((before, after), (effects, completions)) = (draft.state_bytes(), draft.written());
-    let results = completions.iter().map(|it| &it.reply).chain([reply]);
-    let added_nodes = effects.iter().map(|effect| match effect {
-        Effect::CreateNode { .. } => 1,
-        Effect::DeleteNode { .. } => -1,
-        _ => 0,
-    });
-    after + results.map(reply_bytes).sum::<u64>() < before && added_nodes.sum::<i64>() <= 0
 }
 
 /// Checks the least growth of a request, before it is executed.

@@ -65,7 +65,16 @@ pub(super) fn result_share(view: &impl View, room: MemoryLimit, held: u64) -> u6
     share(limit, others).max(limit / 16)
 }
 
-/// Checks a call that has succeeded, and frees no space. One with a small reply always passes.
+/// Returns whether a call frees more space than its results take.
+pub(super) fn frees_space(draft: &TransactionBuilder, reply: &Reply) -> bool {
+    let (before, after) = draft.state_bytes();
+    let completed = draft.written().1.iter().map(|completion| &completion.reply);
+    after + completed.chain([reply]).map(reply_bytes).sum::<u64>() < before
+}
+
+/// Checks a call that has succeeded. One with small results passes, unless it waits and frees nothing.
+///
+/// Large results always count: a team could otherwise turn nodes into results, and refill its quota.
 pub(super) fn check_call(
     room: MemoryLimit,
     draft: &TransactionBuilder,
@@ -80,7 +89,7 @@ pub(super) fn check_call(
         .chain([reply])
         .any(|reply| reply_bytes(reply) > SMALL_REPLY_BYTES);
     // Each call of a ZooKeeper client is a wait.
-    match is_large || matches!(reply, Ok(Outcome::Waiting(_))) {
+    match is_large || (matches!(reply, Ok(Outcome::Waiting(_))) && !frees_space(draft, reply)) {
         true => excess.check(draft.deletes_node()),
         false => Ok(()),
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::access::{
-    Access, ClusterPart, Gauge, Right, Rights, Role, Target, Team, Usages, share,
+    Access, ClusterPart, Gauge, Right, Rights, Role, Target, Team, Usages,
 };
 use folkmoot_proto::group::GROUPS;
 use folkmoot_proto::limits::{DETECTORS_MAX, GROUPS_MAX, PARTITIONS_MAX};
 
 use crate::execution::memory_limit::MemoryLimit;
 use crate::execution::results::result_share;
+use crate::fairness::share;
 use crate::state::team_sums::Measure;
 use crate::state::{View, is_within, usage};
 use crate::transaction::detectors;
@@ -65,7 +66,7 @@ impl Listing<'_> {
 
     /// Adds the shares that count for the team of a session.
     fn add_sums(&mut self, view: &impl View, room: MemoryLimit) {
-        let own = self.access.team_of(self.rights.identity());
+        let own = self.access.identity_team(self.rights.identity());
         for ((measure, team), used) in usage::kept(view).teams {
             let Some(team) = team.filter(|team| self.sees_all || own.as_ref() == Some(team)) else {
                 continue;
@@ -113,7 +114,7 @@ impl Listing<'_> {
             total += u64::from(amount);
             // A role that may write one target of a team may write all of them.
             if (self.sees_all || self.rights.has(Right::Write, target))
-                && let Some(team) = self.access.team_on(target)
+                && let Some(team) = self.access.target_team(target)
             {
                 *teams.entry(team).or_default() += u64::from(amount);
             }

@@ -18,7 +18,7 @@ use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::execution::properties::properties;
-use crate::execution::quotas::frees_space;
+use crate::execution::results::frees_space;
 use crate::inspection::Done;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{
