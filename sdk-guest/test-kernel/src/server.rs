@@ -18,7 +18,7 @@ use folkmoot_core::state::State;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, ServerFrame};
 use folkmoot_proto::effect::MountEvent;
-use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
+use folkmoot_proto::limits::Limits;
 use folkmoot_proto::released::Reply;
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{Digest, LogTime, RequestId, ServerId, SessionId, SessionSecret, Ticket};
@@ -337,14 +337,7 @@ impl Server {
     #[track_caller]
     pub fn install(&mut self, client: &mut Client, component: &[u8]) -> Reply {
         let digest = Digest::sha256(component);
-        let count = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
-        for (place, chunk) in component.chunks(CHUNK_BYTES_MAX).enumerate() {
-            let upload = Operation::UploadChunk {
-                digest,
-                size: count(component.len()),
-                offset: count(place * CHUNK_BYTES_MAX),
-                data: chunk.to_vec(),
-            };
+        for upload in testbed::upload_chunks(component) {
             let uploaded = self.request(client, Vec::new(), upload);
             assert_eq!(uploaded, Ok(Outcome::ChunkStored));
         }

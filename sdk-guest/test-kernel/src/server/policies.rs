@@ -65,8 +65,7 @@ impl Server {
     /// Answers a question to a policy.
     pub fn answer(&mut self, id: PolicyCallId, tables: Vec<Table>) {
         let tables = tables.into_iter().map(from_sdk).collect();
-        let (now, server) = (self.testbed.now(), self.testbed.server(SERVER));
-        server.execution.handle_policy(now, id, Ok(tables));
+        self.testbed.answer(SERVER, id, Ok(tables));
         self.run();
     }
 }

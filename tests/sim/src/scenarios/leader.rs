@@ -1,12 +1,12 @@
 //! A leader, server 1 of three, and its clients. Its log commits every proposal, or holds it back if
-//! the scenario asks for that. Unlike the testbed below it, it returns failures as errors.
+//! the scenario asks for that. Its methods are short forms of the testbed's, which return failures as text.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use folkmoot_core::consensus::{ProposeRefused, ProposedBatch};
 pub(super) use folkmoot_core::execution::testbed::Client;
-use folkmoot_core::execution::testbed::{self, Plugins, Proposals, Testbed};
+use folkmoot_core::execution::testbed::{self, Failure, Plugins, Proposals, Testbed};
 use folkmoot_core::execution::{
     Bug, ClientEvent, Execution, ExecutionAction, ExecutionConfig, StreamId,
 };
@@ -19,10 +19,10 @@ use folkmoot_proto::client::{
 use folkmoot_proto::frame::to_bytes;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::peer::ExecutionMessage;
-use folkmoot_proto::reply::{Outcome, Reply};
+use folkmoot_proto::reply::Reply;
 use folkmoot_proto::{Digest, Now, RequestId, ServerId, SessionSecret, Tick, WallTime, Zxid};
 
-use crate::runtime::{Known, NativeRuntime, examine, installation};
+use crate::runtime::{Known, NativeRuntime, examine};
 use crate::server::gateway_thread::GATEWAY;
 use crate::world::bootstrap_with;
 
@@ -90,6 +90,7 @@ impl Leader {
         };
         leader.elect()?;
         leader.testbed.listener = Some(GATEWAY);
+        leader.testbed.skip_to_replies = true;
         Ok(leader)
     }
 
@@ -208,17 +209,30 @@ impl Leader {
                 self.position = sessions.iter().find_map(|(_, position)| *position);
             }
         }
-        for (_, action) in self.testbed.others.drain(..) {
-            match action {
-                ExecutionAction::AskPolicy { id, call } => self.questions.push_back((id, *call)),
-                ExecutionAction::ReportBug(bug) => self.bugs.push(*bug),
-                ExecutionAction::Stop { reason } => {
-                    return Err(format!("the leader stops: {reason}"));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+        let stop = self
+            .testbed
+            .others
+            .iter()
+            .find_map(|(_, action)| match action {
+                ExecutionAction::Stop { reason } => Some(format!("the leader stops: {reason}")),
+                _ => None,
+            });
+        let bugs = self.testbed.take_bugs().into_iter();
+        self.bugs.extend(bugs.map(|(_, bug)| bug));
+        let questions = self.testbed.questions().into_iter();
+        self.questions
+            .extend(questions.map(|(_, id, call)| (id, call)));
+        stop.map_or(Ok(()), Err)
+    }
+
+    /// Runs an exchange of the testbed. A stop of the leader comes first, because it explains a failure.
+    fn exchange<T>(
+        &mut self,
+        exchange: impl FnOnce(&mut Testbed<NativeRuntime>) -> Result<T, Failure>,
+    ) -> Result<T, String> {
+        let result = exchange(&mut self.testbed);
+        self.take_actions()?;
+        result.map_err(|failure| failure.to_string())
     }
 
     // Clients and peers.
@@ -240,13 +254,9 @@ impl Leader {
 
     /// Requests a session. Its secret is derived from `name`.
     pub(super) fn ask_session(&mut self, name: u32) -> StreamId {
-        let stream = self.testbed.new_stream();
-        let frame = ClientFrame::Open {
-            secret: secret_of(name),
-            timeout_ms: TIMEOUT_MS,
-        };
-        self.frame(stream, frame);
-        stream
+        self.testbed.connect_with(self.credential.clone());
+        self.testbed
+            .ask_session(SERVER, secret_of(name), TIMEOUT_MS)
     }
 
     pub(super) fn open(&mut self, name: u32) -> Result<Client, String> {
@@ -261,14 +271,8 @@ impl Leader {
     }
 
     pub(super) fn ask_again_after(&mut self, client: &Client, last_seen: Zxid) -> StreamId {
-        let stream = self.testbed.new_stream();
-        let frame = ClientFrame::Resume {
-            session: client.session,
-            secret: client.secret,
-            last_seen,
-        };
-        self.frame(stream, frame);
-        stream
+        self.testbed.connect_with(self.credential.clone());
+        self.testbed.ask_resume_after(client, SERVER, last_seen)
     }
 
     /// Moves a client's session to another stream.
@@ -281,10 +285,11 @@ impl Leader {
         Ok(resumed)
     }
 
+    /// Returns the client of a stream, and drops the frames after the attachment.
     fn attached(&mut self, stream: StreamId, secret: SessionSecret) -> Result<Client, String> {
-        let frames = self.frames(stream);
-        let client = Client::attached((SERVER, stream), secret, frames.first());
-        client.ok_or_else(|| format!("expected an attachment, but received {:?}", frames.first()))
+        let client = self.exchange(|testbed| testbed.take_attached(SERVER, stream, secret));
+        self.frames(stream);
+        client
     }
 
     pub(super) fn send(&mut self, client: &Client, id: RequestId, operation: Operation) {
@@ -302,9 +307,7 @@ impl Leader {
         client: &mut Client,
         operation: Operation,
     ) -> Result<Reply, String> {
-        let id = self.ask(client, operation);
-        self.run()?;
-        self.reply(client, id)
+        self.exchange(|testbed| testbed.try_call(client, Vec::new(), operation))
     }
 
     /// Sends the session's next request, which must succeed.
@@ -319,17 +322,7 @@ impl Leader {
 
     /// Returns the reply to a request, and drops the frames before it.
     pub(super) fn reply(&mut self, client: &Client, id: RequestId) -> Result<Reply, String> {
-        while let Some(frame) = self.testbed.next_frame(client) {
-            match frame {
-                ServerFrame::Reply {
-                    id: answered,
-                    reply,
-                    ..
-                } if answered == id => return Ok(reply),
-                _ => {}
-            }
-        }
-        Err(format!("request {id} has no reply"))
+        self.exchange(|testbed| testbed.take_reply(client, id))
     }
 
     /// Returns the frames that were sent on a stream since the last call.
@@ -357,8 +350,7 @@ impl Leader {
 
     /// Answers a policy call.
     pub(super) fn answer(&mut self, id: PolicyCallId, answer: PolicyAnswer) -> Result<(), String> {
-        let now = self.testbed.now();
-        self.execution().handle_policy(now, id, answer);
+        self.testbed.answer(SERVER, id, answer);
         self.run()
     }
 
@@ -370,31 +362,18 @@ impl Leader {
     /// Installs a recipe, and mounts it at its usual path.
     pub(super) fn mount(&mut self, client: &mut Client, known: Known) -> Result<(), String> {
         self.install(client, known.bytes())?;
-        let mount = Operation::Mount {
-            path: known.mount().to_owned(),
-            digest: known.digest(),
-            config: Vec::new(),
-        };
-        match self.call(client, mount)? {
-            Ok(_) => Ok(()),
-            refused => Err(format!("{known:?} is not mounted: {refused:?}")),
-        }
+        self.exchange(|testbed| testbed.try_mount(client, known.mount(), known.digest()))
     }
 
     pub(super) fn install(&mut self, client: &mut Client, bytes: &[u8]) -> Result<(), String> {
-        for step in installation(bytes, "component") {
-            let reply = self.call(client, step)?;
-            reply.map_err(|refusal| refusal.to_string())?;
-        }
-        Ok(())
+        let digest = self.exchange(|testbed| testbed.try_upload(client, bytes))?;
+        let name = "component".to_owned();
+        self.call_ok(client, Operation::Install { digest, name })
     }
 
     /// Sends a request that must wait.
     pub(super) fn wait(&mut self, client: &mut Client, call: Operation) -> Result<(), String> {
-        match self.call(client, call)? {
-            Ok(Outcome::Waiting(_)) => Ok(()),
-            other => Err(format!("expected a wait, but received {other:?}")),
-        }
+        self.exchange(|testbed| testbed.try_wait(client, call))
     }
 }
 

@@ -1,5 +1,7 @@
 //! The clients of a testbed: the frames that they send and receive.
 
+use std::sync::Arc;
+
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, ServerFrame};
 use folkmoot_proto::{ConnEpoch, RequestId, ServerId, SessionId, SessionSecret, Tick};
@@ -17,35 +19,6 @@ pub struct Client {
     pub epoch: ConnEpoch,
     pub next: RequestId,
     pub acked: RequestId,
-}
-
-impl Client {
-    /// Returns the client of a stream, if its first frame has attached a session.
-    #[must_use]
-    pub fn attached(
-        (server, stream): (ServerId, StreamId),
-        secret: SessionSecret,
-        first: Option<&ServerFrame>,
-    ) -> Option<Self> {
-        let ServerFrame::Attached {
-            session,
-            epoch,
-            last_id,
-            ..
-        } = first?
-        else {
-            return None;
-        };
-        Some(Self {
-            server,
-            stream,
-            secret,
-            session: *session,
-            epoch: *epoch,
-            next: last_id.next(),
-            acked: RequestId::ZERO,
-        })
-    }
 }
 
 impl<P: Plugins> Testbed<P> {
@@ -82,6 +55,12 @@ impl<P: Plugins> Testbed<P> {
             sessions: vec![(client.session, client.epoch)],
         };
         self.client_event(client.server, event);
+    }
+
+    /// Sets the credential of the next stream.
+    pub fn connect_with(&mut self, credential: impl Into<Arc<Credential>>) {
+        let next = StreamId(self.streams + 1);
+        self.credentials.insert(next, credential.into());
     }
 
     pub fn new_stream(&mut self) -> StreamId {

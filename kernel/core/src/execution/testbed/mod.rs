@@ -3,6 +3,8 @@
 //! The core's tests, the test kernel, the simulator's scenarios and the fuzzer share it. It has no
 //! I/O, and time passes only when the test advances it. Its methods panic if a test misuses them.
 
+mod actions;
+mod calls;
 mod clients;
 mod log;
 
@@ -18,6 +20,7 @@ use folkmoot_proto::limits::Limits;
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::{ClusterId, Digest, Now, ServerId, Term, Tick, WallTime, Zxid};
 
+pub use self::calls::{Failure, upload_chunks};
 pub use self::clients::Client;
 pub use self::log::Proposals;
 use super::{
@@ -88,6 +91,8 @@ pub struct Testbed<P> {
     /// Other streams have the identity `client`.
     pub credentials: BTreeMap<StreamId, Arc<Credential>>,
     pub frames: BTreeMap<StreamId, VecDeque<ServerFrame>>,
+    /// While set, a client drops the frames before the reply that it awaits.
+    pub skip_to_replies: bool,
     pub controls: Vec<(ServerId, ConnectionId, ControlReply)>,
     pub closed: BTreeSet<StreamId>,
     /// A listener that the test runs itself. Its actions go to `for_listener`, in their order.
@@ -166,6 +171,7 @@ impl<P: Plugins> Testbed<P> {
             secrets: 0,
             credentials: BTreeMap::new(),
             frames: BTreeMap::new(),
+            skip_to_replies: false,
             controls: Vec::new(),
             closed: BTreeSet::new(),
             listener: None,

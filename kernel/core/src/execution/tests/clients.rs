@@ -1,4 +1,4 @@
-//! The clients of a test cluster: the frames that they send and receive.
+//! The clients of a test cluster: short forms of the testbed's calls, which panic on a failure.
 
 use folkmoot_proto::client::{
     ClientFrame, ControlReply, Guard, NodeKind, Operation, Query, Read, RecordingPart, ServerFrame,
@@ -54,22 +54,14 @@ impl Cluster {
     /// Opens a session with the given timeout.
     pub(super) fn open_for(&mut self, at: ServerId, timeout_ms: u32) -> Client {
         let secret = self.new_secret();
-        let stream = self.new_stream();
-        self.frame(at, stream, ClientFrame::Open { secret, timeout_ms });
+        let stream = self.ask_session(at, secret, timeout_ms);
         self.run();
         self.attached(at, stream, secret)
     }
 
     /// Requests to resume a session at a server, without waiting for the reply.
     pub(super) fn ask_resume(&mut self, client: &Client, at: ServerId) -> StreamId {
-        let stream = self.new_stream();
-        let frame = ClientFrame::Resume {
-            session: client.session,
-            secret: client.secret,
-            last_seen: Zxid::ZERO,
-        };
-        self.frame(at, stream, frame);
-        stream
+        self.ask_resume_after(client, at, Zxid::ZERO)
     }
 
     /// Same as [`Cluster::ask_resume`], and runs the cluster.
@@ -122,9 +114,7 @@ impl Cluster {
         stream: StreamId,
         secret: SessionSecret,
     ) -> Client {
-        let first = self.frames.entry(stream).or_default().pop_front();
-        let client = Client::attached((at, stream), secret, first.as_ref());
-        client.unwrap_or_else(|| panic!("not attached: {first:?}"))
+        self.take_attached(at, stream, secret).expect("a session")
     }
 
     /// Same as [`Cluster::send`], and runs the cluster.
@@ -149,8 +139,7 @@ impl Cluster {
     /// Same as [`Cluster::call`], for a request that must begin a wait.
     #[track_caller]
     pub(super) fn call_waiting(&mut self, client: &mut Client, operation: Operation) {
-        let reply = self.call(client, operation);
-        assert_matches!(reply, Ok(Outcome::Waiting(_)));
+        self.try_wait(client, operation).expect("a wait");
     }
 
     /// Sends the session's next request and waits for its reply, which is the next frame.
@@ -165,18 +154,7 @@ impl Cluster {
         guards: Vec<Guard>,
         operation: Operation,
     ) -> Reply {
-        let id = client.next;
-        client.next = id.next();
-        self.send_guarded(client, id, guards, operation);
-        self.run();
-        match self.next_frame(client) {
-            Some(ServerFrame::Reply {
-                id: answered,
-                reply,
-                ..
-            }) if answered == id => reply,
-            other => panic!("expected a reply to {id}: {other:?}"),
-        }
+        self.try_call(client, guards, operation).expect("a reply")
     }
 
     pub(super) fn heartbeat(&mut self, client: &Client, sequence: u64) {
@@ -219,16 +197,11 @@ impl Cluster {
     /// Mounts an installed component without a configuration.
     #[track_caller]
     pub(super) fn mount(&mut self, client: &mut Client, path: &str, digest: Digest) {
-        let mounted = self.call(client, mount(path, digest, b""));
-        assert_eq!(mounted, Ok(Outcome::Mounted));
+        self.try_mount(client, path, digest).expect("a mount");
     }
 
     pub(super) fn install(&mut self, client: &mut Client, name: &str) -> Digest {
-        let bytes = name.as_bytes().to_vec();
-        let digest = Digest::sha256(&bytes);
-        let size = u32::try_from(bytes.len()).expect("a small component");
-        let chunk = upload_chunk(digest, size, 0, bytes);
-        assert_eq!(self.call(client, chunk), Ok(Outcome::ChunkStored));
+        let digest = self.try_upload(client, name.as_bytes()).expect("an upload");
         let name = name.to_owned();
         self.call_waiting(client, Operation::Install { digest, name });
         let reply = completed(self.next_frame(client));

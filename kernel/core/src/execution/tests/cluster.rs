@@ -10,7 +10,6 @@ use super::plugins::TestPlugins;
 use crate::consensus::ConsensusEvent;
 pub(super) use crate::execution::testbed::Proposals;
 use crate::execution::testbed::{self, Plugins, Server, Testbed};
-use crate::execution::{Bug, ExecutionAction};
 use crate::state::{State, View};
 
 pub(super) type Cluster = Testbed<TestPlugins>;
@@ -40,17 +39,6 @@ impl Cluster {
     pub(super) fn frontends(&self) -> Vec<String> {
         let frontend = |server: &Server<_>| format!("{:?}", server.execution.frontend);
         self.servers.values().map(frontend).collect()
-    }
-
-    /// Takes the bugs that the servers have reported.
-    pub(super) fn take_bugs(&mut self) -> Vec<(ServerId, Bug)> {
-        let bug = |(id, action): &(ServerId, ExecutionAction)| match action {
-            ExecutionAction::ReportBug(bug) => Some((*id, (**bug).clone())),
-            _ => None,
-        };
-        let bugs = self.others.iter().filter_map(bug).collect();
-        self.others.retain(|other| bug(other).is_none());
-        bugs
     }
 
     /// Replaces a server's state by a snapshot of the same position.

@@ -1,27 +1,9 @@
 //! The questions that a test cluster asks policies, and the answers that tests give in their place.
 
+use folkmoot_proto::Digest;
 use folkmoot_proto::partition::PolicyConfig;
-use folkmoot_proto::{Digest, ServerId};
 
-use super::cluster::Cluster;
-use crate::execution::ExecutionAction;
-use crate::policy::{Cells, PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, Table};
-
-impl Cluster {
-    /// Returns the questions to policies since the last call.
-    pub(super) fn questions(&mut self) -> Vec<(ServerId, PolicyCallId, PolicyCall)> {
-        let question = |(at, action)| match action {
-            ExecutionAction::AskPolicy { id, call } => Some((at, id, *call)),
-            _ => None,
-        };
-        self.others.drain(..).filter_map(question).collect()
-    }
-
-    pub(super) fn answer(&mut self, at: ServerId, id: PolicyCallId, answer: PolicyAnswer) {
-        let now = self.now();
-        self.server(at).execution.handle_policy(now, id, answer);
-    }
-}
+use crate::policy::{Cells, PolicyCall, PolicyFailure, Table};
 
 pub(super) fn policy_config(digest: Digest, configuration: &str) -> PolicyConfig {
     PolicyConfig {

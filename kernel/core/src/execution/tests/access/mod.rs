@@ -15,7 +15,6 @@ use folkmoot_proto::{Digest, ServerId};
 
 use super::clients::{Client, invoke_with, local_read};
 use super::cluster::{Cluster, server};
-use crate::execution::StreamId;
 use crate::state::View;
 
 /// Returns the credential of an identity with the key of this name.
@@ -37,12 +36,6 @@ impl Cluster {
         cluster.raise_feature_level();
         let root = cluster.open_with(server(1), Credential::named(ROOT));
         (cluster, root)
-    }
-
-    /// Makes the next stream one of this client.
-    pub(super) fn connect_with(&mut self, credential: Credential) {
-        self.credentials
-            .insert(StreamId(self.streams + 1), credential.into());
     }
 
     pub(super) fn open_with(&mut self, at: ServerId, credential: Credential) -> Client {
