@@ -7,8 +7,26 @@ pub mod rebalancing;
 pub mod sharding;
 pub mod svg;
 
+use folkmoot_core::execution::testbed::members::Process;
+use folkmoot_core::state::State;
 use folkmoot_proto::client::Operation;
 use folkmoot_test_kernel::{Client, Server};
+
+/// The process of a member of a map.
+struct Worker(Client);
+
+impl Process for Worker {
+    type Kernel = Server;
+    type Reply = ();
+
+    fn state(server: &Server) -> &State {
+        server.state()
+    }
+
+    fn call(&mut self, server: &mut Server, operation: Operation) {
+        execute(server, &mut self.0, operation);
+    }
+}
 
 /// Executes a request that the kernel has no reason to refuse.
 #[track_caller]

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_core::execution::testbed::members::{Due, Members, due_readiness, due_release};
 use folkmoot_core::policy::PolicyWorld;
 use folkmoot_core::state::View;
 use folkmoot_proto::Zxid;
@@ -11,8 +12,8 @@ use folkmoot_proto::group::{GroupConfig, GroupOperation, MemberSpec};
 use folkmoot_proto::group_call::ConfigureGroup;
 use folkmoot_proto::limits::{Limits, MAP_NAMED_MAX, MOVES_IN_FLIGHT_MAX};
 use folkmoot_proto::partition::{
-    Assignment, Layout, MapConfig, MapOperation, MemberIndex, MovePhase, MoveReason,
-    PartitionChange, PartitionId, PartitionLoad, PartitionReport,
+    Assignment, Layout, MapConfig, MapOperation, MemberIndex, MoveReason, PartitionChange,
+    PartitionId, PartitionLoad,
 };
 use folkmoot_sdk::rebalancer::prelude::*;
 use folkmoot_sdk::table::{Column, Data, Table};
@@ -21,7 +22,7 @@ use folkmoot_test_kernel::{Client, Server};
 use super::bound::{judge, target, zone_violations};
 use super::report::Measures;
 use super::trace::{Event, Trace};
-use crate::execute;
+use crate::{Worker, execute};
 
 /// The time for which the partitions of an absent member wait for its return, in seconds.
 pub(super) const DELAY_S: u64 = 60;
@@ -71,10 +72,9 @@ pub fn run(trace: &Trace, name: &str, policy: &mut Planner<'_>) -> Measures {
 }
 
 /// A member. Its place among them is also its number in the map, and its row for the policy.
-struct Process {
+struct TracedMember {
     zone: String,
-    /// `None` while it is down.
-    client: Option<Client>,
+    is_up: bool,
     drains: bool,
 }
 
@@ -85,7 +85,8 @@ struct Cluster<'a, 'p> {
     operator: Client,
     /// The name of the group. It contains the seed, because the keys of partitions depend on it.
     group: String,
-    members: Vec<Process>,
+    members: Vec<TracedMember>,
+    workers: Members<Worker>,
     /// The load of each partition: its weight, unless the trace contains loads.
     loads: &'a [u64],
     now_s: u64,
@@ -109,12 +110,14 @@ struct Cluster<'a, 'p> {
 impl<'a, 'p> Cluster<'a, 'p> {
     fn start(trace: &'a Trace, policy: &'a mut Planner<'p>) -> Self {
         let mut server = Server::for_policies(Limits::default());
+        let group = format!("trial-{}", trace.seed);
         Self {
             trace,
             policy,
             operator: server.open(),
             server,
-            group: format!("trial-{}", trace.seed),
+            workers: Members::new(&group),
+            group,
             members: Vec::new(),
             loads: match trace.events.first() {
                 Some((0, Event::Loads(loads))) => loads,
@@ -223,25 +226,27 @@ impl<'a, 'p> Cluster<'a, 'p> {
     /// Adds a member. The kernel does not get its zone, and only the policy does. Otherwise, the
     /// kernel would refuse the plans of the models that ignore zones.
     fn join(&mut self, zone: &str) {
-        self.members.push(Process {
+        self.members.push(TracedMember {
             zone: zone.to_owned(),
-            client: None,
+            is_up: false,
             drains: false,
         });
         self.bring_up(self.members.len() - 1);
     }
 
     fn bring_up(&mut self, member: usize) {
-        self.member(member).client = Some(self.server.open());
-        let (mut spec, predecessor) = (MemberSpec::at(""), None);
+        self.member(member).is_up = true;
+        let (name, worker) = (self.name(member), Worker(self.server.open()));
+        let mut spec = MemberSpec::at("");
         spec.meta
             .insert("version".to_owned(), self.trace.version(member).to_owned());
-        self.act(member, GroupOperation::Join { spec, predecessor });
+        self.workers.join(&mut self.server, &name, worker, spec);
     }
 
     fn bring_down(&mut self, member: usize) {
-        self.request(member, Operation::CloseSession);
-        self.member(member).client = None;
+        let name = self.name(member);
+        self.workers.stop(&mut self.server, &name);
+        self.member(member).is_up = false;
     }
 
     /// Reports the loads, and has the kernel ask for one plan for all changes of this moment.
@@ -267,7 +272,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
                 .incarnation(&self.group, &self.name(member));
             let sum = loads.iter().map(|it| it.load).sum();
             loads.extend(incarnation.map(|it| PartitionLoad::for_member(it, sum)));
-            let client = self.members.get(member).and_then(|it| it.client.as_ref());
+            let client = self.workers.get(&self.name(member)).map(|it| &it.0);
             for (client, loads) in client.iter().cycle().zip(loads.chunks(MAP_NAMED_MAX)) {
                 let (group, loads) = (self.group.clone(), loads.to_vec());
                 self.server
@@ -341,48 +346,23 @@ impl<'a, 'p> Cluster<'a, 'p> {
 
     /// Sends the reports that members have about their moves. Returns false if there are none.
     fn report_moves(&mut self) -> bool {
-        let state = self.server.state();
-        let moving = state.map_of(&self.group).map(|(map, _)| state.moving(map));
-        let mut by_member: BTreeMap<usize, Vec<PartitionReport>> = BTreeMap::new();
-        for partition in moving.unwrap_or_default() {
-            for (member, report) in self.reports(partition) {
-                by_member.entry(member.0 as usize).or_default().push(report);
-            }
-        }
-        let mut is_sent = false;
-        for (place, reports) in by_member {
-            for reports in reports.chunks(MAP_NAMED_MAX).map(<[_]>::to_vec) {
-                let (group, member) = (self.group.clone(), self.name(place));
-                let operation = MapOperation::Report { member, reports };
-                is_sent |= self.request(place, Operation::Map { group, operation });
-            }
-        }
-        is_sent
+        let moving = self.workers.moving(&self.server).into_iter();
+        let due = moving.flat_map(|it| self.reports(it)).collect();
+        !self.workers.report_all(&mut self.server, due).is_empty()
     }
 
     /// Returns the reports that are due for a moving partition, and counts the move if it is new.
-    fn reports(&mut self, partition: PartitionId) -> Vec<(MemberIndex, PartitionReport)> {
+    fn reports(&mut self, partition: PartitionId) -> Vec<Due> {
         let assignment = self.assignment(partition).clone();
         let Some(moving) = &assignment.movement else {
             return Vec::new();
         };
         let movement = moving.id;
-        if let (MovePhase::Revoking, Some(owner)) = (moving.phase, assignment.owner) {
-            let token = owner.token;
-            return vec![(
-                owner.member,
-                PartitionReport::Released {
-                    partition,
-                    movement,
-                    token,
-                },
-            )];
+        if let Some(release) = due_release(partition, &assignment) {
+            return vec![release];
         }
-        let replicas = assignment.replicas.iter();
-        let new = replicas
-            .clone()
-            .filter(|it| !it.is_ready() && moving.target.contains(&it.member));
-        let new = new.map(|replica| replica.member);
+        let mut new = due_readiness(partition, &assignment);
+        new.retain(|(member, _)| moving.target.contains(member));
         // A member that returns still has its data.
         let is_new = moving.reason != MoveReason::Rejoin;
         if is_new && !self.ready_s.contains_key(&(partition, movement)) {
@@ -394,30 +374,20 @@ impl<'a, 'p> Cluster<'a, 'p> {
             self.ready_s
                 .insert((partition, movement), self.now_s + takes_s);
             let back = new
-                .clone()
-                .filter(|member| self.left.contains(&(partition, *member)));
+                .iter()
+                .filter(|(member, _)| self.left.contains(&(partition, *member)));
             self.measures.taken_back += back.count() as u64;
-            self.measures.moves += new.clone().count() as u64;
-            for member in replicas.map(|replica| replica.member) {
+            self.measures.moves += new.len() as u64;
+            for member in assignment.replicas.iter().map(|replica| replica.member) {
                 if self.is_up(member) && !moving.target.contains(&member) {
                     self.left.insert((partition, member));
                 }
             }
         }
         let ready_s = self.ready_s.get(&(partition, movement));
-        let ready = new.filter(|_| ready_s.is_none_or(|ready_s| *ready_s <= self.now_s));
-        ready
-            .filter(|member| !self.sick.contains(&(member.0 as usize)))
-            .map(|member| {
-                (
-                    member,
-                    PartitionReport::Ready {
-                        partition,
-                        movement,
-                    },
-                )
-            })
-            .collect()
+        let is_ready = ready_s.is_none_or(|ready_s| *ready_s <= self.now_s);
+        new.retain(|(member, _)| is_ready && !self.sick.contains(&(member.0 as usize)));
+        new
     }
 
     fn count_unowned(&mut self) -> u64 {
@@ -433,7 +403,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
     fn final_loads(&self) -> Vec<f64> {
         let members = (0..).map(MemberIndex).zip(&self.members);
         let members = members.filter(|(index, _)| !self.sick.contains(&(index.0 as usize)));
-        let live = members.filter(|(_, member)| member.client.is_some() && !member.drains);
+        let live = members.filter(|(_, member)| member.is_up && !member.drains);
         let mut sums: BTreeMap<MemberIndex, f64> = live.map(|(index, _)| (index, 0.0)).collect();
         for (assignment, load) in self.assignments().zip(self.loads) {
             for replica in &assignment.replicas {
@@ -468,12 +438,12 @@ impl<'a, 'p> Cluster<'a, 'p> {
 
     fn is_up(&self, member: MemberIndex) -> bool {
         let member = self.members.get(member.0 as usize);
-        member.is_some_and(|member| member.client.is_some())
+        member.is_some_and(|member| member.is_up)
     }
 
-    fn member(&mut self, member: usize) -> &mut Process {
+    fn member(&mut self, member: usize) -> &mut TracedMember {
         match self.members.get_mut(member) {
-            Some(process) => process,
+            Some(traced) => traced,
             None => panic!("the trace names member {member}, which has not joined"),
         }
     }
@@ -504,26 +474,8 @@ impl<'a, 'p> Cluster<'a, 'p> {
     }
 
     fn act(&mut self, place: usize, operation: GroupOperation) {
-        let (group, member) = (self.group.clone(), self.name(place));
-        self.request(
-            place,
-            Operation::Group {
-                group,
-                member,
-                operation,
-            },
-        );
-    }
-
-    /// Executes a member's request. Returns false if the member is down.
-    fn request(&mut self, member: usize, operation: Operation) -> bool {
-        let client = self
-            .members
-            .get_mut(member)
-            .and_then(|it| it.client.as_mut());
-        client
-            .map(|client| execute(&mut self.server, client, operation))
-            .is_some()
+        let name = self.name(place);
+        self.workers.act(&mut self.server, &name, operation);
     }
 }
 

@@ -5,26 +5,27 @@ use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use folkmoot_client_core::KeySampler;
+use folkmoot_core::execution::testbed::members::{Due, Members, due_readiness, due_release};
 use folkmoot_core::state::View;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{ClientFrame, KernelOperation, Operation};
-use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::group::MemberSpec;
 use folkmoot_proto::group_call::LimitRanges;
 use folkmoot_proto::limits::{Limits, MAP_NAMED_MAX, MAP_PARTITIONS_MAX, MOVES_IN_FLIGHT_MAX};
 use folkmoot_proto::partition::{
-    Layout, MapConfig, MapOperation, MemberIndex, MovePhase, Owner, PartitionId, PartitionKey,
-    PartitionLoad, PartitionRecord, PartitionReport, RangeLimits, RangeSamples, SAMPLED_RANGES_MAX,
+    Layout, MapConfig, MapOperation, MemberIndex, Owner, PartitionId, PartitionKey, PartitionLoad,
+    PartitionRecord, RangeLimits, RangeSamples, SAMPLED_RANGES_MAX,
 };
 use folkmoot_sdk::rebalancer::HashRange;
 use folkmoot_sdk::rebalancer::prelude::*;
-use folkmoot_test_kernel::{Client, Server};
+use folkmoot_test_kernel::Server;
 
 use super::report::Measures;
 use super::slicer::SLICES_MAX;
 use super::trace::{END_S, STEADY_S, Trace};
 use crate::detection::dice::Dice;
-use crate::execute;
 use crate::rebalancing::Planner;
+use crate::{Worker, execute};
 
 const GROUP: &str = "trial";
 /// The time in seconds between two reports of a member, as in the client.
@@ -68,7 +69,8 @@ pub fn run(trace: &Trace, name: &str, policy: &mut Planner<'_>) -> Measures {
 struct Cluster<'a> {
     trace: &'a Trace,
     server: Server,
-    members: BTreeMap<MemberIndex, (Client, KeySampler)>,
+    workers: Members<Worker>,
+    samplers: BTreeMap<MemberIndex, KeySampler>,
     now_s: u64,
     /// The present requests per second for each key of the trace.
     rates: Vec<f64>,
@@ -97,7 +99,8 @@ impl<'a> Cluster<'a> {
         let mut cluster = Self {
             trace,
             server,
-            members: BTreeMap::new(),
+            workers: Members::new(GROUP),
+            samplers: BTreeMap::new(),
             now_s: 0,
             rates: trace.rates(0),
             dice: Dice::new(trace.seed, 0),
@@ -141,22 +144,10 @@ impl<'a> Cluster<'a> {
         let due = (0..)
             .map(MemberIndex)
             .take(self.trace.members_at(self.now_s));
-        for index in due.skip(self.members.len()) {
-            let mut client = self.server.open();
-            let operation = GroupOperation::Join {
-                spec: MemberSpec::at(""),
-                predecessor: None,
-            };
-            execute(
-                &mut self.server,
-                &mut client,
-                Operation::Group {
-                    group: GROUP.to_owned(),
-                    member: name(index),
-                    operation,
-                },
-            );
-            self.members.insert(index, (client, KeySampler::default()));
+        for index in due.skip(self.workers.len()) {
+            let (worker, spec) = (Worker(self.server.open()), MemberSpec::at(""));
+            self.workers
+                .join(&mut self.server, &name(index), worker, spec);
         }
     }
 
@@ -187,7 +178,7 @@ impl<'a> Cluster<'a> {
                 ));
             }
         }
-        let mean = self.rates.iter().sum::<f64>() / self.members.len() as f64;
+        let mean = self.rates.iter().sum::<f64>() / self.workers.len() as f64;
         let loads = owned
             .values()
             .map(|ranges| ranges.iter().map(|(range, _)| self.load(*range)).sum());
@@ -199,7 +190,7 @@ impl<'a> Cluster<'a> {
             .push((self.now_s, [busiest, measures.keys_moved]));
         if self.now_s >= STEADY_S {
             measures.steady = measures.steady.max(busiest);
-            let share = data.values().sum::<f64>() / self.members.len() as f64;
+            let share = data.values().sum::<f64>() / self.workers.len() as f64;
             measures.fullest = data
                 .values()
                 .fold(measures.fullest, |most, it| most.max(it / share));
@@ -216,9 +207,10 @@ impl<'a> Cluster<'a> {
         member: MemberIndex,
         mut ranges: Vec<(HashRange, PartitionLoad)>,
     ) {
-        let Some((client, sampler)) = self.members.get_mut(&member) else {
+        let Some(Worker(client)) = self.workers.get(&name(member)) else {
             return;
         };
+        let sampler = self.samplers.entry(member).or_default();
         let (mut requests, mut next) = (Vec::new(), self.dice.exponential(1.0));
         for (range, report) in &mut ranges {
             let before = requests.len();
@@ -288,60 +280,23 @@ impl<'a> Cluster<'a> {
 
     /// Sends the reports that members have about their moves. Returns false if there are none.
     fn report_moves(&mut self) -> bool {
-        let state = self.server.state();
-        let moving = state.map_of(GROUP).map(|(map, _)| state.moving(map));
-        let mut due: BTreeMap<MemberIndex, Vec<_>> = BTreeMap::new();
-        for (member, report) in moving
-            .into_iter()
-            .flatten()
-            .filter_map(|it| self.next_report(it))
-        {
-            due.entry(member).or_default().push(report);
-        }
-        for (index, (client, _)) in &mut self.members {
-            for reports in due
-                .get(index)
-                .into_iter()
-                .flat_map(|it| it.chunks(MAP_NAMED_MAX))
-            {
-                let operation = MapOperation::Report {
-                    member: name(*index),
-                    reports: reports.to_vec(),
-                };
-                execute(
-                    &mut self.server,
-                    client,
-                    Operation::Map {
-                        group: GROUP.to_owned(),
-                        operation,
-                    },
-                );
-            }
-        }
-        !due.is_empty()
+        let moving = self.workers.moving(&self.server).into_iter();
+        let due = moving.filter_map(|it| self.next_report(it)).collect();
+        !self.workers.report_all(&mut self.server, due).is_empty()
     }
 
     /// Returns the report that is due for a moving range, and counts the moves that end with it.
-    fn next_report(&mut self, partition: PartitionId) -> Option<(MemberIndex, PartitionReport)> {
+    fn next_report(&mut self, partition: PartitionId) -> Option<Due> {
         let (range, PartitionRecord { assignment, .. }) = self.range(partition)?;
         let moving = assignment.movement.as_ref()?;
         let movement = moving.id;
-        if let (MovePhase::Revoking, Some(Owner { member, token, .. })) =
-            (moving.phase, assignment.owner)
-        {
+        if let Some(release) = due_release(partition, assignment) {
             self.measures.keys_moved += range.width();
             self.measures.load_moved += self.load(range) / self.rates.iter().sum::<f64>();
             self.count_move();
-            return Some((
-                member,
-                PartitionReport::Released {
-                    partition,
-                    movement,
-                    token,
-                },
-            ));
+            return Some(release);
         }
-        let member = assignment.replicas.iter().find(|it| !it.is_ready())?.member;
+        let (member, ready) = *due_readiness(partition, assignment).first()?;
         let follows = moving.target.first() != Some(&member);
         let takes_s = assignment.owner.map_or(0, |_| MOVE_S);
         let ready_s = *self
@@ -351,13 +306,7 @@ impl<'a> Cluster<'a> {
         if follows && ready_s <= self.now_s {
             self.count_move();
         }
-        (ready_s <= self.now_s).then_some((
-            member,
-            PartitionReport::Ready {
-                partition,
-                movement,
-            },
-        ))
+        (ready_s <= self.now_s).then_some((member, ready))
     }
 
     fn count_move(&mut self) {

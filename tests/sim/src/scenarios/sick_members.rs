@@ -6,18 +6,17 @@ pub(super) mod ranges;
 pub(super) mod replicas;
 pub(super) mod waits;
 
-use std::collections::BTreeMap;
-
 use folkmoot_bounded_load::BoundedLoad;
-use folkmoot_core::state::View as _;
+use folkmoot_core::execution::testbed::members::{Members, Process, due_reports};
+use folkmoot_core::state::{State, View as _};
 use folkmoot_load_aware::LoadAware;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberRecord, MemberSpec, members_path};
 use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions};
 use folkmoot_proto::partition::{
-    Assignment, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase,
-    PartitionChange, PartitionId, PartitionReport, PolicyConfig,
+    Assignment, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, PartitionChange,
+    PartitionId, PartitionReport, PolicyConfig,
 };
 use folkmoot_rendezvous::Rendezvous;
 use folkmoot_sdk::rebalancer::prelude::{Input, Rebalancer as _};
@@ -64,11 +63,29 @@ enum Policy {
     Merging,
 }
 
+struct Member {
+    client: Client,
+    health: Health,
+}
+
+impl Process for Member {
+    type Kernel = Leader;
+    type Reply = Outcome;
+
+    fn state(leader: &Leader) -> &State {
+        leader.state()
+    }
+
+    fn call(&mut self, leader: &mut Leader, operation: Operation) -> Outcome {
+        leader.call_ok(&mut self.client, operation)
+    }
+}
+
 struct Shards {
     leader: Leader,
     operator: Client,
     policy: Policy,
-    members: BTreeMap<String, (Client, Health)>,
+    members: Members<Member>,
     sessions: u32,
     /// The last input of the policy.
     input: Option<Input>,
@@ -98,7 +115,7 @@ impl Shards {
             leader,
             operator,
             policy,
-            members: BTreeMap::new(),
+            members: Members::new(GROUP),
             sessions: 0,
             input: None,
             steps: 0,
@@ -114,20 +131,13 @@ impl Shards {
     }
 
     fn call(&mut self, name: &str, operation: Operation) -> Outcome {
-        let (client, _) = self.members.get_mut(name).ok_or("no such member")?;
-        self.leader.call_ok(client, operation)
+        let reply = self.members.call(&mut self.leader, name, operation);
+        reply.ok_or("no such member")?
     }
 
     fn act(&mut self, name: &str, operation: GroupOperation) -> Outcome {
-        let (group, member) = (GROUP.to_owned(), name.to_owned());
-        self.call(
-            name,
-            Operation::Group {
-                group,
-                member,
-                operation,
-            },
-        )
+        let reply = self.members.act(&mut self.leader, name, operation);
+        reply.ok_or("no such member")?
     }
 
     fn report(&mut self, name: &str, healthy: bool, restart_delay_ms: Option<u64>) -> Outcome {
@@ -172,15 +182,22 @@ impl Shards {
     fn join_as(&mut self, name: &str, health: Health, spec: MemberSpec) -> Outcome {
         self.sessions += 1;
         let client = self.leader.open(self.sessions)?;
-        self.members.insert(name.to_owned(), (client, health));
-        let predecessor = None;
+        let member = Member { client, health };
+        self.members.join(&mut self.leader, name, member, spec)
+    }
+
+    /// Starts a new process of a member, which never gets ready. The former one keeps its lease.
+    fn take_over(&mut self, name: &str, session: u32) -> Outcome {
+        let (client, health) = (self.leader.open(session)?, Health::NeverReady);
+        let member = Member { client, health };
+        let former = self.members.insert(name.to_owned(), member);
+        let (spec, predecessor) = (MemberSpec::at(name), former.map(|it| it.client.secret));
         self.act(name, GroupOperation::Join { spec, predecessor })
     }
 
     fn crash(&mut self, name: &str) -> Outcome {
-        self.call(name, Operation::CloseSession)?;
-        self.members.remove(name);
-        Ok(())
+        let reply = self.members.stop(&mut self.leader, name);
+        reply.ok_or("no such member")?
     }
 
     fn leave(&mut self, name: &str) -> Outcome {
@@ -219,13 +236,11 @@ impl Shards {
     }
 
     fn name(&self, member: MemberIndex) -> Option<String> {
-        self.record().ok()?.members.get(member.0 as usize).cloned()
+        self.members.name(&self.leader, member)
     }
 
     fn owner(&self, assignment: &Assignment) -> Option<String> {
-        let name = self.name(assignment.owner?.member)?;
-        let lives = self.leader.state().incarnation(GROUP, &name)?;
-        (lives == assignment.owner?.incarnation).then_some(name)
+        self.members.owner(&self.leader, assignment)
     }
 
     /// Returns the valid owner of each partition, or an empty name.
@@ -249,7 +264,7 @@ impl Shards {
     fn pass(&mut self, millis: u64) -> Outcome {
         for _ in 0..millis / STEP_MS {
             self.steps += 1;
-            let clients = self.members.values().map(|(client, _)| client);
+            let clients = self.members.values().map(|member| &member.client);
             for client in clients.chain([&self.operator]) {
                 self.leader.heartbeat(client, self.steps);
             }
@@ -286,52 +301,23 @@ impl Shards {
     /// Sends the reports that each member's health permits.
     fn work(&mut self) -> Outcome {
         for (partition, assignment) in self.assignments() {
-            let Some(moving) = &assignment.movement else {
-                continue;
-            };
-            let movement = moving.id;
-            let unready = assignment.replicas.iter().filter(|it| !it.is_ready());
-            let ready = unready.map(|it| {
-                (
-                    it.member,
-                    PartitionReport::Ready {
-                        partition,
-                        movement,
-                    },
-                )
-            });
-            let revoked = assignment
-                .owner
-                .filter(|_| moving.phase == MovePhase::Revoking);
-            let released = revoked.map(|owner| {
-                let token = owner.token;
-                (
-                    owner.member,
-                    PartitionReport::Released {
-                        partition,
-                        movement,
-                        token,
-                    },
-                )
-            });
-            for (member, report) in ready.chain(released) {
+            for (member, report) in due_reports(partition, &assignment) {
                 let member = self.name(member).unwrap_or_default();
-                match (self.members.get(&member).map(|(_, health)| health), report) {
+                match (self.members.get(&member).map(|it| it.health), report) {
                     (None | Some(Health::Crashes), _)
                     | (Some(Health::NeverReady), PartitionReport::Ready { .. })
                     | (Some(Health::NeverReleases), PartitionReport::Released { .. }) => continue,
                     _ => {}
                 }
-                let (name, group, reports) = (member.clone(), GROUP.to_owned(), vec![report]);
-                let operation = MapOperation::Report { member, reports };
-                self.call(&name, Operation::Map { group, operation })?;
+                let reply = self.members.report(&mut self.leader, &member, vec![report]);
+                reply.transpose()?;
             }
         }
         for (partition, assignment) in self.assignments() {
             let name = self.owner(&assignment).unwrap_or_default();
-            let kind = match self.members.get(&name) {
-                Some((_, Health::FailsAsOwner)) => DeclineKind::Failed,
-                Some((_, Health::NeverServes)) => DeclineKind::Unserved,
+            let kind = match self.members.get(&name).map(|it| it.health) {
+                Some(Health::FailsAsOwner) => DeclineKind::Failed,
+                Some(Health::NeverServes) => DeclineKind::Unserved,
                 _ => continue,
             };
             let token = assignment.owner.map(|owner| owner.token);

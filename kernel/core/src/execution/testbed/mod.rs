@@ -7,6 +7,7 @@ mod actions;
 mod calls;
 mod clients;
 mod log;
+pub mod members;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

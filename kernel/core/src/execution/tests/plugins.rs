@@ -14,7 +14,7 @@ use crate::plugin::{
 /// Runs the recipes. The bytes of a component are the name of its recipe: `lock`, `census`, `probe`,
 /// `tally`, `memory` or `hostile`, the last three with a state version such as `-2`.
 #[derive(Default)]
-pub(super) struct TestPlugins {
+pub struct TestPlugins {
     kinds: BTreeMap<Digest, String>,
     /// Warm instances, and the total that each remembers.
     instances: BTreeMap<InstanceKey, u64>,

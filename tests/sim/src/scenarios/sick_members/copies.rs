@@ -54,10 +54,7 @@ pub(in super::super) fn a_member_that_keeps_replacing_itself_is_given_up() -> Ou
     shards.pass(300)?;
     shards.join("well", Health::Well)?;
     for life in 0..10 {
-        let client = (shards.leader.open(1_000 + life)?, Health::NeverReady);
-        let former = shards.members.insert("sick".to_owned(), client);
-        let (spec, predecessor) = (MemberSpec::at("sick"), former.map(|it| it.0.secret));
-        shards.act("sick", GroupOperation::Join { spec, predecessor })?;
+        shards.take_over("sick", 1_000 + life)?;
         shards.pass(400)?;
     }
     expect(shards.owners() == ["well"], &shards, "it has no owner")

@@ -62,7 +62,10 @@ fn limit(shards: &mut Shards, limits: Option<(u32, u32)>) -> Outcome {
 }
 
 fn set_health(shards: &mut Shards, health: Health) {
-    shards.members.values_mut().for_each(|it| it.1 = health);
+    shards
+        .members
+        .values_mut()
+        .for_each(|it| it.health = health);
 }
 
 fn tokens(shards: &Shards) -> impl Iterator<Item = Option<Zxid>> {

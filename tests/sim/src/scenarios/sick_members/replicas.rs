@@ -51,7 +51,7 @@ pub(super) fn set_health(shards: &mut Shards, name: &str, health: Health) {
     shards
         .members
         .entry(name.to_owned())
-        .and_modify(|it| it.1 = health);
+        .and_modify(|it| it.health = health);
 }
 
 pub(in super::super) fn no_partition_waits_an_hour_for_a_member_that_never_gets_ready() -> Outcome {
@@ -251,19 +251,6 @@ pub(in super::super) fn a_follower_that_lags_during_a_move_keeps_its_data() -> O
     )
 }
 
-/// Starts a new process of a member, which never gets ready. The former one keeps its lease.
-fn take_over(shards: &mut Shards, name: &str) -> Outcome {
-    let client = shards.leader.open(1_000)?;
-    let former = shards
-        .members
-        .insert(name.to_owned(), (client, Health::NeverReady));
-    let (spec, predecessor) = (
-        MemberSpec::at(name),
-        former.map(|(client, _)| client.secret),
-    );
-    shards.act(name, GroupOperation::Join { spec, predecessor })
-}
-
 /// The owner is fenced, and one of two targets crashes or is late, after the map went down to one replica.
 pub(in super::super) fn a_cancelled_move_keeps_the_last_ready_replica() -> Outcome {
     for (policy, crashes) in POLICIES
@@ -283,7 +270,7 @@ pub(in super::super) fn a_cancelled_move_keeps_the_last_ready_replica() -> Outco
         shards.pass(600)?;
         // Without its replica, it would not get the data back.
         set_health(&mut shards, follower, Health::NeverReady);
-        take_over(&mut shards, owner)?;
+        shards.take_over(owner, 1_000)?;
         if crashes {
             shards.crash("new")?;
         }
@@ -311,7 +298,7 @@ pub(in super::super) fn a_failure_after_a_takeover_waits_for_the_former_lease() 
     let (owner, follower) = roles(&shards);
     shards.join("new", Health::NeverReady)?;
     move_to(&mut shards, &[owner, "new"])?;
-    take_over(&mut shards, owner)?;
+    shards.take_over(owner, 1_000)?;
     shards.pass(200)?;
     shards.decline(owner, 0, DeclineKind::Failed, None)?;
     shards.pass(200)?;

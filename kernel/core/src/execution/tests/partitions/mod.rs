@@ -24,7 +24,7 @@ use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::partition::{
-    Assignment, Layout, MapConfig, MapOperation, MapRecord, Move, MovePhase, Owner, PartitionId,
+    Assignment, Layout, MapConfig, MapOperation, MapRecord, Move, Owner, PartitionId,
     PartitionRecord, PartitionReport,
 };
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -32,8 +32,9 @@ use folkmoot_proto::{MapId, Zxid};
 
 use super::clients::{Client, map_write, member_write};
 use super::cluster::{Cluster, server};
+use crate::execution::testbed::members::{Members, Process, due_reports};
 use crate::policy::{PolicyAnswer, PolicyCall};
-use crate::state::View;
+use crate::state::{State, View};
 
 const GROUP: &str = "shards";
 
@@ -41,11 +42,24 @@ const GROUP: &str = "shards";
 struct Shards {
     cluster: Cluster,
     admin: Client,
-    workers: BTreeMap<String, Client>,
+    workers: Members<Client>,
     beats: u64,
     /// Whether workers report that they are ready, and release partitions, as soon as they are
     /// asked.
     obedient: bool,
+}
+
+impl Process for Client {
+    type Kernel = Cluster;
+    type Reply = Reply;
+
+    fn state(cluster: &Cluster) -> &State {
+        cluster.state(cluster.leader.expect("a leader"))
+    }
+
+    fn call(&mut self, cluster: &mut Cluster, operation: Operation) -> Reply {
+        cluster.call_again(self, operation)
+    }
 }
 
 fn config() -> MapConfig {
@@ -121,7 +135,7 @@ impl Shards {
         let mut shards = Self {
             cluster,
             admin,
-            workers: BTreeMap::new(),
+            workers: Members::new(GROUP),
             beats: 0,
             obedient: true,
         };
@@ -160,11 +174,8 @@ impl Shards {
     }
 
     fn group(&mut self, name: &str, operation: GroupOperation) -> Reply {
-        let group = member_write(GROUP, name, operation);
-        match self.workers.get_mut(name) {
-            Some(worker) => self.cluster.call_again(worker, group),
-            None => self.cluster.call(&mut self.admin, group),
-        }
+        let reply = self.workers.act(&mut self.cluster, name, operation.clone());
+        reply.unwrap_or_else(|| self.ask_group(name, operation))
     }
 
     /// Sends an operator's request about a member.
@@ -180,25 +191,18 @@ impl Shards {
 
     fn join_in(&mut self, name: &str, zone: &str) {
         let worker = self.cluster.open(server(2));
-        self.workers.insert(name.to_owned(), worker);
         let spec = MemberSpec {
             zone: zone.to_owned(),
             ..MemberSpec::at(name)
         };
-        let join = GroupOperation::Join {
-            spec,
-            predecessor: None,
-        };
-        assert_eq!(self.group(name, join), Ok(Outcome::GroupChanged));
+        let joined = self.workers.join(&mut self.cluster, name, worker, spec);
+        assert_eq!(joined, Ok(Outcome::GroupChanged));
     }
 
     /// Closes a worker's session.
     fn close(&mut self, name: &str) {
-        let mut worker = self.workers.remove(name).expect("a worker");
-        let closed = self
-            .cluster
-            .call_again(&mut worker, Operation::CloseSession);
-        assert_eq!(closed, Ok(Outcome::SessionClosed));
+        let closed = self.workers.stop(&mut self.cluster, name);
+        assert_eq!(closed, Some(Ok(Outcome::SessionClosed)));
     }
 
     /// Lets time pass. Workers send heartbeats, and do what they are asked if they are obedient.
@@ -247,51 +251,28 @@ impl Shards {
 
     /// Returns the reports that a worker should send.
     fn due_reports(&self, name: &str) -> Vec<PartitionReport> {
-        let (map, record) = self.map();
-        let number = record.members.iter().position(|member| member == name);
-        let number = u32::try_from(number.expect("a number")).expect("few members");
-        let is_me = |member: folkmoot_proto::partition::MemberIndex| member.0 == number;
-        let view = self.view();
-        let mut due = Vec::new();
-        for partition in view.moving(map) {
+        let number = self.map().1.members.iter().position(|it| it == name);
+        let number = number.expect("a number");
+        let moving = self.workers.moving(&self.cluster).into_iter();
+        let due = moving.flat_map(|partition| {
             let assignment = self.assignment(partition);
-            let movement = assignment.movement.as_ref().expect("it moves");
-            let mut replicas = assignment.replicas.iter();
-            if replicas.any(|it| is_me(it.member) && !it.is_ready()) {
-                due.push(PartitionReport::Ready {
-                    partition,
-                    movement: movement.id,
-                });
-            }
-            if let Some(owner) = assignment.owner
-                && movement.phase == MovePhase::Revoking
-                && is_me(owner.member)
-            {
-                due.push(PartitionReport::Released {
-                    partition,
-                    movement: movement.id,
-                    token: owner.token,
-                });
-            }
-        }
-        due
+            assert!(assignment.movement.is_some(), "{partition} does not move");
+            due_reports(partition, &assignment)
+        });
+        let own = due.filter(|(member, _)| member.0 as usize == number);
+        own.map(|(_, report)| report).collect()
     }
 
     /// Sends a worker's reports, and returns how many of them were current.
     fn report(&mut self, name: &str, reports: Vec<PartitionReport>) -> u32 {
-        let report = map_operation(MapOperation::Report {
-            member: name.to_owned(),
-            reports,
-        });
-        let worker = self.workers.get_mut(name).expect("a worker");
-        match self.cluster.call_again(worker, report) {
-            Ok(Outcome::Reported { current }) => current,
+        match self.workers.report(&mut self.cluster, name, reports) {
+            Some(Ok(Outcome::Reported { current })) => current,
             other => panic!("{other:?}"),
         }
     }
 
     fn view(&self) -> &impl View {
-        self.cluster.state(self.cluster.leader.expect("a leader"))
+        Client::state(&self.cluster)
     }
 
     fn map(&self) -> (MapId, MapRecord) {
@@ -324,11 +305,9 @@ impl Shards {
 
     /// Returns the owner of a partition and its name, if the owner is valid.
     fn owner(&self, partition: u32) -> Option<(String, Owner)> {
-        let owner = self.assignment(PartitionId(partition)).owner?;
-        let (_, record) = self.map();
-        let name = record.members.get(owner.member.0 as usize)?.clone();
-        let lives = self.view().incarnation(GROUP, &name) == Some(owner.incarnation);
-        lives.then_some((name, owner))
+        let assignment = self.assignment(PartitionId(partition));
+        let name = self.workers.owner(&self.cluster, &assignment);
+        name.zip(assignment.owner)
     }
 
     fn owner_name(&self, partition: u32) -> Option<String> {
