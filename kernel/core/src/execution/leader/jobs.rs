@@ -26,7 +26,8 @@ use crate::turn::Work;
 /// Something that the leader does in each step. Its data is not replicated: it begins as the default, and the
 /// job derives the rest from the state.
 pub(super) trait Job: Default {
-    /// The work that a panic in this job suspends (rule R63). With none, the job contains its pieces itself.
+    /// The work that a panic in this job suspends (rule R63). With none, only what `run` passes to
+    /// [`Leader::contain`] is caught. A panic in the other methods always stops the server.
     const WORK: Option<Work>;
 
     /// Does a bounded part of what is due.
@@ -37,7 +38,8 @@ pub(super) trait Job: Default {
         false
     }
 
-    /// Returns when the job must run if no input arrives before.
+    /// Returns when the job must run if no input arrives before. Only a future time counts, and only while
+    /// the leader may execute.
     fn due(&self, _: &Leader, _: &Context) -> Option<Tick> {
         None
     }

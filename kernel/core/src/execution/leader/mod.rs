@@ -1,5 +1,5 @@
 //! The leader executes each request once, and proposes its effects (rules R1–R5). All servers apply these
-//! effects, so no other one runs a plugin or reads a clock.
+//! effects, and need neither a plugin nor a clock for that.
 //!
 //! # The overlay
 //!
@@ -16,7 +16,7 @@
 //! # States
 //!
 //! ```text
-//!           its first entry           consensus refuses a batch
+//!           its first entry           a batch cannot be appended
 //!  elected ─── is applied ──► settled ──────────────────────────► discarded
 //!                                ▲                                    │
 //!                                └── all that was appended is applied ┘
@@ -36,12 +36,12 @@
 //! are ready. Each job does a bounded amount of work, and a step has at most one guest call (rule R7),
 //! because the same thread applies entries and serves reads and heartbeats.
 //!
-//! Each piece of work runs within [`containment`]. A panic undoes its transaction, and a second one suspends
-//! that piece, while all others continue (rule R63).
+//! Transactions run within [`containment`]. A panic undoes the present one, and a second panic suspends
+//! that piece of work, while all others continue (rule R63).
 //!
 //! # Parts
 //!
-//! Each part keeps its fields to its own directory.
+//! Requests, sessions and mounts keep their fields to their own directories.
 //!
 //! | Part | Its data |
 //! |---|---|

@@ -56,7 +56,7 @@ impl Job for HiddenMaps {
         leader.jobs.hidden_maps.step(turn);
     }
 
-    /// The requests cannot be derived from the state, and a step does not change them.
+    /// The requests cannot be derived from the state, and a step only drops obsolete ones.
     fn restart(&mut self, _: &Context, _: &Work) {}
 }
 
