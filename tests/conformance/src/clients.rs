@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use folkmoot_e2e::proxy::Transport;
 use folkmoot_e2e::{Process, program};
 use folkmoot_test_needs::{Need, available};
 use tempfile::TempDir;
-
-use crate::proxy::Transport;
 
 /// The time limit for a build, which can include Go's standard library.
 const BUILD: Duration = Duration::from_secs(600);

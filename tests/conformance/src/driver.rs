@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use folkmoot_client::SessionId;
+use folkmoot_e2e::proxy::Proxy;
 use folkmoot_e2e::{PATIENCE, Process, Signal};
 use serde_json::{Value, json};
 
-use crate::proxy::Proxy;
 use crate::verdict::{Fault, Verdict, ensure, same};
 
 /// The bounds of the pause between two checks of a condition. It grows with the wait, because many

@@ -11,7 +11,6 @@ mod cases;
 mod clients;
 mod driver;
 pub mod matrix;
-mod proxy;
 mod runner;
 mod stage;
 mod verdict;
@@ -19,6 +18,6 @@ pub mod wrong;
 
 pub use cases::{CASES, Case};
 pub use clients::{Api, Language, Program};
-pub use proxy::Transport;
+pub use folkmoot_e2e::proxy::Transport;
 pub use runner::check;
 pub use stage::start_cluster;

@@ -1,8 +1,9 @@
 //! Chooses the clients and transports with which each case runs.
 
+use folkmoot_e2e::proxy::Transport;
+
 use crate::cases::{CASES, Case, Mark};
 use crate::clients::Api;
-use crate::proxy::Transport;
 
 /// One case with one client.
 #[derive(Clone, Copy, Debug)]

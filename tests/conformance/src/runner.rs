@@ -3,10 +3,11 @@
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use folkmoot_e2e::proxy::Transport;
+
 use crate::cases::{Case, Mark, Servers};
 use crate::clients::{Api, Program};
 use crate::matrix::Cell;
-use crate::proxy::Transport;
 use crate::stage::{Stage, World};
 use crate::verdict::Fault;
 

@@ -12,6 +12,7 @@ use folkmoot_client::{
     CallError, Client, ContextChoice, Digest, EndedSession, NodeKind, ReadError, Session,
     SessionInfo, Zxid,
 };
+use folkmoot_e2e::proxy::{Proxy, Transport};
 use folkmoot_e2e::{Cluster, LOADING, Process, guest, wait_until};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -19,7 +20,6 @@ use tokio::sync::oneshot;
 
 use crate::clients::Program;
 use crate::driver::{Driver, Id, Transcript, eventually};
-use crate::proxy::{Proxy, Transport};
 use crate::verdict::{Verdict, same};
 
 /// A session timeout that no case reaches.

@@ -1,11 +1,11 @@
 //! Wrong clients, which show that each case can fail: copies of the Go client with one change each.
 
+use folkmoot_e2e::proxy::Transport;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::cases::Case;
 use crate::clients::{GO_ADAPTER, Program, source};
-use crate::proxy::Transport;
 use crate::runner::{Trial, run};
 
 /// An entry of `wrong.toml`.

@@ -19,6 +19,7 @@ pub mod monitor;
 pub mod network;
 mod process;
 pub mod projects;
+pub mod proxy;
 pub mod release;
 pub mod zookeeper;
 

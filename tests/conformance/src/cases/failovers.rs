@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use folkmoot_client::{Multi, NodeKind, Zxid};
+use folkmoot_e2e::proxy::Traffic;
 use serde_json::{Value, json};
 
 use crate::driver::{Driver, Id, eventually};
-use crate::proxy::Traffic;
 use crate::stage::{HISTORY_BYTES, LONG, Stage};
 use crate::verdict::{Verdict, same};
 

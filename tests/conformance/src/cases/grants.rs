@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use folkmoot_client::{Guard, Lock, Zxid};
+use folkmoot_e2e::proxy::Traffic;
 use serde_json::json;
 
 use super::{acquire, cancel, cancellable, granted, holder, release, touch};
 use crate::driver::{Driver, Id, eventually, number};
-use crate::proxy::Traffic;
 use crate::stage::{Stage, TIMEOUT};
 use crate::verdict::{Verdict, ensure, same};
 

@@ -8,13 +8,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{GrantGuard, Lock, MapConfig};
+use folkmoot_e2e::proxy::Traffic;
 use folkmoot_e2e::{PATIENCE, Signal};
 use serde_json::{Value, json};
 
 use super::groups::{Owner, STEADY, map_of_one};
 use super::{acquire, granted};
 use crate::driver::{Driver, Id};
-use crate::proxy::Traffic;
 use crate::stage::{Stage, TIMEOUT};
 use crate::verdict::{Verdict, conclusive, ensure, same};
 

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use folkmoot_client::{ChangeKind, Group, MapConfig, MemberSpec, Queue, WatchOptions};
 use folkmoot_e2e::PATIENCE;
+use folkmoot_e2e::proxy::Traffic;
 use serde_json::{Value, json};
 
 use super::groups::map_of_one;
 use super::{acquire, cancel, cancellable, holder, touch, with};
 use crate::driver::{Driver, Id, eventually, number};
-use crate::proxy::Traffic;
 use crate::stage::{LONG, Stage, TIMEOUT, open};
 use crate::verdict::{Verdict, conclusive, ensure, same};
 

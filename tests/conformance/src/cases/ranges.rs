@@ -1,12 +1,12 @@
 //! Owners, followers and routers while ranges are split and merged.
 
 use folkmoot_client::{Group, MapConfig, MemberSpec, PartitionId, PartitionKey, PartitionMap};
+use folkmoot_e2e::proxy::Traffic;
 use serde_json::{Value, json};
 
 use super::groups::{Owner, STEADY, map_of_one};
 use super::replicas::two_members;
 use crate::driver::{Driver, eventually};
-use crate::proxy::Traffic;
 use crate::stage::Stage;
 use crate::verdict::{Verdict, ensure, same};
 

@@ -6,7 +6,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use folkmoot_e2e::{PATIENCE, free_ports};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -14,6 +13,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::{PATIENCE, free_ports};
 
 /// The largest datagram.
 const BUFFER_BYTES: usize = 65_536;
@@ -31,7 +32,7 @@ pub enum Transport {
 
 /// The treatment of one direction. A change also applies to the traffic that waits in the proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Traffic {
+pub enum Traffic {
     #[default]
     Pass,
     Delay(Duration),
@@ -54,7 +55,7 @@ struct Rules {
 }
 
 #[derive(Debug)]
-pub(crate) struct Proxy {
+pub struct Proxy {
     runtime: Handle,
     endpoints: Vec<String>,
     rules: watch::Sender<Rules>,
@@ -79,7 +80,7 @@ async fn listen() -> (SocketAddr, UdpSocket, TcpListener) {
 
 impl Proxy {
     /// Listens on one port for each of the servers 1, 2 and so on, or on one for all of them.
-    pub(crate) fn start(runtime: &Handle, servers: &[SocketAddr], transport: Transport) -> Self {
+    pub fn start(runtime: &Handle, servers: &[SocketAddr], transport: Transport) -> Self {
         let (rules, replied) = (watch::Sender::default(), watch::Sender::default());
         let (mut listeners, mut endpoints) = (JoinSet::new(), Vec::new());
         let routes = Vec::from_iter((1..).zip(servers).map(|(server, address)| Route {
@@ -114,38 +115,38 @@ impl Proxy {
     }
 
     /// Returns the value for `FOLKMOOT_ENDPOINTS`.
-    pub(crate) fn endpoints(&self) -> String {
+    pub fn endpoints(&self) -> String {
         self.endpoints.join(",")
     }
 
-    pub(crate) fn requests(&self, traffic: Traffic) {
+    pub fn requests(&self, traffic: Traffic) {
         self.rules.send_modify(|rules| rules.requests = traffic);
     }
 
-    pub(crate) fn replies(&self, traffic: Traffic) {
+    pub fn replies(&self, traffic: Traffic) {
         self.rules.send_modify(|rules| rules.replies = traffic);
     }
 
     /// Drops the traffic in both directions.
-    pub(crate) fn cut(&self) {
+    pub fn cut(&self) {
         self.requests(Traffic::Drop);
         self.replies(Traffic::Drop);
     }
 
     /// Passes the traffic in both directions.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         self.requests(Traffic::Pass);
         self.replies(Traffic::Pass);
     }
 
     /// Keeps the client away from exactly these servers.
-    pub(crate) fn refuse(&self, servers: impl IntoIterator<Item = u64>) {
+    pub fn refuse(&self, servers: impl IntoIterator<Item = u64>) {
         let refused = servers.into_iter().collect();
         self.rules.send_modify(|rules| rules.refused = refused);
     }
 
     /// Refuses exactly these servers, and also drops the traffic of their open connections.
-    pub(crate) fn silence(&self, servers: impl IntoIterator<Item = u64>) {
+    pub fn silence(&self, servers: impl IntoIterator<Item = u64>) {
         self.rules.send_modify(|rules| {
             rules.silent = servers.into_iter().collect();
             rules.refused.clone_from(&rules.silent);
@@ -153,7 +154,7 @@ impl Proxy {
     }
 
     /// Waits until a server sends anything. Returns false after [`PATIENCE`].
-    pub(crate) fn next_reply(&self) -> bool {
+    pub fn next_reply(&self) -> bool {
         let mut replied = self.replied.subscribe();
         let next = async { timeout(PATIENCE, replied.changed()).await };
         self.runtime.block_on(next).is_ok()
