@@ -157,7 +157,7 @@ impl<'a> Stage<'a> {
 
     /// Starts a client with this command `open`, and perhaps with only one server in reach.
     pub(crate) fn start(&self, open: Value, only: Option<u64>) -> Verdict<Driver> {
-        let proxy = Proxy::start(&self.world.runtime, &self.world.servers, self.transport);
+        let proxy = Proxy::start(&self.world.servers, self.transport);
         let servers = 1..=self.world.servers.len() as u64;
         proxy.refuse(servers.filter(|id| only.is_some_and(|only| only != *id)));
         let mut command = self.adapter.command(&self.world.folder, &proxy.endpoints());

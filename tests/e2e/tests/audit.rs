@@ -182,7 +182,7 @@ fn a_place_that_fails_is_reported_and_gets_its_lines_later() {
 #[test]
 fn an_object_store_takes_the_lines() {
     let store = tempfile::tempdir().unwrap();
-    let (variables, _link) = folkmoot_test_s3::serve(store.path());
+    let (variables, _) = folkmoot_test_s3::serve(store.path());
     let cluster = audited(1);
     let place = "s3://backups/audit";
     cluster.configure(1, |config| config["audit"]["directory"] = place.into());

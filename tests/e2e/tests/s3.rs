@@ -1,11 +1,9 @@
 //! Backups in an object store on loopback, behind a network with faults.
 
 use std::fs;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use folkmoot_e2e::proxy::{Action, Proxy};
 use folkmoot_e2e::{Cli, Cluster, Process, wait_until};
-use folkmoot_test_s3::Link;
 use tempfile::TempDir;
 
 use crate::support::wait_for_archive;
@@ -17,21 +15,23 @@ const SINGLE: &str = "s3://backups/today.backup";
 struct Setting {
     cluster: Cluster,
     cli: Cli,
-    link: Arc<Link>,
+    proxy: Proxy,
     store: TempDir,
 }
 
 impl Setting {
     fn new() -> Self {
         let store = tempfile::tempdir().expect("a temporary directory");
-        let (variables, link) = folkmoot_test_s3::serve(store.path());
+        let (variables, address) = folkmoot_test_s3::serve(store.path());
+        let proxy = Proxy::refusing_udp(&address.to_string());
         let cluster = Cluster::init(1);
         let set = |cli: Cli, (name, value)| cli.with(name, value);
         let cli = variables.into_iter().fold(cluster.cli(), set);
+        let cli = cli.with("AWS_ENDPOINT", format!("http://{}", proxy.endpoints()));
         Self {
             cluster,
             cli,
-            link,
+            proxy,
             store,
         }
     }
@@ -75,7 +75,7 @@ fn the_log_is_uploaded_less_than_three_times_and_restored() {
     let write = |number| setting.write(&format!("/n-{number}"), BYTES);
     let zxids: Vec<_> = (0..25).map(write).collect();
     wait_for_archive(&setting.cli, REGULAR, zxids[24]);
-    let uploaded = || setting.link.uploaded.load(Ordering::Relaxed);
+    let uploaded = || setting.proxy.uploaded();
     let merged = || (uploaded() > 25 * BYTES + (4 << 20)).then_some(());
     wait_until("a merge", merged, || uploaded().to_string());
     assert!(uploaded() < 3 * 25 * BYTES, "{}", uploaded());
@@ -87,17 +87,28 @@ fn the_log_is_uploaded_less_than_three_times_and_restored() {
     assert_eq!(restored["restored_zxid"], zxids[2]);
 }
 
+/// Answers each PUT with 403, as after a change of the permissions.
+fn refuse_writes(bytes: &[u8]) -> Action {
+    match bytes.starts_with(b"PUT ") {
+        true => Action::Answer(
+            b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 40\r\n\r\n\
+              <Error><Code>AccessDenied</Code></Error>",
+        ),
+        false => Action::Pass(bytes.len()),
+    }
+}
+
 #[test]
 fn a_store_that_refuses_writes_does_not_stop_the_server() {
     let setting = Setting::new().keep_backups();
-    setting.link.refuses_writes.store(true, Ordering::Relaxed);
+    setting.proxy.intercept(refuse_writes);
     let server = setting.start();
     let warning = server.note("the failure", |line| {
         line.contains("could not write a backup")
     });
     assert!(warning.contains("AccessDenied"), "{warning}");
     let zxid = setting.write("/alive", 1);
-    setting.link.refuses_writes.store(false, Ordering::Relaxed);
+    setting.proxy.intercept(|bytes| Action::Pass(bytes.len()));
     wait_for_archive(&setting.cli, REGULAR, zxid);
 }
 
@@ -109,7 +120,7 @@ fn a_backup_in_several_parts_is_read_although_its_download_breaks_often() {
         setting.write(&format!("/n-{number}"), 1_000_000);
     }
     let created = setting.cli.ask(&["backup", "create", SINGLE]);
-    setting.link.cuts_after.store(600_000, Ordering::Relaxed);
+    setting.proxy.close_after(600_000);
     let verified = setting.cli.ask(&["backup", "verify", SINGLE]);
     assert_eq!(verified["state_hash"], created["state_hash"]);
 }

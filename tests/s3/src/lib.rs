@@ -5,11 +5,9 @@
 
 #![allow(clippy::expect_used, reason = "failures panic")]
 
-mod link;
-
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
@@ -19,11 +17,9 @@ use s3s_fs::FileSystem;
 use tokio::net::TcpListener;
 use tokio::runtime;
 
-pub use link::Link;
-
 /// Starts a server whose only bucket, `backups`, is a directory. Returns the environment for clients,
-/// and the network through which they reach it.
-pub fn serve(directory: &Path) -> ([(&'static str, String); 3], Arc<Link>) {
+/// and the address of the server.
+pub fn serve(directory: &Path) -> ([(&'static str, String); 3], SocketAddr) {
     fs::create_dir(directory.join("backups")).expect("a directory");
     let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("a directory"));
     service.set_auth(SimpleAuth::from_single("user", "secret"));
@@ -47,12 +43,10 @@ pub fn serve(directory: &Path) -> ([(&'static str, String); 3], Arc<Link>) {
             }
         });
     });
-    let link = Arc::<Link>::default();
-    let address = Arc::clone(&link).start(address);
     let variables = [
         ("AWS_ENDPOINT", format!("http://{address}")),
         ("AWS_ACCESS_KEY_ID", "user".to_owned()),
         ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
     ];
-    (variables, link)
+    (variables, address)
 }

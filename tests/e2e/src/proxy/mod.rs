@@ -1,23 +1,21 @@
-//! A proxy between one client and all servers, for UDP and TCP. It cannot read the encrypted
-//! traffic, so it treats each direction as a whole.
+//! A proxy with faults between clients and servers, for UDP and TCP. It cannot read encrypted
+//! traffic, so most faults treat a direction or a connection as a whole.
 
-use std::collections::HashMap;
+mod relay;
+
+use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
 
+use self::relay::{Route, serve_tcp};
 use crate::{PATIENCE, free_ports};
-
-/// The largest datagram.
-const BUFFER_BYTES: usize = 65_536;
 
 /// The way from a client to the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -44,7 +42,20 @@ pub enum Traffic {
     Drop,
 }
 
-#[derive(Clone, Debug, Default)]
+/// The treatment of the bytes that a client has sent over TCP. See [`Proxy::intercept`].
+#[derive(Clone, Copy, Debug)]
+pub enum Action {
+    /// Passes this number of bytes, which is at least one.
+    Pass(usize),
+    /// Waits for further bytes.
+    Wait,
+    /// Sends this reply in place of the server, and discards the connection's remaining requests.
+    Answer(&'static [u8]),
+}
+
+type Interceptor = Box<dyn FnMut(&[u8]) -> Action + Send>;
+
+#[derive(Default)]
 struct Rules {
     requests: Traffic,
     replies: Traffic,
@@ -52,16 +63,39 @@ struct Rules {
     refused: Vec<u64>,
     /// The servers whose open connections drop all traffic.
     silent: Vec<u64>,
+    drops_udp: bool,
+    is_slow: bool,
+    /// The number of the first TCP connection that is not stalled.
+    stalled_below: usize,
+    /// The number of the first TCP connection that may stay open.
+    closed_below: usize,
+    /// The bytes of replies after which a TCP connection is closed.
+    closes_after: Option<usize>,
 }
 
-#[derive(Debug)]
+/// The state that a test shares with the tasks of its proxy.
+#[derive(Default)]
+struct Shared {
+    rules: watch::Sender<Rules>,
+    interceptor: Mutex<Option<Interceptor>>,
+    replied: watch::Sender<()>,
+    connections: AtomicUsize,
+    packets: AtomicUsize,
+    uploaded: AtomicUsize,
+}
+
+/// A proxy on a thread of its own. All its connections end when it is dropped.
 pub struct Proxy {
     runtime: Handle,
     endpoints: Vec<String>,
-    rules: watch::Sender<Rules>,
-    replied: watch::Sender<()>,
-    /// Ends all connections when it is dropped.
-    _listeners: JoinSet<()>,
+    shared: Arc<Shared>,
+    _running: oneshot::Sender<()>,
+}
+
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Proxy").field(&self.endpoints).finish()
+    }
 }
 
 /// Binds a free port for both protocols. A process that another thread has just forked can still have
@@ -80,14 +114,14 @@ async fn listen() -> (SocketAddr, UdpSocket, TcpListener) {
 
 impl Proxy {
     /// Listens on one port for each of the servers 1, 2 and so on, or on one for all of them.
-    pub fn start(runtime: &Handle, servers: &[SocketAddr], transport: Transport) -> Self {
-        let (rules, replied) = (watch::Sender::default(), watch::Sender::default());
-        let (mut listeners, mut endpoints) = (JoinSet::new(), Vec::new());
+    pub fn start(servers: &[SocketAddr], transport: Transport) -> Self {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.expect("a runtime");
+        let (shared, mut endpoints) = (Arc::<Shared>::default(), Vec::new());
         let routes = Vec::from_iter((1..).zip(servers).map(|(server, address)| Route {
             server,
             address: *address,
-            rules: rules.subscribe(),
-            replied: replied.clone(),
+            shared: Arc::clone(&shared),
         }));
         let per_port = match transport {
             Transport::Balanced => routes.len(),
@@ -101,17 +135,30 @@ impl Proxy {
                     .block_on(udp.connect(local))
                     .expect("its own address");
             }
-            listeners.spawn_on(routes[0].clone().serve_udp(udp), runtime);
-            listeners.spawn_on(serve_tcp(routes.to_vec(), tcp), runtime);
+            runtime.spawn(routes[0].clone().serve_udp(udp));
+            runtime.spawn(serve_tcp(routes.to_vec(), tcp));
             endpoints.push(local.to_string());
         }
+        let (handle, (running, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        std::thread::spawn(move || runtime.block_on(stopped));
         Self {
-            runtime: runtime.clone(),
+            runtime: handle,
             endpoints,
-            rules,
-            replied,
-            _listeners: listeners,
+            shared,
+            _running: running,
         }
+    }
+
+    /// Leads to one server over TCP, like `kubectl port-forward`. The host refuses datagrams.
+    pub fn refusing_udp(server: &str) -> Self {
+        Self::start(&[server.parse().expect("an address")], Transport::Tcp)
+    }
+
+    /// Leads to one server, and drops datagrams like a firewall until [`Proxy::pass_udp`].
+    pub fn dropping_udp(server: &str) -> Self {
+        let proxy = Self::start(&[server.parse().expect("an address")], Transport::Direct);
+        proxy.pass_udp(false);
+        proxy
     }
 
     /// Returns the value for `FOLKMOOT_ENDPOINTS`.
@@ -120,11 +167,11 @@ impl Proxy {
     }
 
     pub fn requests(&self, traffic: Traffic) {
-        self.rules.send_modify(|rules| rules.requests = traffic);
+        self.change(|rules| rules.requests = traffic);
     }
 
     pub fn replies(&self, traffic: Traffic) {
-        self.rules.send_modify(|rules| rules.replies = traffic);
+        self.change(|rules| rules.replies = traffic);
     }
 
     /// Drops the traffic in both directions.
@@ -142,226 +189,70 @@ impl Proxy {
     /// Keeps the client away from exactly these servers.
     pub fn refuse(&self, servers: impl IntoIterator<Item = u64>) {
         let refused = servers.into_iter().collect();
-        self.rules.send_modify(|rules| rules.refused = refused);
+        self.change(|rules| rules.refused = refused);
     }
 
     /// Refuses exactly these servers, and also drops the traffic of their open connections.
     pub fn silence(&self, servers: impl IntoIterator<Item = u64>) {
-        self.rules.send_modify(|rules| {
+        self.change(|rules| {
             rules.silent = servers.into_iter().collect();
             rules.refused.clone_from(&rules.silent);
         });
     }
 
+    pub fn pass_udp(&self, passes: bool) {
+        self.change(|rules| rules.drops_udp = !passes);
+    }
+
+    /// Limits TCP to 400 kB per second.
+    pub fn slow_down(&self) {
+        self.change(|rules| rules.is_slow = true);
+    }
+
+    /// Keeps the present TCP connections open, but passes none of their further bytes.
+    pub fn stall(&self) {
+        self.change(|rules| rules.stalled_below = self.connections());
+    }
+
+    /// Closes the present TCP connections.
+    pub fn close_connections(&self) {
+        self.change(|rules| rules.closed_below = self.connections());
+    }
+
+    /// Closes each TCP connection after about this many bytes from its server.
+    pub fn close_after(&self, bytes: usize) {
+        self.change(|rules| rules.closes_after = Some(bytes));
+    }
+
+    /// Calls `decide` with the bytes of a TCP client that have not passed yet, in place of any earlier
+    /// function. All traffic waits during a call.
+    pub fn intercept(&self, decide: impl FnMut(&[u8]) -> Action + Send + 'static) {
+        *self.shared.interceptor.lock().expect("no earlier panic") = Some(Box::new(decide));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Rules)) {
+        self.shared.rules.send_modify(change);
+    }
+
+    /// Returns the number of TCP connections so far.
+    pub fn connections(&self) -> usize {
+        self.shared.connections.load(SeqCst)
+    }
+
+    /// Returns the number of datagrams and of reads over TCP so far, in both directions.
+    pub fn packets(&self) -> usize {
+        self.shared.packets.load(SeqCst)
+    }
+
+    /// Returns the bytes that have passed to the servers over TCP.
+    pub fn uploaded(&self) -> usize {
+        self.shared.uploaded.load(SeqCst)
+    }
+
     /// Waits until a server sends anything. Returns false after [`PATIENCE`].
     pub fn next_reply(&self) -> bool {
-        let mut replied = self.replied.subscribe();
+        let mut replied = self.shared.replied.subscribe();
         let next = async { timeout(PATIENCE, replied.changed()).await };
         self.runtime.block_on(next).is_ok()
-    }
-}
-
-/// Passes each connection to the next server that accepts it, as a load balancer does.
-async fn serve_tcp(routes: Vec<Route>, listener: TcpListener) {
-    let (mut connections, mut turns) = (JoinSet::new(), routes.iter().cycle());
-    loop {
-        let Ok((client, _)) = listener.accept().await else {
-            continue;
-        };
-        for route in turns.by_ref().take(routes.len()) {
-            if !route.is_refused()
-                && let Ok(server) = TcpStream::connect(route.address).await
-            {
-                connections.spawn(route.clone().relay_tcp(client, server));
-                break;
-            }
-        }
-    }
-}
-
-/// The way to one server.
-#[derive(Clone, Debug)]
-struct Route {
-    server: u64,
-    address: SocketAddr,
-    rules: watch::Receiver<Rules>,
-    replied: watch::Sender<()>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Direction {
-    Requests,
-    Replies,
-}
-
-impl Route {
-    fn is_refused(&self) -> bool {
-        self.rules.borrow().refused.contains(&self.server)
-    }
-
-    fn queue(&self, direction: Direction) -> (Entrance, Exit) {
-        let (sender, waiting) = mpsc::unbounded_channel();
-        let arrived = match direction {
-            Direction::Requests => watch::Sender::default(),
-            Direction::Replies => self.replied.clone(),
-        };
-        let rules = self.rules.clone();
-        (
-            Entrance { sender, arrived },
-            Exit {
-                server: self.server,
-                waiting,
-                rules,
-                direction,
-            },
-        )
-    }
-
-    async fn serve_udp(self, front: UdpSocket) {
-        let front = Arc::new(front);
-        let (mut clients, mut flows) = (HashMap::new(), JoinSet::new());
-        let mut buffer = vec![0; BUFFER_BYTES];
-        loop {
-            let (length, client) = front.recv_from(&mut buffer).await.expect("a datagram");
-            if self.is_refused() {
-                continue;
-            }
-            let entrance = clients.entry(client).or_insert_with(|| {
-                let (entrance, requests) = self.queue(Direction::Requests);
-                flows.spawn(self.clone().relay_udp(Arc::clone(&front), client, requests));
-                entrance
-            });
-            entrance.push(&buffer[..length]);
-        }
-    }
-
-    /// Ignores the errors of its sockets: they report a client or server that a case has killed.
-    async fn relay_udp(self, front: Arc<UdpSocket>, client: SocketAddr, mut requests: Exit) {
-        let back = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
-            .await
-            .expect("a socket");
-        back.connect(self.address)
-            .await
-            .expect("an address on loopback");
-        let (entrance, mut replies) = self.queue(Direction::Replies);
-        let forward = async {
-            loop {
-                if let Some(datagram) = requests.next().await {
-                    let _ = back.send(&datagram).await;
-                }
-            }
-        };
-        let receive = async {
-            let mut buffer = vec![0; BUFFER_BYTES];
-            loop {
-                if let Ok(length) = back.recv(&mut buffer).await {
-                    entrance.push(&buffer[..length]);
-                }
-            }
-        };
-        let answer = async {
-            loop {
-                if let Some(datagram) = replies.next().await {
-                    let _ = front.send_to(&datagram, client).await;
-                }
-            }
-        };
-        tokio::join!(forward, receive, answer);
-    }
-
-    async fn relay_tcp(self, client: TcpStream, server: TcpStream) -> std::io::Result<()> {
-        client.set_nodelay(true)?;
-        server.set_nodelay(true)?;
-        let (from_client, to_client) = client.into_split();
-        let (from_server, to_server) = server.into_split();
-        tokio::select! {
-            () = self.pipe(from_client, to_server, Direction::Requests) => Ok(()),
-            () = self.pipe(from_server, to_client, Direction::Replies) => Ok(()),
-        }
-    }
-
-    /// Returns when the connection is to be closed. The end of a stream waits like its bytes.
-    async fn pipe(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, direction: Direction) {
-        let (entrance, mut exit) = self.queue(direction);
-        let read = async {
-            let mut buffer = vec![0; BUFFER_BYTES];
-            while let Ok(length @ 1..) = from.read(&mut buffer).await {
-                entrance.push(&buffer[..length]);
-            }
-            entrance.push(&[]);
-            std::future::pending().await
-        };
-        let write = async {
-            while let Some(bytes) = exit.next().await {
-                if bytes.is_empty() || to.write_all(&bytes).await.is_err() {
-                    return;
-                }
-            }
-            while exit.traffic() == Traffic::Drop {
-                exit.changed().await;
-            }
-        };
-        tokio::select! {
-            () = read => {}
-            () = write => {}
-        }
-    }
-}
-
-/// The beginning of the queue for one direction of a connection.
-struct Entrance {
-    sender: mpsc::UnboundedSender<(Instant, Vec<u8>)>,
-    arrived: watch::Sender<()>,
-}
-
-impl Entrance {
-    fn push(&self, bytes: &[u8]) {
-        // This fails only while the proxy stops.
-        let _ = self.sender.send((Instant::now(), bytes.to_vec()));
-        self.arrived.send_replace(());
-    }
-}
-
-/// The end of that queue.
-struct Exit {
-    server: u64,
-    waiting: mpsc::UnboundedReceiver<(Instant, Vec<u8>)>,
-    rules: watch::Receiver<Rules>,
-    direction: Direction,
-}
-
-impl Exit {
-    fn traffic(&mut self) -> Traffic {
-        let rules = self.rules.borrow_and_update();
-        match self.direction {
-            _ if rules.silent.contains(&self.server) => Traffic::Drop,
-            Direction::Requests => rules.requests,
-            Direction::Replies => rules.replies,
-        }
-    }
-
-    async fn changed(&mut self) {
-        if self.rules.changed().await.is_err() {
-            std::future::pending().await
-        }
-    }
-
-    /// Returns the next bytes when they are due, or `None` if they are dropped.
-    async fn next(&mut self) -> Option<Vec<u8>> {
-        let Some((arrived, bytes)) = self.waiting.recv().await else {
-            return std::future::pending().await;
-        };
-        loop {
-            match self.traffic() {
-                Traffic::Pass => return Some(bytes),
-                Traffic::Drop => return None,
-                Traffic::HoldOlder(time) if arrived.into_std() >= time => return Some(bytes),
-                Traffic::Hold | Traffic::HoldOlder(_) => self.changed().await,
-                Traffic::Delay(delay) => tokio::select! {
-                    () = sleep_until(arrived + delay) => return Some(bytes),
-                    () = self.changed() => {}
-                },
-            }
-        }
     }
 }

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use folkmoot_client::{
     Client, Lock, NodeKind, PartitionMap, SessionState, Transport, WatchOptions,
 };
+use folkmoot_e2e::proxy::Proxy;
 use folkmoot_e2e::{Cluster, PATIENCE, free_ports, wait_until};
 use serde_json::Value;
 
-use super::{Forwarder, config, connect, through};
+use super::{config, connect, through};
 use crate::support::{cluster_with, runtime, words};
 
 const PROMISED: Duration = Duration::from_secs(2);
@@ -25,7 +26,7 @@ fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
         silent.push((sockets.0.unwrap(), sockets.1.unwrap()));
         cluster.configure(id, |config| config["client"]["listen"] = (&*listen).into());
         cluster.start_server(id);
-        forwarders.push(Forwarder::new(&listen));
+        forwarders.push(Proxy::dropping_udp(&listen));
     }
     let first = through(&cluster.cli(), &forwarders[0]);
     let status = || first.run(&["cluster", "status"]);
@@ -43,7 +44,7 @@ fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
     let watcher = cli.start(&["watch", "/a", "--verbose"]);
     watcher.note("the transport", |line| line.contains("connected over TCP"));
     watcher.note("the watch", |line| line.starts_with("watching"));
-    forwarder.cut();
+    forwarder.close_connections();
     cli.run_ok(&["create", "/a", "1"]);
     watcher.line("the event", |line| line.contains("created"));
     cli.install("lock");
@@ -67,7 +68,7 @@ fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
 fn a_session_keeps_its_lock_from_quic_to_tcp_and_back() {
     let cluster = cluster_with(&[("lock", "/locks")]);
     cluster.cli().run_ok(&words("lock /locks/a -- true"));
-    let (forwarder, runtime) = (Forwarder::new(&cluster.endpoint(1)), runtime());
+    let (forwarder, runtime) = (Proxy::dropping_udp(&cluster.endpoint(1)), runtime());
     // The connection's idle timeout is then ten seconds, so only probes notice its silence in time.
     let config = config(&cluster, &forwarder)
         .session_timeout(Duration::from_mins(5))
@@ -101,7 +102,7 @@ fn a_session_keeps_its_lock_from_quic_to_tcp_and_back() {
 
         forwarder.pass_udp(true);
         assert_eq!(fenced_write().await, Transport::Tcp);
-        forwarder.cut();
+        forwarder.close_connections();
         assert_eq!(fenced_write().await, Transport::Quic);
         guard.release().await.unwrap();
 
@@ -116,7 +117,7 @@ fn a_session_keeps_its_lock_from_quic_to_tcp_and_back() {
 fn tcp_begins_soon_and_a_slow_reader_or_link_costs_no_connection() {
     let (cluster, runtime) = (Cluster::start(1), runtime());
     // This is less than the time that QUIC gets without a refusal.
-    let refusing = Forwarder::refusing_udp(&cluster.endpoint(1));
+    let refusing = Proxy::refusing_udp(&cluster.endpoint(1));
     let at_once = Duration::from_millis(290);
     connect(
         &runtime,
@@ -125,7 +126,7 @@ fn tcp_begins_soon_and_a_slow_reader_or_link_costs_no_connection() {
         at_once,
     );
 
-    let forwarder = Forwarder::new(&cluster.endpoint(1));
+    let forwarder = Proxy::dropping_udp(&cluster.endpoint(1));
     let config = config(&cluster, &forwarder).session_timeout(Duration::from_secs(10));
     let client = connect(&runtime, &config, Transport::Tcp, PROMISED);
     let session = runtime.block_on(client.open_session()).unwrap();
@@ -175,14 +176,14 @@ fn tcp_begins_soon_and_a_slow_reader_or_link_costs_no_connection() {
 #[test]
 fn the_error_names_both_transports() {
     let (cluster, runtime) = (Cluster::init(1), runtime());
-    let forwarder = Forwarder::refusing_udp(&cluster.endpoint(1));
+    let forwarder = Proxy::refusing_udp(&cluster.endpoint(1));
     let mut config = config(&cluster, &forwarder);
     config.endpoints.push(cluster.endpoint(1));
     let error = runtime.block_on(Client::connect(config)).err().unwrap();
     for (endpoint, text) in [
         (cluster.endpoint(1), "no answer over UDP or TCP within"),
         (
-            forwarder.endpoint,
+            forwarder.endpoints(),
             "the connection failed: no answer over UDP, and over TCP: ",
         ),
     ] {
@@ -211,12 +212,12 @@ async fn until(holds: impl Fn() -> bool) {
 fn an_idle_connection_carries_only_its_heartbeats() {
     let (cluster, runtime) = (Cluster::start(1), runtime());
     let idle = [Transport::Quic, Transport::Tcp].map(|transport| {
-        let forwarder = Forwarder::new(&cluster.endpoint(1));
+        let forwarder = Proxy::dropping_udp(&cluster.endpoint(1));
         forwarder.pass_udp(transport == Transport::Quic);
         let config = config(&cluster, &forwarder).session_timeout(Duration::from_secs(30));
         (connect(&runtime, &config, transport, PATIENCE), forwarder)
     });
-    let count = async |(client, forwarder): &(Client, Forwarder)| {
+    let count = async |(client, forwarder): &(Client, Proxy)| {
         let session = client.open_session().await.unwrap();
         let mut changes = session.state_changes();
         let mut counts = Vec::new();
@@ -243,7 +244,7 @@ fn watchers_and_waiters_leave_a_silent_connection_whatever_their_timeout() {
         .cli()
         .run_ok(&words("partition create g --ranges 1"));
     for transport in [Transport::Quic, Transport::Tcp] {
-        let forwarders = [(); 4].map(|()| Forwarder::new(&cluster.endpoint(1)));
+        let forwarders = [(); 4].map(|()| Proxy::dropping_udp(&cluster.endpoint(1)));
         let [(_a, writer), (_b, node), (_c, map), (_d, waiter)] =
             forwarders.each_ref().map(|forwarder| {
                 forwarder.pass_udp(transport == Transport::Quic);

@@ -1,28 +1,28 @@
 //! Clients whose UDP is blocked, and the TCP port to which they fall back.
 
 mod clients;
-mod forwarder;
 mod port;
 
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{Client, ClientConfig, Transport};
+use folkmoot_e2e::proxy::Proxy;
 use folkmoot_e2e::{Cli, Cluster, wait_until};
 use tokio::runtime::Runtime;
 
-use self::forwarder::Forwarder;
 use crate::support::client_config;
 
-fn config(cluster: &Cluster, forwarder: &Forwarder) -> ClientConfig {
+fn config(cluster: &Cluster, forwarder: &Proxy) -> ClientConfig {
     let mut config = client_config(cluster);
-    config.endpoints = vec![forwarder.endpoint.clone()];
+    config.endpoints = vec![forwarder.endpoints()];
     // The server's own address would lead around the forwarder.
     config.learn_servers = false;
     config
 }
 
-fn through(cli: &Cli, forwarder: &Forwarder) -> Cli {
-    cli.clone().with("FOLKMOOT_ENDPOINTS", &forwarder.endpoint)
+fn through(cli: &Cli, forwarder: &Proxy) -> Cli {
+    cli.clone()
+        .with("FOLKMOOT_ENDPOINTS", forwarder.endpoints())
 }
 
 /// Returns a client that has connected over this transport `within` a time. A busy machine can delay

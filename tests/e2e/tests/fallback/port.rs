@@ -5,9 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use folkmoot_client::{AttemptError, Client, ClientConfig, ConnectError, Transport};
+use folkmoot_e2e::proxy::Proxy;
 use folkmoot_e2e::{Cluster, PATIENCE, Process, monitor, wait_until};
 
-use super::{Forwarder, config, connect, through};
+use super::{config, connect, through};
 use crate::rights::{apply, user};
 use crate::support::{client_config, runtime, words};
 
@@ -35,7 +36,7 @@ fn clients_have_the_same_identities_and_rights_as_over_quic() {
     let mut cluster = Cluster::init(1);
     let monitor = cluster.serve_monitor().remove(0);
     let cluster = cluster.start_all();
-    let forwarder = Forwarder::refusing_udp(&cluster.endpoint(1));
+    let forwarder = Proxy::refusing_udp(&cluster.endpoint(1));
     assert_eq!(whoami(&cluster, "https"), "");
     apply(&cluster, "[role.app]\nmembers = ['app']\nread = ['/a']");
     let app = through(&user(&cluster, "app", "app"), &forwarder);
@@ -100,7 +101,7 @@ fn the_port_is_shared_with_http_and_yielded_to_others() {
     let (mut cluster, runtime) = (Cluster::init(1), runtime());
     let (address, forwarder) = (
         cluster.endpoint(1),
-        Forwarder::refusing_udp(&cluster.endpoint(1)),
+        Proxy::refusing_udp(&cluster.endpoint(1)),
     );
     let taken = TcpListener::bind(&address).unwrap();
     cluster.start_server(1);
@@ -156,7 +157,7 @@ fn connections_without_a_hello_are_closed_and_keep_nobody_out() {
     let open = |_| TcpStream::connect(cluster.endpoint(1)).unwrap();
     // This is more than the server accepts at a time.
     let idle: Vec<_> = (0..520).map(open).collect();
-    let forwarder = Forwarder::refusing_udp(&cluster.endpoint(1));
+    let forwarder = Proxy::refusing_udp(&cluster.endpoint(1));
     connect(
         &runtime,
         &config(&cluster, &forwarder),

@@ -1,11 +1,11 @@
 //! A team that fills the ports of a server, while another one continues.
 
+use folkmoot_e2e::proxy::Proxy;
 use folkmoot_e2e::zookeeper::{
     CREATE, Connection, EXISTS, NEW, NO_NODE, body, command, dial, session,
 };
 use folkmoot_e2e::{Cluster, wait_until};
 use serde_json::Value;
-use tokio::net::{TcpListener, TcpStream};
 
 use super::support::{Http, token};
 use crate::rights::{apply, user};
@@ -32,21 +32,6 @@ fn start() -> (Cluster, String) {
     (cluster.start_all(), gateway)
 }
 
-/// Returns an address that leads to a server only over TCP.
-async fn forward(to: String) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let mut server = TcpStream::connect(&to).await.unwrap();
-            tokio::spawn(
-                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
-            );
-        }
-    });
-    address
-}
-
 #[test]
 fn r55_a_team_has_one_share_of_the_connections_at_all_ports() {
     let (mut cluster, gateway) = start();
@@ -68,10 +53,9 @@ fn r55_a_team_has_one_share_of_the_connections_at_all_ports() {
     assert!(refused.to_string().contains("the team shop has its share"));
     pay.get("/v1/whoami").ok();
 
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let endpoint = runtime.block_on(forward(cluster.endpoint(1).to_string()));
+    let proxy = Proxy::refusing_udp(&cluster.endpoint(1));
     let over_tcp =
-        |identity, out| user(&cluster, identity, out).with("FOLKMOOT_ENDPOINTS", &endpoint);
+        |identity, out| user(&cluster, identity, out).with("FOLKMOOT_ENDPOINTS", proxy.endpoints());
     over_tcp("pay/api", "api").run_ok(&["create", "/pay"]);
     let refused = over_tcp("shop/web", "web").run(&["get", "/zk"]).stderr;
     assert!(refused.contains("the team shop has its share"), "{refused}");

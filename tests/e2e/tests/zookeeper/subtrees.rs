@@ -1,9 +1,7 @@
 //! `folkmoot import --subtree`, while other applications run on both sides.
 
-use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-
 use folkmoot_e2e::Signal;
+use folkmoot_e2e::proxy::{Action, Proxy};
 use folkmoot_e2e::zookeeper::{self as wire, body, session};
 use zookeeper_client::{Acls, AddWatchMode, Error};
 
@@ -98,28 +96,23 @@ fn files_move_to_other_paths() {
     );
 }
 
-/// Returns an address that leads one client to `server`, and calls `before` with each request.
-fn proxy(server: &str, mut before: impl FnMut(&[u8]) + Send + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let mut server = TcpStream::connect(server).unwrap();
-    std::thread::spawn(move || {
-        let (mut client, _) = listener.accept().unwrap();
-        let (mut from, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
-        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let mut size = [0; 4];
-        while client.read_exact(&mut size).is_ok() {
-            let mut frame = vec![0; u32::from_be_bytes(size) as usize];
-            client.read_exact(&mut frame).unwrap();
-            before(&frame);
-            server.write_all(&[&size[..], &frame].concat()).unwrap();
+/// Returns a proxy that leads to `server`, and calls `before` with each request.
+fn proxy(server: &str, mut before: impl FnMut(&[u8]) + Send + 'static) -> Proxy {
+    let proxy = Proxy::refusing_udp(server);
+    proxy.intercept(move |bytes| {
+        if let Some((size, rest)) = bytes.split_first_chunk()
+            && let Some(frame) = rest.get(..u32::from_be_bytes(*size) as usize)
+        {
+            before(frame);
+            return Action::Pass(size.len() + frame.len());
         }
+        Action::Wait
     });
-    address
+    proxy
 }
 
 /// Returns a proxy that sets `path` before its client's second `sync`.
-fn write_after_the_read(server: &str, path: &'static str) -> String {
+fn write_after_the_read(server: &str, path: &'static str) -> Proxy {
     let (mut writer, mut syncs) = (session(server), 0);
     proxy(server, move |frame| {
         let is_sync = frame[4..8] == wire::SYNC.to_be_bytes();
@@ -155,7 +148,7 @@ fn a_node_that_is_created_again_during_its_read_gets_its_own_list() {
         "--once",
         "--accept-loss",
         "--from-zookeeper",
-        &from,
+        &from.endpoints(),
     ]);
     let list = |server: &str| session(server).ask(wire::GET_ACL, body().text("/app/a"));
     assert_eq!(list(&copies[0]).unwrap(), list(&sources[0]).unwrap());
@@ -176,7 +169,7 @@ fn only_a_late_change_within_the_subtree_is_a_loss() {
             "--subtree",
             "/app",
             "--from-zookeeper",
-            &from,
+            &from.endpoints(),
         ])
     };
     assert_eq!(import("/app2").succeeded().json()["nodes"], 2);
