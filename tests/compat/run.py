@@ -137,7 +137,7 @@ def run(suite, directory):
             kept = [f"--basetemp={directory / 'failed'}", "-o", "tmp_path_retention_policy=failed"]
             environment["PYTEST_ADDOPTS"] = shlex.join(kept)
         else:
-            gateways = stack.enter_context(servers.cluster(temporary / "cluster", log, {}))
+            _, gateways = stack.enter_context(servers.cluster(temporary / "cluster", log, {}))
             environment["GATEWAYS"] = ",".join(gateways)
             environment["TOOZ_TEST_URL"] = f"zookeeper://{gateways[0]}?timeout=5"
         options = f"-v -p no:cacheprovider -W ignore --timeout 300 --tb short --pyargs {suite.modules}"

@@ -8,12 +8,10 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import TextIO
+from typing import Any, TextIO
 
 # The time limit for a condition, such as the election of a leader, in seconds.
 PATIENCE = 60
-# The system can return a port again until its server has started.
-TAKEN_PORTS: set[int] = set()
 
 
 def folkmoot(*arguments: object) -> list[str]:
@@ -27,30 +25,43 @@ def init(directory: Path, ports: Mapping[int, list[int]]) -> None:
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
+def toml(settings: Mapping[str, object]) -> str:
+    return "\n".join(f"{name} = {json.dumps(value)}" for name, value in settings.items())
+
+
 def server(directory: Path, id: int, settings: Mapping[str, object]) -> list[str]:
     """Returns the command that runs a server with these settings in `[zookeeper]`."""
     own = directory / f"server-{id}"
-    lines = [f"{name} = {json.dumps(value)}" for name, value in settings.items()]
     config = own / "gateway.toml"
-    config.write_text("\n".join([(own / "server.toml").read_text(), "[zookeeper]", *lines]))
+    config.write_text("\n".join([(own / "server.toml").read_text(), "[zookeeper]", toml(settings)]))
     return folkmoot("server", "--config", config)
 
 
 @contextlib.contextmanager
-def cluster(directory: Path, log: TextIO, settings: Mapping[str, object]) -> Iterator[list[str]]:
-    """Runs three servers, and yields the addresses of their gateways."""
-    ports = {id: free_port(socket.SOCK_STREAM) for id in (1, 2, 3)}
-    init(directory, {id: [free_port(socket.SOCK_DGRAM) for _ in range(2)] for id in ports})
-    with contextlib.ExitStack() as running:
-        for id, port in ports.items():
-            command = server(directory, id, {"listen": f"127.0.0.1:{port}", **settings})
-            process = running.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
-            running.callback(process.kill)
+def local_cluster(*arguments: str | Path, log: TextIO | None = None) -> Iterator[Any]:
+    """Runs `local-cluster`, which ends with its input, and yields its document."""
+    command = [os.environ["LOCAL_CLUSTER"], *arguments]
+    failure = f"local-cluster has failed: see {log.name if log else 'its output'}"
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log) as runner:
+        assert runner.stdout
+        line = runner.stdout.readline()
+        assert line, failure
+        yield json.loads(line)
+    assert runner.returncode == 0, failure
+
+
+@contextlib.contextmanager
+def cluster(
+    directory: Path, log: TextIO, settings: Mapping[str, object]
+) -> Iterator[tuple[Path, list[str]]]:
+    """Runs three servers, and yields their folder and the addresses of their gateways."""
+    with local_cluster("zookeeper", "--keep-in", directory, *[toml(settings)] * 3, log=log) as started:
+        ports = [int(address.split(":")[1]) for address in started["addresses"]]
         wait_until(
-            lambda: all(four_letters(port, "isro") == "rw" for port in ports.values()),
+            lambda: all(four_letters(port, "isro") == "rw" for port in ports),
             f"the cluster has no leader: see {log.name}",
         )
-        yield [f"127.0.0.1:{port}" for port in ports.values()]
+        yield Path(started["folder"]), started["addresses"]
 
 
 def wait_until(condition: Callable[[], bool], failure: str) -> None:
@@ -59,16 +70,6 @@ def wait_until(condition: Callable[[], bool], failure: str) -> None:
         if time.monotonic() > deadline:
             raise TimeoutError(failure)
         time.sleep(0.05)
-
-
-def free_port(kind: socket.SocketKind) -> int:
-    while True:
-        with socket.socket(type=kind) as bound:
-            bound.bind(("127.0.0.1", 0))
-            port: int = bound.getsockname()[1]
-        if port not in TAKEN_PORTS:
-            TAKEN_PORTS.add(port)
-            return port
 
 
 def four_letters(port: int, word: str) -> str:

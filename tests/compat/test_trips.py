@@ -43,9 +43,9 @@ def cluster(directory: Path) -> Iterator[Folkmoot]:
     }
     with (
         directory.with_suffix(".log").open("w") as log,
-        servers.cluster(directory, log, settings) as gateways,
+        servers.cluster(directory, log, settings) as (folder, gateways),
     ):
-        yield Folkmoot(directory, gateways[0])
+        yield Folkmoot(folder, gateways[0])
 
 
 def releases(seed: int) -> tuple[str, str]:

@@ -3,14 +3,13 @@
 import contextlib
 import os
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from servers import four_letters, free_port, wait_until
+from servers import four_letters, local_cluster, wait_until
 from trees import SUPERUSER, digest
 from wire import SESSION_MS
 
@@ -85,13 +84,14 @@ def ensemble(release: str, *directories: Path) -> Iterator[list[str]]:
     home = os.environ.get(VARIABLES[release])
     java = ["java", *JAVA_OPTIONS, "-cp", f"{home}/*:{home}/lib/*" if home else DEBIAN_JARS]
     java.append("org.apache.zookeeper.server.quorum.QuorumPeerMain")
-    ports = [free_port(socket.SOCK_STREAM) for _ in directories]
-    peers = {
-        f"server.{id}": f"127.0.0.1:{free_port(socket.SOCK_STREAM)}:{free_port(socket.SOCK_STREAM)}"
-        for id, _ in enumerate(directories, 1)
-        if len(directories) > 1
-    }
     with contextlib.ExitStack() as running:
+        free = running.enter_context(local_cluster("ports", str(3 * len(directories))))
+        ports = [free.pop() for _ in directories]
+        peers = {
+            f"server.{id}": f"127.0.0.1:{free.pop()}:{free.pop()}"
+            for id, _ in enumerate(directories, 1)
+            if len(directories) > 1
+        }
         processes = []
         for id, (directory, port) in enumerate(zip(directories, ports, strict=True), 1):
             settings = SETTINGS | peers | {"dataDir": directory, "clientPort": port}

@@ -1,16 +1,15 @@
 // Real servers on loopback, and the command line against them.
 
 import { execFile, spawn } from 'node:child_process';
-import { createSocket } from 'node:dgram';
-import { once } from 'node:events';
-import { appendFileSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 
 const PROGRAM = process.env.FOLKMOOT_PROGRAM ?? join(import.meta.dirname, '../../target/debug/folkmoot');
+const RUNNER = process.env.LOCAL_CLUSTER ?? join(import.meta.dirname, '../../target/debug/local-cluster');
 /** The time after which a wait fails. Only a broken test gets there. */
 export const PATIENCE_MS = 60_000;
 /** Options with which commands survive a busy machine. */
@@ -30,52 +29,38 @@ export async function until(what, look, patience = PATIENCE_MS) {
   }
 }
 
-/** Returns ports that are free for both TCP and UDP. */
-async function freePorts(count) {
-  const [sockets, ports] = [[], []];
-  while (ports.length < count) {
-    const tcp = createServer().listen(0, '127.0.0.1');
-    await once(tcp, 'listening');
-    const udp = createSocket('udp4').bind(tcp.address().port, '127.0.0.1');
-    sockets.push(tcp, udp);
-    await once(udp, 'listening').then(
-      () => ports.push(tcp.address().port),
-      () => {},
-    );
-  }
-  await Promise.all(sockets.map((socket) => new Promise((closed) => socket.close(closed))));
-  return ports;
-}
-
 export class Cluster {
   folder = mkdtempSync(join(tmpdir(), 'folkmoot-dashboard-'));
-  #environment = {
-    PATH: `${dirname(PROGRAM)}:${process.env.PATH}`,
-    HOME: this.folder,
-    FOLKMOOT_CONTEXT: join(this.folder, 'cluster/context.toml'),
-  };
-  #ports = [];
-  #servers = new Map();
+  #environment = { PATH: `${dirname(PROGRAM)}:${process.env.PATH}`, HOME: this.folder };
+  #addresses = [];
+  #runner;
+  #answers;
   #processes = new Set();
 
   /** Starts a server for each of `sections`, which are further lines of its `[http]`. */
   async start(sections) {
     process.on('exit', () => this.end());
     for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1));
-    this.#ports = await freePorts(2 * sections.length);
-    const ids = sections.map((_, index) => index + 1);
-    const servers = ids.map((id) => `${id}=127.0.0.1:${this.#ports.at(-id)}/${this.#ports[id - 1]}`);
-    await this.run('init', '--servers', servers.join(), '--out', 'cluster', '--segment-bytes', '8MiB');
-    for (const id of ids) {
-      const config = join(this.folder, `cluster/server-${id}/server.toml`);
-      appendFileSync(config, `\n[http]\nlisten = "${new URL(this.url(id)).host}"\n${sections[id - 1]}\n`);
-      this.#servers.set(id, this.spawn('server', '--config', config));
-    }
+    // Ctrl-C must not reach the runner, which deletes the files of the servers when its input ends.
+    this.#runner = spawn(RUNNER, ['http', '--folkmoot', PROGRAM, ...sections], {
+      detached: true,
+      stdio: ['pipe', 'pipe', openSync(join(this.folder, 'log'), 'a')],
+    });
+    this.#answers = createInterface(this.#runner.stdout)[Symbol.asyncIterator]();
+    const { folder, addresses } = JSON.parse(await this.#answer());
+    this.#environment.FOLKMOOT_CONTEXT = join(folder, 'context.toml');
+    this.#addresses = addresses;
     await until('a leader', () => this.run('ls', '--linearizable'));
   }
 
+  async #answer() {
+    const { done, value } = await this.#answers.next();
+    if (done) throw new Error(`local-cluster has ended: ${this.log()}`);
+    return value;
+  }
+
   url(id) {
-    return `http://127.0.0.1:${this.#ports[id - 1]}/`;
+    return `http://${this.#addresses[id - 1]}/`;
   }
 
   /** Runs a line in bash, in which `folkmoot` reaches this cluster. */
@@ -122,13 +107,13 @@ export class Cluster {
   }
 
   async kill(id) {
-    const server = this.#servers.get(id);
-    server.kill('SIGKILL');
-    await once(server, 'exit');
+    this.#runner.stdin.write(`kill ${id}\n`);
+    await this.#answer();
   }
 
   end() {
     for (const child of this.#processes) child.kill('SIGKILL');
+    this.#runner?.stdin.end();
     rmSync(this.folder, { recursive: true, force: true, maxRetries: 10 });
   }
 }

@@ -1,16 +1,15 @@
 """A server on loopback for the tests of the OpenAPI document."""
 
 import contextlib
+import json
 import os
-import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, TextIO
 
-# The time limit for the start of the server, in seconds.
+# The time limit for a request, in seconds.
 PATIENCE = 60
 
 # The data that the examples of the document name.
@@ -28,8 +27,6 @@ JOBS = [
 @contextlib.contextmanager
 def server(program: Path, home: Path, log: TextIO) -> Iterator[str]:
     """Runs a server with the standard plugins and some data, and yields its URL."""
-    http = free_port(socket.SOCK_STREAM)
-    peer, client = free_port(socket.SOCK_DGRAM), free_port(socket.SOCK_DGRAM)
     # No setting may lead a command to another cluster.
     environment = {key: os.environ[key] for key in os.environ if not key.startswith("FOLKMOOT_")}
     environment |= {"HOME": str(home), "XDG_CONFIG_HOME": str(home)}
@@ -42,24 +39,21 @@ def server(program: Path, home: Path, log: TextIO) -> Iterator[str]:
         process = running.enter_context(subprocess.Popen([program, *line.split()], **settings))
         running.callback(process.terminate)
 
-    run(f"init --servers 1=127.0.0.1:{peer}/{client} --out cluster --segment-bytes {8 << 20}")
-    environment["FOLKMOOT_CONTEXT"] = str(home / "cluster/context.toml")
-    with (home / "cluster/server-1/server.toml").open("a") as config:
-        config.write(f'\n[http]\nlisten = "127.0.0.1:{http}"\nanonymous = "client"\n')
-    with contextlib.ExitStack() as running:
-        start("server --config cluster/server-1/server.toml")
-        deadline = time.monotonic() + PATIENCE
-        while subprocess.run([program, "ls"], check=False, **settings).returncode:
-            if time.monotonic() > deadline:
-                sys.exit(f"the server has not started: see {log.name}")
+    options = ["--folkmoot", str(program), "--keep-in", str(home)]
+    command = [os.environ["LOCAL_CLUSTER"], "http", *options, 'anonymous = "client"']
+    with (
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log) as runner,
+        contextlib.ExitStack() as running,
+    ):
+        assert runner.stdout
+        if not (document := runner.stdout.readline()):
+            sys.exit(f"the server has not started: see {log.name}")
+        started = json.loads(document)
+        environment["FOLKMOOT_CONTEXT"] = f"{started['folder']}/context.toml"
         for line in SETUP:
             run(line)
         for line in JOBS:
             start(line)
-        yield f"http://127.0.0.1:{http}"
-
-
-def free_port(kind: socket.SocketKind) -> int:
-    with socket.socket(type=kind) as bound:
-        bound.bind(("127.0.0.1", 0))
-        return int(bound.getsockname()[1])
+        yield f"http://{started['addresses'][0]}"
+    if runner.returncode:
+        sys.exit(f"the server has met a bug: see {log.name}")

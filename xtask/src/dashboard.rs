@@ -4,7 +4,7 @@ use std::process::Command;
 
 use xtask::{Result, root, run, target_directory};
 
-use crate::{HELP, PROGRAM, build, build_for_speed, given_program};
+use crate::{HELP, LOCAL_CLUSTER, PROGRAM, build, build_for_speed, given_program, local_cluster};
 
 const TESTS: &str = "tests/dashboard";
 
@@ -21,10 +21,11 @@ pub(crate) fn check(arguments: &[String]) -> Result<()> {
             target_directory().join(profile).join("folkmoot")
         }
     };
+    let runner = local_cluster()?;
     let npm = |arguments: &[&str]| {
         let mut npm = Command::new("npm");
         npm.args(arguments).current_dir(root().join(TESTS));
-        run(npm.env(PROGRAM, &program))
+        run(npm.env(PROGRAM, &program).env(LOCAL_CLUSTER, &runner))
     };
     npm(&["ci", "--prefer-offline", "--no-audit", "--no-fund"])?;
     scripts.iter().try_for_each(|script| npm(&["run", script]))

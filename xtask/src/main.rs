@@ -18,6 +18,9 @@ const OPTIMISED: &str = "--profile=optimised";
 /// The variable that names a `folkmoot` to use in place of a build.
 const PROGRAM: &str = "FOLKMOOT_PROGRAM";
 
+/// The variable that names the `local-cluster` with which tests in other languages start servers.
+const LOCAL_CLUSTER: &str = "LOCAL_CLUSTER";
+
 const HELP: &str = "\
 Build, test, demonstrate and measure Folkmoot.
 
@@ -140,6 +143,7 @@ fn execute(arguments: &[String]) -> Result<()> {
             let mut python = Command::new("python3");
             python.arg(root().join("tests").join(command).join("run.py"));
             python.env(PROGRAM, program("folkmoot").get_program());
+            python.env(LOCAL_CLUSTER, local_cluster()?);
             python
         }
         "soak" => cargo(&["run", OPTIMISED, "--package", "folkmoot-sim", "--", "soak"]),
@@ -216,6 +220,15 @@ fn given_program() -> Result<Option<PathBuf>> {
         format!("{PROGRAM} is {name:?}, which is neither a file nor in PATH: correct or unset it")
     })?;
     Ok(Some(std::path::absolute(file)?))
+}
+
+/// Returns the file that [`LOCAL_CLUSTER`] names, or else builds that program.
+fn local_cluster() -> Result<PathBuf> {
+    if let Some(given) = std::env::var_os(LOCAL_CLUSTER).filter(|path| !path.is_empty()) {
+        return Ok(std::path::absolute(given)?);
+    }
+    run(&mut build(&["local-cluster"]))?;
+    Ok(program("local-cluster").get_program().into())
 }
 
 /// Returns whether a guest is one of the standard recipes.
