@@ -59,6 +59,9 @@ mod partitions;
 mod plugins;
 mod recipes;
 mod renamed;
+#[cfg(feature = "_schemas")]
+#[doc(hidden)]
+pub mod schemas;
 mod service;
 mod session;
 mod transport;

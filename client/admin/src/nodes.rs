@@ -1,5 +1,7 @@
 //! The JSON of nodes, of writes and of the changes that watches report.
 
+#[cfg(feature = "_schemas")]
+use folkmoot_client::schemas;
 use folkmoot_client::{ChangeKind, Digest, SnapshotNode, Stat, Zxid};
 use folkmoot_proto::client::TreeOperation;
 use folkmoot_proto::reply::TreeOutcome;
@@ -7,8 +9,10 @@ use serde::Serialize;
 
 /// A document with the zxid of its write, or of the state that it describes.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct At<T> {
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub zxid: Zxid,
     #[serde(flatten)]
     pub facts: T,
@@ -51,11 +55,14 @@ pub fn written_path(operation: &TreeOperation, outcome: &TreeOutcome) -> String 
 
 /// A value as text if it is UTF-8, or else in hexadecimal digits.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Data {
     #[serde(rename = "data")]
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Text"))]
     Text(String),
     #[serde(rename = "data_hex")]
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Hex"))]
     Hex(String),
 }
 
@@ -86,10 +93,12 @@ pub struct Metadata<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 pub struct Content<'a> {
     path: &'a str,
     #[serde(flatten)]
     data: Data,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::NodeStat"))]
     stat: Metadata<'a>,
 }
 
@@ -101,9 +110,11 @@ impl<'a> Content<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Children<'a> {
     pub path: &'a str,
+    /// The names, sorted by their bytes.
     pub children: &'a [String],
 }
 

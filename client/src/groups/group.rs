@@ -16,6 +16,8 @@ use tokio::task::JoinHandle;
 
 use crate::error::WriteError;
 use crate::partitions::owner::Handover;
+#[cfg(feature = "_schemas")]
+use crate::schemas;
 use crate::session::{Session, clock, unexpected_reply};
 use crate::watch::{Watch, WatchOptions};
 
@@ -54,14 +56,17 @@ pub struct Member {
 
 /// A member and its state.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MemberInfo {
     /// The id of the member.
     pub id: String,
     /// The state that the cluster keeps, even after the member has gone.
     #[serde(flatten)]
+    #[cfg_attr(feature = "_schemas", schemars(skip))]
     pub record: MemberRecord,
     /// The address and other facts that the member has published. `None` unless it is alive.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub spec: Option<MemberSpec>,
 }
 

@@ -9,9 +9,13 @@ use folkmoot_proto::partition::{MapDetail, PartitionId, PartitionKey};
 use crate::error::MapError;
 use crate::groups::group::Group;
 use crate::partitions::map_watch::MapWatch;
+#[cfg(feature = "_schemas")]
+use crate::schemas;
 
 /// A member that has a replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "_schemas", schemars(title = "RouteMember"))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct RouteMember {
     /// The id of the member.
@@ -24,11 +28,14 @@ pub struct RouteMember {
 
 /// The partition of a key, and the members that have it.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Route {
     /// The id of the partition.
+    #[cfg_attr(feature = "_schemas", schemars(with = "u32"))]
     pub partition: PartitionId,
     /// The range of hashes, or the name, that defines the partition.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::PartitionKey"))]
     pub key: PartitionKey,
     /// The owner. `None` while the partition has none.
     pub owner: Option<RouteMember>,
@@ -36,6 +43,7 @@ pub struct Route {
     pub followers: Vec<RouteMember>,
     /// The zxid of the map's layout. Send it with each request: an owner with another layout can
     /// then answer that the key has moved (rule R39).
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub layout: Zxid,
 }
 

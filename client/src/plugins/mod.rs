@@ -15,6 +15,8 @@ use folkmoot_proto::session::{RemoveName, SkipEvent};
 use folkmoot_proto::{Digest, MountId, Zxid};
 
 use crate::error::{InstallError, ReadError, WriteError};
+#[cfg(feature = "_schemas")]
+use crate::schemas;
 use crate::session::pending::ReplyHandle;
 use crate::session::{Session, unexpected_reply};
 
@@ -32,9 +34,11 @@ const MOUNTS: &str = "/folkmoot/mounts";
 
 /// An installed component.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct PluginInfo {
     /// The SHA-256 hash of the component.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub digest: Digest,
     /// A name under which it was installed.
     pub name: String,
@@ -47,17 +51,21 @@ pub struct PluginInfo {
 
 /// A plugin that is mounted at a path.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MountInfo {
     /// The id of the mount, which an upgrade keeps.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub id: MountId,
     /// The path of the mount.
     pub path: String,
     /// The installed component that it runs.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub digest: Digest,
     /// The configuration that the plugin's `configure` received.
     pub config: String,
     /// The zxid of the transaction that last changed the mount.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub version: Zxid,
 }
 

@@ -18,13 +18,16 @@ use crate::Failure;
 const CANDIDATES_MAX: u32 = 100;
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Explained {
     #[serde(flatten)]
     pub explanation: Explanation,
     pub members_total: u64,
+    /// The keys of the partition, as text.
     pub keys: String,
     pub why_here: Vec<String>,
+    /// Empty unless it moves.
     pub why_moving: Vec<String>,
 }
 

@@ -11,6 +11,7 @@ use crate::{Code, Failure};
 
 /// A group, and the numbers of its members.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Size {
     pub group: String,

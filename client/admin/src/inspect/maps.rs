@@ -17,6 +17,7 @@ use super::plugins::with_digest;
 use crate::{Code, Failure};
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Summary {
     pub group: String,
@@ -24,9 +25,12 @@ pub struct Summary {
     pub replicas: u32,
     pub live_members: usize,
     pub unowned: usize,
+    /// The partitions that move or catch up.
     pub moving: usize,
+    /// The name of the rebalancer, or `no policy`.
     pub policy: String,
     pub frozen: bool,
+    /// The reason why the policy is stopped.
     pub breaker: Option<String>,
 }
 
@@ -53,6 +57,8 @@ pub fn summary(full: &FullMap, plugins: &[PluginInfo]) -> Option<Summary> {
 
 /// A map in a list.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "_schemas", schemars(title = "MapSummary"))]
 #[non_exhaustive]
 pub struct Totals {
     #[serde(flatten)]
@@ -90,8 +96,10 @@ pub(super) fn next_owner(record: &PartitionRecord) -> Option<MemberIndex> {
 
 /// The partitions of one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Share {
+    /// Partitions that it owns.
     pub owned: usize,
     /// Its ready replicas of partitions that it does not own.
     pub ready: usize,
@@ -180,6 +188,7 @@ pub(super) fn named_members(partition: &PartitionView) -> impl Iterator<Item = &
 
 /// A page of a map's partitions, and the members that they name.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Page {
     #[serde(flatten)]
@@ -187,6 +196,8 @@ pub struct Page {
     pub policy_name: String,
     /// The partitions that pass the filter, on all pages.
     pub total: usize,
+    /// The value of `after` for the next page; `None` at the end.
+    #[cfg_attr(feature = "_schemas", schemars(with = "Option<u32>"))]
     pub next: Option<PartitionId>,
 }
 
@@ -203,11 +214,13 @@ pub fn page(
 /// A page of a map, or of its changes.
 #[doc(hidden)]
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 pub struct Changes {
     #[serde(flatten)]
     page: Page,
     /// `None` if the pages list the whole map. Only the first page names any.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "_schemas", schemars(default, with = "Vec<u32>"))]
     removed: Option<Vec<PartitionId>>,
 }
 
@@ -285,6 +298,7 @@ pub fn key(key: &PartitionKey) -> String {
 
 /// A key and its route.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Routed<'a> {
     pub routed: &'a str,

@@ -20,21 +20,28 @@ const TOP_NODES_MIN: u32 = 100;
 
 /// A page of the mounts.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Mounts {
     pub mounts: Vec<Counted>,
     pub total: usize,
+    /// The value of `after` for the next page; `None` at the end.
     pub next: Option<String>,
 }
 
 /// A mount, and the numbers of its grants and waiting requests.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "_schemas", schemars(title = "MountSummary"))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Counted {
     #[serde(flatten)]
     pub mount: MountInfo,
+    /// NAME@VERSION.
     pub plugin: String,
+    /// The nodes in `holders`, `readers` and `leaders`.
     pub holders: u64,
+    /// The nodes in `queue`.
     pub waiting: u64,
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+#[cfg(feature = "_schemas")]
+use folkmoot_client::schemas;
 use folkmoot_client::{PartitionId, PluginInfo, Zxid};
 use folkmoot_proto::partition::{MemberIndex, PartitionRecord};
 use serde::Serialize;
@@ -9,11 +11,13 @@ use serde::Serialize;
 use super::maps::{Filter, FullMap, Summary, live_owner, next_owner, summary};
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Overview {
     /// The totals of the whole map.
     #[serde(flatten)]
     pub summary: Summary,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub zxid: Zxid,
     /// The partitions in all cells.
     pub total: usize,
@@ -24,13 +28,18 @@ pub struct Overview {
 
 /// Partitions that follow each other.
 #[derive(Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Cell {
+    /// Its first partition.
+    #[cfg_attr(feature = "_schemas", schemars(with = "u32"))]
     pub first: PartitionId,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u32"))]
     pub last: PartitionId,
     pub count: usize,
-    /// The member that owns most of them, and their number.
+    /// The member that owns most of them.
     pub owner: Option<String>,
+    /// The number that this member owns.
     pub owned: usize,
     /// The number of different owners.
     pub owners: usize,

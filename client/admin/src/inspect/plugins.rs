@@ -38,10 +38,12 @@ pub fn label(plugin: &PluginInfo) -> String {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Listed<'a> {
     #[serde(flatten)]
     pub plugin: &'a PluginInfo,
+    /// `recipe`, `rebalancer` or `failure-detector`.
     pub world: String,
     pub mounts: Vec<&'a str>,
 }
@@ -91,20 +93,25 @@ pub fn sample(endpoints: Vec<EndpointStatus>) -> Result<Sample, Failure> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Totals {
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub leader: ServerId,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub term: Term,
     pub plugins: Vec<Total>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Total {
     /// `None` for a policy.
     pub mount: Option<String>,
     pub plugin: String,
     #[serde(flatten)]
+    #[cfg_attr(feature = "_schemas", schemars(skip))]
     pub usage: PluginUsage,
 }
 

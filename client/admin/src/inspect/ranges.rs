@@ -7,6 +7,8 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+#[cfg(feature = "_schemas")]
+use folkmoot_client::schemas;
 use folkmoot_client::{
     Merging, Origin, PartitionId, PartitionKey, PartitionMap, RangeLimits, ReadError,
 };
@@ -97,36 +99,53 @@ fn cause(reason: Option<&str>) -> String {
 
 /// The ranges within some hashes. A map of names has none.
 #[derive(Debug, Default, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Ranges {
+    /// The numbers of partitions between which the policy can split and merge.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub range_limits: Option<RangeLimits>,
     pub ranges: Vec<Span>,
+    /// The merges that wait for their moves.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub merging: Vec<Merging>,
+    /// The keys that the policy finds too hot for any member.
     pub hot_keys: Vec<PlacedKey>,
 }
 
 /// A range, or several neighbours.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Span {
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::KeyHash"))]
     pub first: KeyHash,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::KeyHash"))]
     pub last: KeyHash,
     /// Its part of all hashes, from 0 to 1.
     pub share: f64,
     /// The number of its ranges. The further fields describe the busiest one.
     pub count: usize,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u32"))]
     pub partition: PartitionId,
     pub owner: Option<String>,
+    /// `None` without a report, or if the leader does not answer.
+    #[cfg_attr(feature = "_schemas", schemars(with = "Option<schemas::Large>"))]
     pub load: Option<u64>,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub origin: Option<Origin>,
 }
 
 /// A key that is too hot for any member, and its range.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct PlacedKey {
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::KeyHash"))]
     pub hash: KeyHash,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u32"))]
     pub partition: PartitionId,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub load: u64,
     pub reason: String,
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+#[cfg(feature = "_schemas")]
+use folkmoot_client::schemas;
 use folkmoot_client::{
     ClientProcess, EndedSession, MountInfo, ReadError, ReadRefusal, Session, SessionId,
     SessionInfo, WallTime, Zxid,
@@ -50,9 +52,11 @@ impl Filter {
 
 /// A page of sessions.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Sessions<T, Key> {
     pub sessions: Vec<T>,
+    /// The value of `after` for the next page; `None` at the end.
     pub next: Option<Key>,
 }
 
@@ -126,11 +130,17 @@ pub struct OpenSession {
 
 /// An ephemeral node below a mount.
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 pub struct MountNode {
     pub path: String,
     pub mount: String,
+    /// The name of the lock, election or semaphore.
+    #[cfg_attr(feature = "_schemas", schemars(with = "Option<String>"))]
     pub name: Option<QueueName>,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub token: Zxid,
+    /// Milliseconds since the Unix epoch.
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub ctime_ms: WallTime,
     #[serde(skip)]
     is_waiting: bool,

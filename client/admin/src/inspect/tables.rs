@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+#[cfg(feature = "_schemas")]
+use folkmoot_client::schemas;
 use folkmoot_client::{ClientProcess, Session, SessionId, SessionInfo, WallTime, Zxid};
 use folkmoot_sdk::fair_queue::QueueName;
 use serde::{Serialize, Serializer};
@@ -92,11 +94,15 @@ pub struct ShownMount {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ShownTable {
     pub title: String,
+    /// Empty for the values directly below the mount.
     pub directory: String,
+    /// With a name, and for values, only the rows that were read.
     pub total: u64,
+    /// Ordered by node. Waiting requests of one name are in the order in which they are served.
     pub rows: Vec<ShownRow>,
     /// The node after which further rows begin.
     #[serde(skip)]
@@ -104,18 +110,31 @@ pub struct ShownTable {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "_schemas", schemars(title = "MountRow"))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ShownRow {
     pub path: String,
     #[serde(serialize_with = "verbatim")]
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub name: Option<Value>,
+    /// The fencing token.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub token: Zxid,
+    /// Since when it holds or waits. Milliseconds since the Unix epoch.
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub ctime_ms: WallTime,
+    #[cfg_attr(feature = "_schemas", schemars(with = "Option<schemas::Large>"))]
     pub session: Option<SessionId>,
     pub identity: Option<String>,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub process: Option<ClientProcess>,
+    /// Whether the grant is being revoked, or its session must end.
     pub revoked: bool,
+    /// The columns from the node's name and value. A value above 4 KiB is cut, and is the text
+    /// `value`.
     #[serde(serialize_with = "verbatim")]
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub fields: Map<String, Value>,
     #[serde(skip)]
     pub host: Option<String>,

@@ -12,6 +12,7 @@ pub(super) const SILENT_MS: u64 = 2000;
 const RECENT_MS: u64 = 24 * 3_600_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Advice {
     pub topic: Topic,
@@ -20,6 +21,7 @@ pub struct Advice {
 
 /// The subject of an advice, in the order of [`ClusterStatus::advice`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 #[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Topic {

@@ -13,6 +13,7 @@ const MOMENTARY: [&str; 2] = ["internal-error", "buffers"];
 const MOMENTARY_COUNT_MS: u64 = 10 * 60_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Check {
     pub name: &'static str,

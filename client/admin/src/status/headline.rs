@@ -6,8 +6,12 @@ use serde::Serialize;
 use super::{ClusterStatus, Server};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Headline {
+    /// `healthy`, `degraded`, `no-leader`, or `cut-off` if the servers that have not answered may
+    /// have a leader.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub verdict: Verdict,
     pub title: String,
     /// Sentences on the consequences, and on what to do.

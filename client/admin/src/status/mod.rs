@@ -8,6 +8,8 @@ mod stop;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+#[cfg(feature = "_schemas")]
+use folkmoot_client::schemas;
 use folkmoot_client::{
     ChangeError, ClusterId, DetectorStatus, Digest, EndpointReport, ListedServer, LogIndex,
     PeerStatus, Problem, ServerHealth, ServerId, ServerStatus, Term, Zxid, cluster_report,
@@ -31,8 +33,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The answers of all servers of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ClusterStatus {
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub endpoints: Vec<Endpoint>,
     /// The endpoints that were asked, but whose servers have left the cluster.
     pub former: Vec<String>,
@@ -56,28 +60,47 @@ pub enum Answer {
 
 /// The report of one server. [`ServerStatus`] describes its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 pub struct Server {
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub cluster: ClusterId,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub server: ServerId,
+    /// `leader`, `follower`, `candidate` or `recovering`.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub role: Reported<ConsensusRole>,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub term: Term,
+    #[cfg_attr(feature = "_schemas", schemars(with = "Option<u64>"))]
     pub leader: Option<ServerId>,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub last_index: LogIndex,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub commit_index: LogIndex,
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub applied_index: LogIndex,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub applied_zxid: Zxid,
     /// In hexadecimal digits, because such a number is not exact in JSON.
     pub state_hash: String,
+    /// Of the whole cluster.
     pub sessions: u64,
     pub nodes: u64,
+    /// Of this server.
     pub watches: u64,
     pub disk_full: bool,
+    #[cfg_attr(feature = "_schemas", schemars(with = "Vec<u64>"))]
     pub voters: Vec<ServerId>,
     /// All servers of the cluster. Version 1 of the protocol reports none, and cannot change them.
     pub servers: Vec<Listed>,
+    /// Only the leader reports it.
     pub failures_survived: Option<u32>,
+    /// The age of its last backup.
     pub last_backup_ms: Option<u64>,
+    /// Only the leader reports them.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub peers: Vec<Peer>,
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub detectors: Vec<DetectorStatus>,
     /// Without the commit.
     pub version: String,
@@ -85,32 +108,43 @@ pub struct Server {
     pub commit: Option<String>,
     /// The hash of its key. `None` if the server reports none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "_schemas", schemars(skip))]
     pub key: Option<Digest>,
     /// The hashes of the keys of the authorities in its chain.
     #[serde(skip)]
     pub issuers: Vec<Digest>,
     /// `None` from a release that reports no health.
     #[serde(flatten)]
+    #[cfg_attr(feature = "_schemas", schemars(skip))]
     pub health: Option<ServerHealth>,
     /// The conditions that become problems unless they pass soon.
     #[serde(default)]
+    #[cfg_attr(feature = "_schemas", schemars(with = "Vec<schemas::ServerProblem>"))]
     pub pending: Vec<Problem>,
     /// The deprecated names of `server` and `servers`.
+    #[cfg_attr(feature = "_schemas", schemars(skip))]
     member: ServerId,
+    #[cfg_attr(feature = "_schemas", schemars(skip))]
     members: Vec<Listed>,
 }
 
 /// An entry in the list of a cluster's servers. [`ListedServer`] describes its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Listed {
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub server: ServerId,
+    /// `voter`, `learner`, `observer`, `joining`, `leaving` or `demoted`.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub role: Reported<ServerRole>,
     pub peer_address: String,
     pub client_address: String,
+    #[cfg_attr(feature = "_schemas", schemars(with = "Option<u64>"))]
     pub replaces: Option<ServerId>,
     /// The hash of its last key, if the reporting server has been connected to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "_schemas", schemars(skip))]
     pub key: Option<Digest>,
 }
 

@@ -8,16 +8,24 @@ use super::{ClusterStatus, ConsensusRole, Listed, Reported, Server, ServerRole};
 
 /// A server of the cluster, whether it answers or not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "_schemas", schemars(title = "ServerSummary"))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Standing {
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub server: ServerId,
+    /// Its client address.
     pub endpoint: String,
+    /// Its place in the cluster: `voter`, `learner`, `observer`, `joining`, `leaving` or `demoted`.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub role: Reported<ServerRole>,
     pub reachable: bool,
+    /// Whether the cluster continues if this one server stops now.
     pub stop: Stop,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Stop {
     pub safe: bool,

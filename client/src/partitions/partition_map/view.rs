@@ -11,18 +11,24 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::{LogTime, Zxid};
 
 use crate::groups::group::MemberInfo;
+#[cfg(feature = "_schemas")]
+use crate::schemas;
 
 /// A partition map as of one zxid.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MapView {
     /// The name of the group.
     pub group: String,
     /// The last transaction that the view reflects.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub zxid: Zxid,
     /// The zxid of the layout, which changes when partitions are split, added or removed.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub layout: Zxid,
     /// The configuration of the map.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::MapConfig"))]
     pub config: MapConfig,
     /// Whether moves for balance are stopped.
     pub frozen: bool,
@@ -36,6 +42,7 @@ pub struct MapView {
 
 /// A member of the map's group.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MapMember {
     /// The id of the member.
@@ -45,16 +52,21 @@ pub struct MapMember {
     /// The zone of the member, or an empty string.
     pub zone: String,
     /// The incarnation of the member. `None` unless it is alive.
+    #[cfg_attr(feature = "_schemas", schemars(with = "Option<schemas::Large>"))]
     pub incarnation: Option<Zxid>,
 }
 
 /// A partition, its properties and its location.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "_schemas", schemars(title = "PartitionState"))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct PartitionView {
     /// The id of the partition.
+    #[cfg_attr(feature = "_schemas", schemars(with = "u32"))]
     pub partition: PartitionId,
     /// The range of hashes, or the name, that defines the partition.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::PartitionKey"))]
     pub key: PartitionKey,
     /// The recorded owner, even if it has gone.
     pub owner: Option<OwnerView>,
@@ -63,8 +75,10 @@ pub struct PartitionView {
     /// The move in progress.
     pub movement: Option<MoveView>,
     /// The time at which the owner was promoted, on the log clock.
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub since: LogTime,
     /// The reason for that promotion.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub why: MoveReason,
     /// The weight of each replica, in up to 4 dimensions.
     pub weights: Vec<u64>,
@@ -82,13 +96,16 @@ pub struct PartitionView {
 
 /// The recorded owner of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct OwnerView {
     /// The id of the member.
     pub member: String,
     /// The incarnation of the member that was promoted.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub incarnation: Zxid,
     /// The fencing token: the zxid of the promotion.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub token: Zxid,
     /// Whether that incarnation is alive. If not, nobody owns the partition (rule R33).
     pub lives: bool,
@@ -96,6 +113,7 @@ pub struct OwnerView {
 
 /// A replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ReplicaView {
     /// The id of the member.
@@ -108,26 +126,33 @@ pub struct ReplicaView {
 
 /// A move in progress.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct MoveView {
     /// The zxid of the transaction that began the move.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub id: Zxid,
     /// The phase of the move.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub phase: MovePhase,
     /// The members that will have the partition. The first becomes the owner. Empty if the
     /// partition is being dropped.
     pub target: Vec<String>,
     /// The reason for the move.
+    #[cfg_attr(feature = "_schemas", schemars(with = "String"))]
     pub reason: MoveReason,
     /// The time at which the phase times out, on the log clock.
+    #[cfg_attr(feature = "_schemas", schemars(with = "u64"))]
     pub deadline: LogTime,
 }
 
 /// The reasons for a partition's location.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Explanation {
     /// The zxid of the map's layout.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::Large"))]
     pub layout: Zxid,
     /// The partition.
     pub partition: PartitionView,
@@ -137,11 +162,13 @@ pub struct Explanation {
 
 /// Whether a member can own a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Candidate {
     /// The id of the member.
     pub member: String,
     /// `owner`, `replica`, or `None` if it does not have the partition.
+    #[cfg_attr(feature = "_schemas", schemars(with = "schemas::ByHand"))]
     pub has: Option<&'static str>,
     /// The reasons against the member, for people. If empty, it can own the partition.
     pub reasons_against: Vec<String>,

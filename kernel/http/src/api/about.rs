@@ -13,14 +13,16 @@ use super::caller::Caller;
 use super::input::Json;
 use super::leaderless::STALE;
 
-/// The parts of the OpenAPI document. They are written by hand, so that no change of the code
-/// changes the contract unnoticed.
+/// The parts of the OpenAPI document that are written by hand: the routes, and the facts about
+/// schemas that no Rust type has.
 const PARTS: &[&str] = &[
     include_str!("../../openapi/base.json"),
     include_str!("../../openapi/nodes.json"),
     include_str!("../../openapi/sessions.json"),
     include_str!("../../openapi/inspect.json"),
 ];
+/// The part that the test in `schemas` derives from the Rust types.
+const DERIVED: &str = include_str!("../../openapi/derived.json");
 
 pub(super) fn routes() -> Router {
     Router::new().route("/v1/whoami", get(whoami))
@@ -31,10 +33,14 @@ pub(super) fn public_routes() -> Router {
 }
 
 #[derive(serde::Serialize)]
-struct Whoami {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Whoami {
     identity: String,
+    /// Whether the identity comes from `http.anonymous`.
     anonymous: bool,
+    #[cfg_attr(test, schemars(with = "u64"))]
     server: ServerId,
+    #[cfg_attr(test, schemars(with = "String"))]
     cluster: ClusterId,
     version: &'static str,
 }
@@ -52,13 +58,13 @@ async fn whoami(caller: Caller) -> impl IntoResponse {
 }
 
 async fn openapi() -> impl IntoResponse {
-    static DOCUMENT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document(DERIVED)));
     ([(header::CONTENT_TYPE, "application/json")], &**DOCUMENT)
 }
 
-fn document() -> Value {
+pub(super) fn document(derived: &str) -> Value {
     let mut document = Value::Null;
-    for part in PARTS {
+    for part in [derived].iter().chain(PARTS) {
         match serde_json::from_str(part) {
             Ok(part) => merge(&mut document, part),
             Err(error) => panic!("a part of the OpenAPI document is not JSON: {error}"),
@@ -71,7 +77,11 @@ fn merge(into: &mut Value, part: Value) {
     match (into, part) {
         (Value::Object(into), Value::Object(part)) => {
             for (key, value) in part {
-                merge(into.entry(key).or_insert(Value::Null), value);
+                let is_union = key == "required";
+                match (into.entry(key).or_insert(Value::Null), value) {
+                    (Value::Array(keys), Value::Array(more)) if is_union => keys.extend(more),
+                    (into, value) => merge(into, value),
+                }
             }
         }
         (into @ Value::Null, part) => *into = part,

@@ -10,6 +10,8 @@ use axum::Router;
 use axum::response::Response;
 use axum::routing::post;
 use folkmoot_admin::Code;
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_client::{Guard, Refusal, Session, WriteError};
 use folkmoot_proto::RequestId;
 use folkmoot_proto::client::Operation;
@@ -36,19 +38,27 @@ pub(super) fn routes() -> Router {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Call {
+pub(super) struct Call {
     operation: String,
     /// Unparsed, so that no number loses digits.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "schemas::ByHand"))]
     argument: Option<Box<RawValue>>,
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "schemas::Text"))]
     data: Option<String>,
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "schemas::Hex"))]
     data_hex: Option<String>,
+    /// Without a session: the time after which a call that waits is cancelled, with the error
+    /// `wait-ended`. In a session, it has no effect.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "schemas::ByHand"))]
     wait_ms: Option<u64>,
     #[serde(default)]
+    #[cfg_attr(test, schemars(with = "schemas::Guards"))]
     guards: Guards,
 }
 

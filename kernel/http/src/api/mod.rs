@@ -13,6 +13,8 @@ mod leaderless;
 mod numbers;
 mod reads;
 mod replies;
+#[cfg(test)]
+mod schemas;
 mod sessions;
 mod streams;
 mod teams;

@@ -7,6 +7,8 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use folkmoot_admin::nodes::{Children, Content, Data};
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_client::{Node, ReadError, ReadRefusal, Session, Stat};
 use futures_util::{StreamExt as _, future, stream};
 use serde::{Deserialize, Serialize};
@@ -53,17 +55,22 @@ struct List {
 }
 
 #[derive(Serialize)]
-struct Page<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Page<'a> {
     #[serde(flatten)]
     names: Children<'a>,
     /// The `after` of the next page.
     next: Option<&'a String>,
+    /// With `stat` or `data`: the children, each read after `zxid`. One that was deleted meanwhile
+    /// is missing. One that only leads to your rights has a stat of zeros and no value.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(default, with = "Vec<Child>"))]
     nodes: Option<Vec<Child>>,
 }
 
 #[derive(Serialize)]
-struct Whole<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Whole<'a> {
     #[serde(flatten)]
     content: Content<'a>,
     #[serde(flatten)]
@@ -72,15 +79,21 @@ struct Whole<'a> {
 
 /// A time to live, and its end on the leader's wall clock.
 #[derive(Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Life {
+    #[cfg_attr(test, schemars(with = "schemas::TimeToLive"))]
     ttl_ms: u64,
+    /// The end of the time to live on the leader's clock, since 1970. A node with children stays
+    /// longer.
     expires_ms: u64,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Child {
     name: String,
     pub(super) path: String,
+    #[cfg_attr(test, schemars(with = "schemas::NodeStat"))]
     pub(super) stat: Stat,
     #[serde(flatten)]
     life: Option<Life>,
@@ -89,9 +102,11 @@ pub(super) struct Child {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Beginning {
     #[serde(flatten)]
     data: Data,
+    /// Whether the value is longer than the 1,024 bytes that are shown.
     truncated: bool,
 }
 

@@ -9,6 +9,8 @@ use axum::routing::{post, put};
 use folkmoot_admin::Code;
 use folkmoot_admin::multi::Step;
 use folkmoot_client::WriteError;
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{NodeKind, Operation, TreeOperation, WriteMode};
 use folkmoot_proto::reply::{Outcome, Reply};
@@ -65,10 +67,13 @@ struct Set {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Multi {
+pub(super) struct Multi {
+    #[cfg_attr(test, schemars(with = "Vec<schemas::NodeOperation>"))]
     operations: Vec<Step>,
     #[serde(default)]
+    #[cfg_attr(test, schemars(with = "schemas::Guards"))]
     guards: Guards,
 }
 

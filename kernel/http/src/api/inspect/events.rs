@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::response::Response;
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_client::{MapChanges, Zxid};
 use folkmoot_proto::group::GROUPS;
 use futures_util::stream;
@@ -30,8 +32,12 @@ pub(super) struct Options {
 }
 
 #[derive(Serialize)]
-struct Changed {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Changed {
+    #[cfg_attr(test, schemars(with = "schemas::Large"))]
     zxid: Zxid,
+    /// It changes with each split; 0 if the group has no map.
+    #[cfg_attr(test, schemars(with = "schemas::Large"))]
     layout: Zxid,
 }
 

@@ -6,6 +6,8 @@ use folkmoot_admin::Code;
 use folkmoot_admin::inspect::groups::{self, Size};
 use folkmoot_admin::inspect::maps::{FullMap, Share, Totals, shares, totals};
 use folkmoot_admin::inspect::plugins::with_digest;
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_client::{MapConfig, MemberInfo};
 use serde::Serialize;
 
@@ -15,12 +17,16 @@ use crate::api::error::ApiError;
 use crate::api::input::{Json, Path, Query};
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Groups {
     groups: Vec<Group>,
+    /// The value of `after` for the next page; `None` at the end.
     next: Option<String>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(title = "GroupSummary"))]
 struct Group {
     #[serde(flatten)]
     size: Size,
@@ -50,16 +56,22 @@ pub(super) async fn list(
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Detail {
     #[serde(flatten)]
     group: Group,
+    #[cfg_attr(test, schemars(with = "Option<schemas::MapConfig>"))]
     config: Option<MapConfig>,
+    /// The name of the group's own failure detector.
     detector: Option<String>,
     members: Vec<Member>,
+    /// The value of `after` for the next page; `None` at the end.
     next: Option<String>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(title = "GroupMember"))]
 struct Member {
     #[serde(flatten)]
     info: MemberInfo,

@@ -5,6 +5,8 @@ use folkmoot_admin::inspect::explain::{self, Explained};
 use folkmoot_admin::inspect::maps::{self, Changes, Filter, FullMap, MapHistory, Routed};
 use folkmoot_admin::inspect::overview::{self, Overview};
 use folkmoot_admin::inspect::ranges::{KeyHash, RangeNotes, Ranges};
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_client::{PartitionId, PartitionMap, PluginInfo, Zxid};
 use folkmoot_server::MoveStep;
 use serde::{Deserialize, Serialize};
@@ -42,7 +44,9 @@ impl Partitions {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Aged<T> {
+    /// How old the server's copy may be.
     age_ms: u64,
     #[serde(flatten)]
     document: T,
@@ -139,9 +143,12 @@ pub(super) struct OnePartition {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct WithHistory {
     #[serde(flatten)]
     explained: Explained,
+    /// The last ten steps that the answering server remembers, newest first.
+    #[cfg_attr(test, schemars(with = "Vec<schemas::MoveStep>"))]
     history: Vec<MoveStep>,
 }
 

@@ -40,6 +40,29 @@ pub(super) fn routes() -> Router {
         .route("/v1/groups/{group}/map/events", get(events::follow))
 }
 
+#[cfg(test)]
+pub(super) fn describe(schemas: &mut super::schemas::Schemas) {
+    use folkmoot_admin::inspect::{self, sessions::Sessions};
+    use folkmoot_client::schemas::{EndedSession, Large, OpenSession};
+
+    schemas.named::<status::Status>("Status");
+    schemas.named::<folkmoot_admin::status::Server>("ServerReport");
+    schemas.response::<Sessions<OpenSession, Large>>("get", "/v1/sessions", 200);
+    schemas.response::<Sessions<EndedSession, Large>>("get", "/v1/sessions/ended", 200);
+    schemas.named::<inspect::sessions::MountNode>("SessionNode");
+    schemas.response::<inspect::mounts::Mounts>("get", "/v1/mounts", 200);
+    schemas.named::<mounts::Tables>("MountTables");
+    schemas.named::<plugins::Plugins>("Plugins");
+    schemas.response::<groups::Groups>("get", "/v1/groups", 200);
+    schemas.extension::<groups::Detail>("GroupDetail", "GroupSummary");
+    schemas.named::<maps::Aged<inspect::maps::Changes>>("MapPage");
+    schemas.extension::<maps::Aged<inspect::overview::Overview>>("MapOverview", "MapSummary");
+    schemas.named::<inspect::ranges::Ranges>("MapRanges");
+    schemas.named::<inspect::maps::Routed>("KeyRoute");
+    schemas.named::<maps::WithHistory>("PartitionExplanation");
+    schemas.named::<events::Changed>("MapChanged");
+}
+
 /// The size of a page.
 type Limit = Count<100, 1000>;
 

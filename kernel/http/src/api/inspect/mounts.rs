@@ -2,6 +2,8 @@
 
 use folkmoot_admin::inspect::mounts::{self, Extent, MountedName, Mounts, nothing_mounted};
 use folkmoot_admin::inspect::tables::{ShownMount, ShownTable};
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_server::FormerHolder;
 use serde::{Deserialize, Serialize};
 
@@ -33,17 +35,25 @@ pub(super) struct Rows {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Tables {
     mount: String,
     name: Option<String>,
     plugin: String,
+    /// Without the empty ones. Holders come before the table `queue`.
     tables: Vec<Table>,
+    /// The value of `after`, without `directory`, for further tables and values; `None` at the end.
     next: Option<String>,
+    /// With a name: its last ten holders that the answering server remembers, newest first.
+    #[cfg_attr(test, schemars(with = "Vec<schemas::FormerHolder>"))]
     former_holders: Vec<FormerHolder>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(title = "MountTable"))]
 struct Table {
+    /// The value of `after`, with this `directory`, for further rows; `None` at the end.
     next: Option<String>,
     #[serde(flatten)]
     table: ShownTable,

@@ -15,18 +15,26 @@ use crate::api::input::Json;
 const GROUPS_MAX: u32 = 100;
 
 #[derive(Serialize)]
-struct Plugins<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Plugins<'a> {
+    /// The wall clock of the answering server.
     now_ms: u64,
     installed: Vec<Installed<'a>>,
+    /// The document of `folkmoot plugin top --once --output json`: totals since the leader's
+    /// election.
     usage: Option<Totals>,
+    /// The reason why `usage` is `None`.
     usage_error: Option<String>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Installed<'a> {
     #[serde(flatten)]
     listed: Listed<'a>,
     version: Option<String>,
+    /// The groups whose rebalancer or failure detector it is. An empty name is the default
+    /// detector. Only the first 100 groups are searched for rebalancers.
     groups: Vec<&'a str>,
 }
 

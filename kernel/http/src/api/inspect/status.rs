@@ -2,6 +2,8 @@
 
 use folkmoot_admin::status::{Advice, Check, ClusterStatus, Headline, Standing};
 use folkmoot_client::ServerId;
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_server::Election;
 use serde::Serialize;
 
@@ -11,13 +13,20 @@ use crate::api::error::ApiError;
 use crate::api::input::Json;
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Status {
+    /// The wall clock of the answering server.
     now_ms: u64,
+    #[cfg_attr(test, schemars(with = "Option<u64>"))]
     leader: Option<ServerId>,
     headline: Headline,
+    /// Checks that need a leader are missing without one.
     checks: Vec<Check>,
     advice: Vec<Advice>,
+    /// All servers by id, including those that cannot be reached.
     servers: Vec<Standing>,
+    /// The last ten of which the answering server has learnt, newest first.
+    #[cfg_attr(test, schemars(with = "schemas::ByHand"))]
     elections: Vec<Election>,
     #[serde(flatten)]
     cluster: ClusterStatus,

@@ -1,6 +1,8 @@
 //! Heartbeats, and the leases, grants and partitions in their responses.
 
 use axum::response::IntoResponse;
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::Guard;
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
@@ -17,25 +19,37 @@ use crate::api::input::{Json, Query};
 use crate::api::numbers::Id;
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Heartbeat {
+    /// The members of this session whose partitions you want. Name all of them each time.
     #[serde(default)]
     members: Vec<Named>,
+    /// Grants to check.
     #[serde(default)]
+    #[cfg_attr(test, schemars(with = "Vec<schemas::Guard>"))]
     grants: Guards,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Named {
+    #[cfg_attr(test, schemars(with = "schemas::MemberName"))]
     group: String,
+    #[cfg_attr(test, schemars(with = "schemas::MemberName"))]
     member: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Lease {
+    /// All work that relies on the session must have stopped this long after you read your clock,
+    /// before you sent this request.
     lease_ms: u64,
+    /// The work should begin to stop after this time, counted in the same way.
     jeopardy_ms: u64,
+    /// The next heartbeat is due after this time, counted in the same way.
     next_ms: u64,
 }
 
@@ -50,15 +64,24 @@ impl From<Terms> for Lease {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Renewed {
     #[serde(flatten)]
     lease: Lease,
+    /// Grants that an operator demands back. Stop their work and release them within one timeout,
+    /// or the session expires. Released ones can remain in the list.
+    #[cfg_attr(test, schemars(with = "Vec<schemas::SessionGrant>"))]
     revoked: Vec<Grant>,
+    /// Those of `grants` that no longer exist.
+    #[cfg_attr(test, schemars(with = "Vec<schemas::SessionGrant>"))]
     lost: Vec<Grant>,
+    /// One entry for each of `members`, in their order.
     members: Vec<Membership>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(title = "Membership"))]
 struct Membership {
     group: String,
     member: String,
@@ -67,6 +90,7 @@ struct Membership {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "lowercase")]
 enum State {
     Unknown,
@@ -75,17 +99,23 @@ enum State {
         reason: String,
     },
     Listed {
+        #[cfg_attr(test, schemars(with = "schemas::Large"))]
         incarnation: Zxid,
+        #[cfg_attr(test, schemars(with = "schemas::Large"))]
         layout: Zxid,
         partitions: Vec<Listed>,
         /// Its presence permits a member to delete data, so it is absent without a map.
         #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schemars(default, with = "Vec<Idle>"))]
         idle: Option<Vec<Idle>>,
     },
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(title = "MemberPartition"))]
 struct Listed {
+    #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
     #[serde(flatten)]
     task: Task,
@@ -96,14 +126,20 @@ struct Listed {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(title = "IdleReplica"))]
 struct Idle {
+    #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
     #[serde(flatten)]
     key: Key,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Preparation {
+    /// With `prepare`, the state of the member's own data. `empty`: the replica was never ready.
+    /// `behind`: it can have missed writes. `current`: it has the data of the last owner.
     data: &'static str,
     /// Released shell scripts find a task only if it contains no other object.
     #[serde(flatten)]
@@ -111,26 +147,42 @@ struct Preparation {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Source {
+    /// With `prepare`, the owner to copy from, if there is one.
     #[serde(rename = "source_member")]
     member: String,
     #[serde(rename = "source_address")]
     address: String,
     #[serde(rename = "source_token")]
+    #[cfg_attr(test, schemars(with = "schemas::Large"))]
     token: Zxid,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "state", rename_all = "lowercase")]
 enum Task {
-    Prepare { r#move: Zxid },
+    Prepare {
+        #[cfg_attr(test, schemars(with = "schemas::Large"))]
+        r#move: Zxid,
+    },
     Follow,
-    Own { token: Zxid },
-    Release { token: Zxid, r#move: Zxid },
+    Own {
+        #[cfg_attr(test, schemars(with = "schemas::Large"))]
+        token: Zxid,
+    },
+    Release {
+        #[cfg_attr(test, schemars(with = "schemas::Large"))]
+        token: Zxid,
+        #[cfg_attr(test, schemars(with = "schemas::Large"))]
+        r#move: Zxid,
+    },
 }
 
 /// Hashes are texts, because many parsers of JSON round numbers above 2^53.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 enum Key {
     Range { first: String, last: String },

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use axum::Router;
 use axum::response::Response;
 use axum::routing::{post, put};
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions};
@@ -36,6 +38,18 @@ pub(super) fn routes() -> Router {
         .route(&path("/samples"), post(samples))
 }
 
+#[cfg(test)]
+pub(super) fn describe(schemas: &mut crate::api::schemas::Schemas) {
+    let member = "/v1/groups/{group}/members/{member}";
+    schemas.request::<Join>("put", member);
+    schemas.request::<Drain>("post", &format!("{member}/drain"));
+    schemas.request::<Health>("post", &format!("{member}/health"));
+    schemas.request::<Reports>("post", &format!("{member}/report"));
+    schemas.request::<Declines>("post", &format!("{member}/decline"));
+    schemas.request::<Loads>("post", &format!("{member}/loads"));
+    schemas.request::<Samples>("post", &format!("{member}/samples"));
+}
+
 #[derive(Deserialize)]
 struct Member {
     group: String,
@@ -53,17 +67,22 @@ impl Member {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Join {
     #[serde(default)]
     address: String,
+    /// The location, such as `zone/rack`.
     #[serde(default)]
     zone: String,
     #[serde(default)]
+    #[cfg_attr(test, schemars(with = "schemas::ByHand"))]
     capacity: Vec<u64>,
     #[serde(default)]
     meta: BTreeMap<String, String>,
+    /// The secret of the session in which the member is alive. That session is closed.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "schemas::SessionSecret"))]
     predecessor: Option<String>,
 }
 
@@ -94,9 +113,12 @@ async fn leave(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Drain {
+    /// False ends the draining.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "bool"))]
     drain: Option<bool>,
 }
 
@@ -119,10 +141,14 @@ async fn drain(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Health {
     healthy: bool,
+    /// The time for which its partitions wait for it if its session ends. By default, that of the
+    /// map.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "u64"))]
     restart_delay_ms: Option<u64>,
 }
 
@@ -140,6 +166,7 @@ async fn health(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Reports {
     #[serde(default)]
@@ -149,17 +176,24 @@ struct Reports {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Ready {
+    #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
     r#move: Id,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Released {
+    #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
     r#move: Id,
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
     token: Id,
 }
 
@@ -185,16 +219,22 @@ async fn report(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Declines {
     declines: Vec<Declined>,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Declined {
+    #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
+    #[cfg_attr(test, schemars(with = "String"))]
     kind: DeclineKind,
+    /// The token of an owner that has failed. Send it only when its work has ended.
+    #[cfg_attr(test, schemars(default, with = "schemas::Id"))]
     token: Option<Id>,
 }
 
@@ -219,24 +259,32 @@ async fn decline(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Loads {
     loads: Vec<Load>,
+    /// The load of the member as a whole. It counts as one of the 4,096.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "MemberLoad"))]
     member: Option<MemberLoad>,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct MemberLoad {
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
     incarnation: Id,
     load: u64,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Load {
+    #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
     token: Id,
     load: u64,
 }
@@ -262,23 +310,31 @@ async fn loads(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Samples {
     ranges: Vec<SampledRange>,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct SampledRange {
+    #[cfg_attr(test, schemars(with = "u32"))]
     partition: PartitionId,
+    #[cfg_attr(test, schemars(with = "schemas::Id"))]
     token: Id,
+    /// Different hashes, in ascending order. `weight` is that of the hash alone, and `before` that
+    /// of all hashes since the previous sample. Both count relative to their sum in the range.
     samples: Vec<Sample>,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Sample {
     #[serde(deserialize_with = "hash")]
+    #[cfg_attr(test, schemars(with = "String"))]
     hash: u64,
     weight: u32,
     before: u32,

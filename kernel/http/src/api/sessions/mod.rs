@@ -13,6 +13,8 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
+#[cfg(test)]
+use folkmoot_client::schemas;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{RequestId, SessionId, SessionSecret};
@@ -49,31 +51,57 @@ pub(super) fn routes() -> Router {
         .merge(members::routes())
 }
 
+#[cfg(test)]
+pub(super) fn describe(schemas: &mut super::schemas::Schemas) {
+    schemas.request::<Open>("post", "/v1/sessions");
+    schemas.response::<Opened>("post", "/v1/sessions", 201);
+    schemas.request::<heartbeat::Heartbeat>("post", "/v1/session/heartbeat");
+    schemas.response::<heartbeat::Renewed>("post", "/v1/session/heartbeat", 200);
+    schemas.response::<Waiting>("get", "/v1/session/waits/{number}", 202);
+    schemas.request::<Acknowledge>("post", "/v1/session/acknowledge");
+    members::describe(schemas);
+}
+
 /// A body without keys.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Empty {}
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Open {
+    /// The session can expire after this time without a heartbeat. By default, clusters accept
+    /// 1,000 to 300,000.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "u32"))]
     timeout_ms: Option<u32>,
+    /// 32 random bytes, new for each session. By default, the server generates them.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "schemas::SessionSecret"))]
     secret: Option<String>,
+    /// The host of the client, for operators.
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "String"))]
     host: Option<String>,
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "u32"))]
     pid: Option<u32>,
     #[serde(default, deserialize_with = "present")]
+    #[cfg_attr(test, schemars(with = "String"))]
     program: Option<String>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Opened {
+    /// The value of the header `Folkmoot-Session`. Keep it secret.
     session: String,
+    #[cfg_attr(test, schemars(with = "schemas::Large"))]
     id: SessionId,
     timeout_ms: u32,
+    /// The number of the next write.
+    #[cfg_attr(test, schemars(with = "u64"))]
     next_request: RequestId,
     #[serde(flatten)]
     lease: Lease,
@@ -138,7 +166,9 @@ struct Patience {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Waiting {
+    #[cfg_attr(test, schemars(with = "u64"))]
     wait: RequestId,
 }
 
@@ -174,8 +204,10 @@ async fn cancel(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Acknowledge {
+    #[cfg_attr(test, schemars(with = "Vec<u64>"))]
     waits: Vec<RequestId>,
 }
 
