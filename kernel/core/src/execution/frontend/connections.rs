@@ -46,6 +46,7 @@ impl Connections {
     pub(super) fn continue_after(&mut self, former: &Self) {
         self.leader = former.leader;
         self.first_term = former.first_term;
+        self.heartbeats.continue_after(&former.heartbeats);
     }
 
     pub(super) fn streams(&self) -> &Streams {

@@ -30,6 +30,11 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
+    /// Keeps the numbers unique, because an acknowledgement can still be on its way.
+    pub(super) fn continue_after(&mut self, former: &Self) {
+        self.next = former.next;
+    }
+
     /// Returns whether another heartbeat of this source can wait.
     pub(super) fn admits(&self, source: Source, now: Tick) -> bool {
         if self.waiting.len() < CROWDED {
@@ -74,5 +79,21 @@ impl Heartbeats {
     pub(super) fn clear(&mut self) {
         self.waiting.clear();
         self.by_source.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Connections;
+    use super::{ConnectionId, Tick};
+
+    #[test]
+    fn r16_an_acknowledgement_from_before_a_snapshot_confirms_no_later_heartbeat() {
+        let (mut former, mut next) = (Connections::default(), Connections::default());
+        let source = (ConnectionId(1), None);
+        let number = former.heartbeats.push(source, 7, Tick::ZERO);
+        next.continue_after(&former);
+        next.heartbeats.push(source, 8, Tick::ZERO);
+        assert_eq!(next.heartbeats.acknowledged(number), None);
     }
 }
