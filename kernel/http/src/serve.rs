@@ -56,7 +56,7 @@ pub(crate) struct Peer {
 
 #[derive(Debug, Default)]
 struct PeerState {
-    seat: ConnectionPermits,
+    connection_permits: ConnectionPermits,
     handshakes: Option<Arc<Handshakes>>,
     /// See [`STRANGERS_RESPONSES_MAX`].
     strangers: SharedPool,
@@ -71,7 +71,9 @@ impl Peer {
     pub(crate) fn admit(&self, team: Option<&Team>, urgency: Urgency) -> Result<(), BeyondShare> {
         let state = &self.state;
         state.has_credential.store(true, Ordering::Relaxed);
-        let assigned = team.map_or(Ok(()), |team| state.seat.assign(team, urgency));
+        let assigned = team.map_or(Ok(()), |team| {
+            state.connection_permits.assign(team, urgency)
+        });
         match &assigned {
             Ok(()) => state.admitted.notify_one(),
             Err(refusal) => {
@@ -177,7 +179,9 @@ impl Listener {
             );
             let api = self.api.clone();
             let state = PeerState {
-                seat: ConnectionPermits::new([slot].into_iter().chain(counted.flatten())),
+                connection_permits: ConnectionPermits::new(
+                    [slot].into_iter().chain(counted.flatten()),
+                ),
                 handshakes: api.as_ref().map(|api| api.handshakes.clone()),
                 strangers: strangers.clone(),
                 ..PeerState::default()

@@ -46,7 +46,7 @@ pub(super) struct Context {
     barriers: u64,
     /// See [`super::Execution::observe_log_write`].
     pub(super) log_write_ms: u64,
-    pub(super) room: MemoryLimit,
+    pub(super) memory: MemoryLimit,
     pub(super) quotas: Quotas,
     /// The bytes of values in the replies to reads among the waiting actions.
     pub(super) read_bytes: usize,
@@ -78,7 +78,7 @@ impl Context {
             discards: Vec::new(),
             barriers: 0,
             log_write_ms: 0,
-            room: MemoryLimit::default(),
+            memory: MemoryLimit::default(),
             quotas: Quotas::default(),
             read_bytes: 0,
             search_bytes: 0,
@@ -99,7 +99,7 @@ impl Context {
     pub(super) fn continue_after(&mut self, former: &Self) {
         self.discards.push(Discard::All);
         self.barriers = former.barriers;
-        self.room = former.room;
+        self.memory = former.memory;
         self.questions.continue_after(&former.questions);
         self.examined.clone_from(&former.examined);
         for (digest, _) in former.state().components() {
@@ -226,9 +226,9 @@ impl Context {
     ) -> Result<(), Refusal> {
         if reply.is_ok() {
             self.quotas.check(draft, Some(session), false)?;
-            results::check_write(self.room, draft, session)?;
+            results::check_write(self.memory, draft, session)?;
         }
-        self.room.check_request(draft, reply)
+        self.memory.check_request(draft, reply)
     }
 
     /// The same for the call of a recipe.
@@ -241,14 +241,14 @@ impl Context {
         if reply.is_ok() {
             self.quotas
                 .check(draft, Some(session), draft.deletes_node())?;
-            results::check_call(self.room, draft, session, reply)?;
+            results::check_call(self.memory, draft, session, reply)?;
         }
-        self.room.check_call(draft, reply)
+        self.memory.check_call(draft, reply)
     }
 
     /// Returns whether the transaction of an event's handler fits.
     pub(super) fn fits_event(&mut self, draft: &TransactionBuilder) -> bool {
-        self.room.fits_event(draft) && self.quotas.check(draft, None, true).is_ok()
+        self.memory.fits_event(draft) && self.quotas.check(draft, None, true).is_ok()
     }
 
     pub(super) fn act(&mut self, action: ExecutionAction) {

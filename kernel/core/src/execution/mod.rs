@@ -225,7 +225,7 @@ impl Execution {
     /// Sets the size beyond which the state must not grow while this server leads (rule R51).
     pub fn set_state_limit(&mut self, bytes: u64) {
         let size = self.state().counters().bytes;
-        self.cx.room.set_limit(bytes, size);
+        self.cx.memory.set_limit(bytes, size);
     }
 
     /// Limits the leader's queue, the history for watches, and the changes that wait for a checkpoint

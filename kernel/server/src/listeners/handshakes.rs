@@ -324,14 +324,14 @@ impl Handshakes {
         &self,
         team: Team,
         urgency: Urgency,
-        seat: &ConnectionPermits,
+        connection_permits: &ConnectionPermits,
         account: &Account,
     ) -> Result<QueueShare, BeyondShare> {
-        let assigned = seat.assign(&team, urgency);
+        let assigned = connection_permits.assign(&team, urgency);
         assigned
             .and_then(|()| account.assign(&team, urgency))
             .inspect_err(|_| self.refused_team())?;
-        Ok(self.services.queue.lane(team))
+        Ok(self.services.queue.team_queue(team))
     }
 
     /// Reports that a team has its share of the connections.

@@ -24,7 +24,7 @@ const SNAPSHOTS_MAX: u32 = 2;
 
 pub(super) struct HealthMonitor {
     pub(super) health: Health,
-    pub(super) room: MemoryReports,
+    pub(super) memory: MemoryReports,
     own: ServerId,
     /// The voters at the start. Consensus knows none while a server has no data.
     first_voters: Vec<ServerId>,
@@ -51,7 +51,7 @@ impl HealthMonitor {
         let now = crate::clock::now().tick;
         Self {
             health: Health::new(own, now),
-            room: MemoryReports::new(own),
+            memory: MemoryReports::new(own),
             own,
             first_voters,
             own_limit,
@@ -173,7 +173,7 @@ impl HealthMonitor {
     /// Sets the limit of a state of this `size`, and stops this server if it lacks the memory for it.
     fn review_room(&mut self, now: Tick, voters: &[ServerId], peers: &Peers, size: u64) {
         let state_bytes_max = self.own_limit.bytes();
-        self.room.reported(self.own, state_bytes_max, now);
+        self.memory.reported(self.own, state_bytes_max, now);
         // A server that still receives the state knows only a part of its room. All peers get the
         // report, so that the next leader has it.
         if self.has_state && now >= self.room_due {
@@ -185,7 +185,7 @@ impl HealthMonitor {
             Some(report) => report.serves,
             None => server == self.own || !stops_by_itself(server),
         };
-        let limit = self.room.limit(voters, serves, stops_by_itself, now);
+        let limit = self.memory.limit(voters, serves, stops_by_itself, now);
         self.services.view.set_state_limit(limit);
         let known = if voters.is_empty() {
             &self.first_voters
@@ -208,7 +208,7 @@ impl HealthMonitor {
         }
         // Below the reserve, the limit holds back growth, but the server still has room to work.
         let size_that_counts = if self.own_limit.is_hard() { size } else { 0 };
-        if (self.room).must_stop(voters, serves, size_that_counts, self.is_level, now) {
+        if (self.memory).must_stop(voters, serves, size_that_counts, self.is_level, now) {
             let (size, limit) = (size >> 20, state_bytes_max >> 20);
             let reason = format!(
                 "the state takes {size} MiB, and it has room for {limit} MiB, whereas a majority has enough"

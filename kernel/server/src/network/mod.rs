@@ -299,7 +299,7 @@ impl NetworkThread {
                         PeerMessage::Room { state_bytes_max } => {
                             state
                                 .health_monitor
-                                .room
+                                .memory
                                 .reported(from, state_bytes_max, now);
                         }
                         PeerMessage::Fitness(_) | PeerMessage::Health(_) => {}
@@ -456,7 +456,7 @@ impl NetworkThread {
 
     /// Handles the end of a peer's process. None of its messages follow.
     fn peer_ended(&self, state: &mut Loop, peer: ServerId) {
-        state.health_monitor.room.ended(peer);
+        state.health_monitor.memory.ended(peer);
         let lost = ExecutionInput::PeerStreamLost(peer);
         state.execution.push(lost.into());
         if self.consensus.leader() == Some(peer) {

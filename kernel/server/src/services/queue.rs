@@ -127,29 +127,29 @@ impl ExecutionQueue {
     /// permit once they are handled. Returns none if the server stops.
     pub(crate) async fn admit(
         &self,
-        lane: Option<&QueueShare>,
+        team_queue: Option<&QueueShare>,
         frames: usize,
         bytes: usize,
     ) -> Option<Permit> {
-        let lane = lane.map(|lane| &lane.requests);
+        let team_queue = team_queue.map(|team_queue| &team_queue.requests);
         self.budget
-            .admit(lane, bytes + frames * FRAME_BYTES_MIN)
+            .admit(team_queue, bytes + frames * FRAME_BYTES_MIN)
             .await
     }
 
     /// Does the same for a heartbeat.
     pub(crate) async fn admit_heartbeat(
         &self,
-        lane: Option<&QueueShare>,
+        team_queue: Option<&QueueShare>,
         bytes: usize,
     ) -> Option<Permit> {
-        let lane = lane.map(|lane| &lane.heartbeats);
+        let team_queue = team_queue.map(|team_queue| &team_queue.heartbeats);
         self.heartbeat_budget
-            .admit(lane, bytes + FRAME_BYTES_MIN)
+            .admit(team_queue, bytes + FRAME_BYTES_MIN)
             .await
     }
 
-    pub(crate) fn lane(&self, team: Team) -> QueueShare {
+    pub(crate) fn team_queue(&self, team: Team) -> QueueShare {
         QueueShare {
             requests: self.budget.lanes.get(&team),
             heartbeats: self.heartbeat_budget.lanes.get(&team),
@@ -185,10 +185,12 @@ impl Budget {
         }
     }
 
-    async fn admit(&self, lane: Option<&Arc<Semaphore>>, bytes: usize) -> Option<Permit> {
+    async fn admit(&self, team_queue: Option<&Arc<Semaphore>>, bytes: usize) -> Option<Permit> {
         Some(Permit {
-            _in_lane: match lane {
-                Some(lane) => acquire(lane, bytes.min(queue_share(self.bytes_max))).await,
+            _in_lane: match team_queue {
+                Some(team_queue) => {
+                    acquire(team_queue, bytes.min(queue_share(self.bytes_max))).await
+                }
                 None => None,
             },
             _in_queue: acquire(&self.free, bytes.min(self.bytes_max)).await?,
@@ -248,12 +250,16 @@ mod tests {
     fn r55_a_team_fills_only_its_part_of_the_queue_of_execution() {
         use futures_util::FutureExt as _;
         let queue = ExecutionQueue::new().0;
-        let lane = |team: &str| queue.lane(team.into());
+        let team_queue = |team: &str| queue.team_queue(team.into());
         let bytes = (1 << 20) - FRAME_BYTES_MIN;
-        let request = |team| queue.admit(Some(&lane(team)), 1, bytes).now_or_never();
+        let request = |team| {
+            queue
+                .admit(Some(&team_queue(team)), 1, bytes)
+                .now_or_never()
+        };
         let heartbeat = |team| {
             queue
-                .admit_heartbeat(Some(&lane(team)), bytes)
+                .admit_heartbeat(Some(&team_queue(team)), bytes)
                 .now_or_never()
         };
         let requests = Vec::from_iter(std::iter::from_fn(|| request("shop")));

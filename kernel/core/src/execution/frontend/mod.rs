@@ -47,7 +47,8 @@
 //! 4. The session ends, or another stream attaches it, here or at another server.
 //!
 //! In any phase, a stream also ends with its connection, with an invalid frame, with the loss of its
-//! permission, or when a snapshot replaces the state. The end of a stream does not end its session.
+//! permission, when too much waits for it, or when a snapshot replaces the state.
+//! The end of a stream does not end its session.
 //!
 //! # A write
 //!
@@ -61,11 +62,12 @@
 //!
 //! # A read
 //!
-//! A read names the request that it follows. It is due once that request is answered, and no watch
+//! A read names the request that it follows. It is due once that request is applied, and no watch
 //! holds back its stream. A linearizable read also waits for a *barrier*: a quorum round that began
 //! after its arrival names an entry, which this server must apply first (rule R20). Reads that
 //! arrive together share a barrier. If many reads become due at once, teams take turns (rule R55).
-//! Only reads of recordings and of loads go to the leader.
+//! Only reads of recordings and of loads go to the leader. The gateway orders the reads of ZooKeeper
+//! clients itself, so these are answered at once.
 //!
 //! # A heartbeat
 //!

@@ -370,7 +370,7 @@ impl Turn for LeaderTurn<'_> {
             body(draft)?;
             cx.quotas.check(draft, None, false)?;
             let (before, after) = draft.state_bytes();
-            cx.room.check_growth(before, after)
+            cx.memory.check_growth(before, after)
         })
     }
 

@@ -370,8 +370,10 @@ fn is_full(session: &Session, request: &Request, cx: &Context) -> bool {
     let view = cx.overlay();
     let acked = acknowledged(session, request.acked_up_to);
     let limits = view.limits();
-    let excess = Excess::find(view, cx.room, session.id);
-    let (count_max, bytes_max) = cx.room.replies_max(view.counters().bytes, excess.is_some());
+    let excess = Excess::find(view, cx.memory, session.id);
+    let (count_max, bytes_max) = cx
+        .memory
+        .replies_max(view.counters().bytes, excess.is_some());
     if session.last_id.0 - acked.0 >= count_max.min(limits.session_replies_max.into()) {
         return true;
     }

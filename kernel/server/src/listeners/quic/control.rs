@@ -122,12 +122,12 @@ impl ControlStream {
             rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
             sessions,
         };
-        let lane = self.client.lane.as_ref();
+        let team_queue = self.client.team_queue.as_ref();
         let permit = self
             .context
             .services
             .queue
-            .admit_heartbeat(lane, bytes)
+            .admit_heartbeat(team_queue, bytes)
             .await;
         let event = ClientsEvent::Heartbeat(self.id, heartbeat, permit);
         self.context.send(event).await;
@@ -296,7 +296,7 @@ mod tests {
                 handle: Handle::Pipes(folkmoot_io::pipes::Connection::pair().0, from),
                 version: Version::NEWEST,
                 authenticated: Authenticated::anonymous(team, from),
-                lane: Some(context.services.queue.lane(team.into())),
+                team_queue: Some(context.services.queue.team_queue(team.into())),
             };
             let gate = context.services.view.gate();
             let request = gate.permit(&Credential::named(CLIENT), ControlRequest::Status);

@@ -17,7 +17,7 @@ const HELLO_BYTES_MAX: usize = 1024;
 pub(super) async fn greet(
     connection: &Handle,
     proved: Option<Authenticated>,
-    (urgency, seat): (Urgency, ConnectionPermits),
+    (urgency, connection_permits): (Urgency, ConnectionPermits),
     budget: &Budget,
     context: &ClientsContext,
     identity: &mut Option<String>,
@@ -58,9 +58,9 @@ pub(super) async fn greet(
     let assign = |team| {
         context
             .handshakes
-            .assign(team, urgency, &seat, &budget.account)
+            .assign(team, urgency, &connection_permits, &budget.account)
     };
-    let lane = team.map(assign).transpose()?;
+    let team_queue = team.map(assign).transpose()?;
     if let Handle::Tcp(connection) = connection {
         connection.admit();
     }
@@ -77,7 +77,7 @@ pub(super) async fn greet(
         handle: connection.clone(),
         version,
         authenticated,
-        lane,
+        team_queue,
     };
     Ok((client, control, reader))
 }

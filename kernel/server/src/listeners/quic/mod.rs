@@ -292,12 +292,12 @@ struct Client {
     version: Version,
     authenticated: Authenticated,
     /// The lane of the team that the client had at its hello.
-    lane: Option<QueueShare>,
+    team_queue: Option<QueueShare>,
 }
 
 impl Client {
     fn team(&self) -> Option<&Team> {
-        self.lane.as_ref().map(|lane| &lane.team)
+        self.team_queue.as_ref().map(|team_queue| &team_queue.team)
     }
 
     fn identity(&self) -> &str {
@@ -493,8 +493,8 @@ async fn read_session(
                     let from = client.address();
                     first.name_process(|process| process.at(from));
                 }
-                let (queue, lane) = (&context.services.queue, client.lane.as_ref());
-                let permit = queue.admit(lane, frames.len(), bytes).await;
+                let (queue, team_queue) = (&context.services.queue, client.team_queue.as_ref());
+                let permit = queue.admit(team_queue, frames.len(), bytes).await;
                 context
                     .send(ClientsEvent::Frames {
                         connection: id,
@@ -582,7 +582,7 @@ mod tests {
                 handle: Handle::Pipes(ours, from),
                 version: Version::NEWEST,
                 authenticated: Authenticated::anonymous(team, from),
-                lane: Some(context.services.queue.lane(team.into())),
+                team_queue: Some(context.services.queue.team_queue(team.into())),
             };
             let budget = Budget::new(&context.services.buffers.account());
             for left in (0..=OWN_STREAMS + share).rev() {

@@ -501,7 +501,7 @@ mod tests {
             handle: Handle::Pipes(folkmoot_io::pipes::Connection::pair().0, from),
             version: Version::NEWEST,
             authenticated: Authenticated::anonymous("client", from),
-            lane: None,
+            team_queue: None,
         };
         let connection = Connection {
             client,

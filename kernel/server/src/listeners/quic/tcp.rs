@@ -178,12 +178,12 @@ pub(super) async fn accept(mut arrivals: Arrivals, context: ClientsContext) {
         let is_crowded = strangers.available_permits() < HANDSHAKES_MAX / 4;
         let (tls, own) = (arrivals.tls(), context.clone());
         context.services.fatal.spawn(async move {
-            let (state, seat) = (
+            let (state, connection_permits) = (
                 watch::Sender::default(),
                 ConnectionPermits::new([counted, among_all]),
             );
             let ended = tokio::select! {
-                ended = connect((socket, &seat), from, (tls, is_crowded), &state, own) => ended,
+                ended = connect((socket, &connection_permits), from, (tls, is_crowded), &state, own) => ended,
                 () = stays_a_stranger(slot, &state) => Err(io::ErrorKind::TimedOut.into()),
             };
             end(&state, End::Lost);
@@ -213,7 +213,7 @@ async fn stays_a_stranger(slot: OwnedSemaphorePermit, state: &watch::Sender<Stat
 
 /// Runs a connection until it ends.
 async fn connect(
-    (socket, seat): (TcpStream, &ConnectionPermits),
+    (socket, connection_permits): (TcpStream, &ConnectionPermits),
     from: SocketAddr,
     (tls, is_crowded): (Arc<rustls::ServerConfig>, bool),
     state: &watch::Sender<State>,
@@ -233,7 +233,7 @@ async fn connect(
         &mut tls,
         &connection,
         &routes,
-        (urgency, seat.clone()),
+        (urgency, connection_permits.clone()),
         context,
     )
     .await;

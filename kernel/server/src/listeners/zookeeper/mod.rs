@@ -366,7 +366,7 @@ impl Shared {
     /// Serves a client with TLS.
     async fn secure(
         &self,
-        (stream, seat): (TcpStream, ConnectionPermits),
+        (stream, connection_permits): (TcpStream, ConnectionPermits),
         tls: Arc<tls::Settings>,
         address: SocketAddr,
     ) {
@@ -396,7 +396,7 @@ impl Shared {
                         end => Ok(end),
                     }
                 });
-                self.connected((stream, seat), address, certificate, expired)
+                self.connected((stream, connection_permits), address, certificate, expired)
                     .await;
             }
             // A storm must not fill the log, and the server reports the first refusal.
@@ -411,7 +411,7 @@ impl Shared {
     /// Serves a client until it has `expired`.
     async fn connected(
         &self,
-        (mut stream, seat): (
+        (mut stream, connection_permits): (
             impl AsyncRead + AsyncWrite + Send + Unpin,
             ConnectionPermits,
         ),
@@ -436,7 +436,7 @@ impl Shared {
         }
         let id = StreamId(self.ids.next());
         let account = self.services.buffers.account();
-        let tenant = Tenant::new(self, seat, account.clone(), &buffer);
+        let tenant = Tenant::new(self, connection_permits, account.clone(), &buffer);
         let unread = Meter::charging(&account);
         let connection = Connection {
             address,
@@ -496,16 +496,16 @@ impl Shared {
                 let reason = refusal.to_string();
                 return self.state().refused(connection.address, "share", &reason);
             }
-            let lane = tenant.lane.as_ref();
+            let team_queue = tenant.team_queue.as_ref();
             let unfinished = &connection.unfinished;
             unfinished.resize(unfinished.bytes(), buffer.len() + ahead.bytes());
             let (queue, bytes) = (&self.services.queue, buffer.len());
             // It is kept until the client's requests are few enough again.
             let mut permit = match buffer.chunks(PING.len()).all(|frame| frame == PING) {
-                true => queue.admit_heartbeat(lane, bytes).await,
+                true => queue.admit_heartbeat(team_queue, bytes).await,
                 false => tokio::select! {
                     biased;
-                    permit = queue.admit(lane, 1, bytes) => permit,
+                    permit = queue.admit(team_queue, 1, bytes) => permit,
                     () = ahead.pass_pings(stream, &mut buffer) => return,
                 },
             };
@@ -516,7 +516,7 @@ impl Shared {
                 };
                 // A team's writes can wait long for its rate. So they count among its buffers, and
                 // keep their permit only until execution has them.
-                if let Some(permit) = permit.take_if(|_| lane.is_some())
+                if let Some(permit) = permit.take_if(|_| team_queue.is_some())
                     && let Some(ToExecution::Input(_, last @ None)) = self.state().inputs.last_mut()
                 {
                     *last = Some(permit);

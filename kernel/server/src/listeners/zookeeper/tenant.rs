@@ -17,7 +17,7 @@ use crate::shares::{BeyondShare, ConnectionPermits};
 const SESSION_ID: std::ops::Range<usize> = 20..28;
 
 pub(super) struct Tenant {
-    seat: ConnectionPermits,
+    connection_permits: ConnectionPermits,
     account: Arc<Account>,
     urgency: Urgency,
     since: Instant,
@@ -25,13 +25,13 @@ pub(super) struct Tenant {
     /// The identity with which the client has connected, and the one whose team is charged.
     first: Option<String>,
     charged: Option<String>,
-    pub(super) lane: Option<QueueShare>,
+    pub(super) team_queue: Option<QueueShare>,
 }
 
 impl Tenant {
     pub(super) fn new(
         shared: &Shared,
-        seat: ConnectionPermits,
+        connection_permits: ConnectionPermits,
         account: Arc<Account>,
         hello: &[u8],
     ) -> Self {
@@ -40,21 +40,21 @@ impl Tenant {
             _ => Urgency::Resuming,
         };
         Self {
-            seat,
+            connection_permits,
             account,
             urgency,
             since: Instant::now(),
             gates: shared.services.view.gates(),
             first: None,
             charged: None,
-            lane: None,
+            team_queue: None,
         }
     }
 
     /// Returns the size of the unanswered requests beyond which no further ones are read. Those of a team
     /// count among the buffers, so its writers slow down before they would be evicted.
     pub(super) fn outstanding_bytes_max(&self, buffers: &Buffers) -> usize {
-        match self.lane.is_some() && buffers.bytes() > buffers.bytes_max() / 4 {
+        match self.team_queue.is_some() && buffers.bytes() > buffers.bytes_max() / 4 {
             true => READ_BYTES.1,
             false => OUTSTANDING_MAX.1,
         }
@@ -80,13 +80,13 @@ impl Tenant {
         let assign = |team| {
             shared
                 .handshakes
-                .assign(team, self.urgency, &self.seat, &self.account)
+                .assign(team, self.urgency, &self.connection_permits, &self.account)
         };
         match team.clone().map(assign).transpose() {
-            Ok(lane) => (self.lane, self.charged) = (lane, Some(identity)),
+            Ok(team_queue) => (self.team_queue, self.charged) = (team_queue, Some(identity)),
             // The client can still turn out to belong to another team, and a new share closes nothing.
             Err(_) if can_log_in || is_admitted => {
-                self.lane = team.map(|team| shared.services.queue.lane(team))
+                self.team_queue = team.map(|team| shared.services.queue.team_queue(team))
             }
             Err(refusal) => return Err(refusal),
         }

@@ -61,7 +61,7 @@ impl Activity {
     /// Returns the usages with their users. Metrics omit these, because counting them takes longer.
     pub(in crate::execution::frontend) fn listing(&self, cx: &Context, identity: &str) -> Usages {
         let mut usages = self.usages(cx, identity);
-        add_users(&mut usages, cx.state(), cx.room, identity);
+        add_users(&mut usages, cx.state(), cx.memory, identity);
         usages
     }
 

@@ -144,7 +144,7 @@ impl Leader {
         };
         quotas::check_growth(draft.view(), session, growth)?;
         let (size, _) = draft.state_bytes();
-        cx.room.check_growth(size, size + growth.state_bytes)
+        cx.memory.check_growth(size, size + growth.state_bytes)
     }
 
     fn call_and_charge(
