@@ -42,7 +42,7 @@ def local_cluster(*arguments: str | Path, log: TextIO | None = None) -> Iterator
     """Runs `local-cluster`, which ends with its input, and yields its document."""
     command = [os.environ["LOCAL_CLUSTER"], *arguments]
     failure = f"local-cluster has failed: see {log.name if log else 'its output'}"
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log) as runner:
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True) as runner:
         assert runner.stdout
         line = runner.stdout.readline()
         assert line, failure

@@ -111,6 +111,18 @@ export class Cluster {
     await this.#answer();
   }
 
+  /** Ends the cluster, and fails if one of its servers has met a bug. */
+  async stop() {
+    const runner = this.#runner;
+    if (runner?.exitCode === null && runner.signalCode === null) {
+      runner.stdin.end();
+      await new Promise((resolve) => runner.once('exit', resolve));
+    }
+    const failure = runner && runner.exitCode !== 0 && new Error(`local-cluster has failed: ${this.log()}`);
+    this.end();
+    if (failure) throw failure;
+  }
+
   end() {
     for (const child of this.#processes) child.kill('SIGKILL');
     this.#runner?.stdin.end();

@@ -137,7 +137,7 @@ afterEach(async () => {
 
 after(async () => {
   await browser?.close();
-  cluster.end();
+  await cluster.stop();
 });
 
 test('two clicks show who holds a lock, since when, and who waits', async () => {

@@ -42,7 +42,7 @@ def server(program: Path, home: Path, log: TextIO) -> Iterator[str]:
     options = ["--folkmoot", str(program), "--keep-in", str(home)]
     command = [os.environ["LOCAL_CLUSTER"], "http", *options, 'anonymous = "client"']
     with (
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log) as runner,
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True) as runner,
         contextlib.ExitStack() as running,
     ):
         assert runner.stdout

@@ -86,7 +86,9 @@ impl Servers {
             let line = line?;
             let id = line.strip_prefix("kill ").and_then(|id| id.parse().ok());
             let id = id.with_context(|| format!("unknown input {line:?}: write `kill ID`"))?;
-            eprintln!("{}", cluster.kill(id));
+            let log = cluster.kill(id).to_string();
+            eprintln!("{log}");
+            anyhow::ensure!(!log.contains(" panicked at "), "server {id} has met a bug");
             println!("{line}");
         }
         cluster.print_logs();
