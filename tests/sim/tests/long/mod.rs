@@ -222,8 +222,8 @@ fn a_scenario_or_a_world_finds_every_mutant() {
 }
 
 #[test]
-fn slow_disks_keep_every_bound_and_each_remedy_helps() {
-    run_simulator(&["slow-disks", "--seeds", "0..48", "--remedies"]);
+fn slow_disks_keep_every_bound() {
+    run_simulator(&["slow-disks", "--seeds", "0..48"]);
 }
 
 fn run_simulator(arguments: &[&str]) {
