@@ -263,7 +263,9 @@ fn a_survivor_replaces_a_cluster_that_has_lost_its_majority() {
     assert_ne!(second, cluster);
     assert_eq!(fleet.cli().value("/first"), "kept");
     assert!(fleet.write("/second") > zxid);
-    let ephemeral = fleet.cli().run(&words("member join g --id a -- true"));
+    let ephemeral = fleet
+        .cli()
+        .run(&words("member join g --id a --wait 2 -- true"));
     ephemeral.failed(1, "former-leases", "may still hold locks");
 
     // The setting names the former cluster, so it can stay.
@@ -489,7 +491,9 @@ fn r61_the_history_outlasts_all_disks_without_backups() {
         || note.exists().then_some(()),
         String::new,
     );
-    let ephemeral = fleet.cli().run(&words("member join g --id a -- true"));
+    let ephemeral = fleet
+        .cli()
+        .run(&words("member join g --id a --wait 2 -- true"));
     ephemeral.failed(1, "former-leases", "may still hold locks");
 
     // Instructions that have acted neither begin a cluster nor excuse the silence of its servers.

@@ -17,7 +17,7 @@ pub(super) fn delete_all_without_backups(release: &mut Release) -> Result<String
         release.node.set("WORD", word);
         release.follow("Begin without data")?;
         ensure!(release.voters(3)? != cluster, "the id is the same");
-        let early = release.folkmoot("member join early --id a -- true 2>&1 || true")?;
+        let early = release.folkmoot("member join early --id a --wait 2 -- true 2>&1 || true")?;
         ensure!(
             early.contains("may still hold locks"),
             "while former leases can run: {early}"
