@@ -71,11 +71,11 @@ impl<'a> Properties<'a> {
 #[inline]
 pub(super) fn properties(operation: &Operation) -> Properties<'_> {
     match operation {
-        Operation::Tree(operation) => of_node(operation),
-        Operation::Multi(operations) => combined(operations.iter().map(of_node)),
-        Operation::ZooKeeper(write) => combined(write.operations.iter().map(of_zookeeper)),
-        Operation::Invoke { mount, .. } => of_call(mount),
-        Operation::ZooKeeperCall(call) => of_call(&call.mount),
+        Operation::Tree(operation) => classify_node(operation),
+        Operation::Multi(operations) => combined(operations.iter().map(classify_node)),
+        Operation::ZooKeeper(write) => combined(write.operations.iter().map(classify_zookeeper)),
+        Operation::Invoke { mount, .. } => classify_call(mount),
+        Operation::ZooKeeperCall(call) => classify_call(&call.mount),
         Operation::Mount { .. } | Operation::CheckMount { .. } => TRIES_PLUGIN,
         Operation::Shadow { mount, .. } => TRIES_PLUGIN.scans(mount),
         Operation::Sync
@@ -99,9 +99,9 @@ pub(super) fn properties(operation: &Operation) -> Properties<'_> {
         },
         Operation::Map { group, operation } => Properties {
             changed_map: Some(group),
-            ..of_map(group, operation)
+            ..classify_map(group, operation)
         },
-        Operation::Kernel(operation) => of_kernel(operation),
+        Operation::Kernel(operation) => classify_kernel(operation),
     }
 }
 
@@ -114,7 +114,7 @@ fn combined(parts: impl Iterator<Item = Properties<'static>>) -> Properties<'sta
     })
 }
 
-fn of_call(mount: &str) -> Properties<'_> {
+fn classify_call(mount: &str) -> Properties<'_> {
     Properties {
         can_grant: true,
         calls_guest: true,
@@ -123,7 +123,7 @@ fn of_call(mount: &str) -> Properties<'_> {
     }
 }
 
-fn of_node(operation: &TreeOperation) -> Properties<'static> {
+fn classify_node(operation: &TreeOperation) -> Properties<'static> {
     match operation {
         TreeOperation::Create { kind, .. } => WRITES.grants_if(kind.ephemeral),
         TreeOperation::Write(write) => {
@@ -134,7 +134,7 @@ fn of_node(operation: &TreeOperation) -> Properties<'static> {
     }
 }
 
-fn of_zookeeper(operation: &WriteOperation) -> Properties<'static> {
+fn classify_zookeeper(operation: &WriteOperation) -> Properties<'static> {
     match operation {
         WriteOperation::Create(new) | WriteOperation::Copy(new) => WRITES.grants_if(new.ephemeral),
         WriteOperation::Set { .. }
@@ -146,7 +146,7 @@ fn of_zookeeper(operation: &WriteOperation) -> Properties<'static> {
     }
 }
 
-fn of_map<'a>(group: &'a str, operation: &MapOperation) -> Properties<'a> {
+fn classify_map<'a>(group: &'a str, operation: &MapOperation) -> Properties<'a> {
     match operation {
         MapOperation::Create { layout, .. } => WRITES.adds(layout.count()),
         MapOperation::Plan { .. } => WRITES.scans(group),
@@ -164,7 +164,7 @@ fn of_map<'a>(group: &'a str, operation: &MapOperation) -> Properties<'a> {
     }
 }
 
-fn of_kernel(operation: &KernelOperation) -> Properties<'_> {
+fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
     match operation {
         KernelOperation::AddPartitions(call) => WRITES
             .adds(call.partitions.len())
