@@ -309,6 +309,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R69" => slow_disks::a_leader_that_hangs_beside_slow_followers_gives_way,
     "R58" => relay::a_relay_behind_its_client_holds_the_heartbeat,
     "R58" => slow_disks::owners_over_http_keep_their_partitions,
+    "R15" => client::an_opening_client_stays_at_a_fit_server,
     "R15" => slow_disks::clients_open_and_move_sessions_on_slow_disks,
     "R53" => slow_disks::transfers_keep_neither_dead_sessions_nor_timers,
     "R15" => sessions::a_moving_client_renews_its_lease_through_a_quorum,

@@ -64,3 +64,19 @@ pub(super) fn a_lease_counts_from_sending() -> Result<(), String> {
         false => Ok(()),
     }
 }
+
+/// Each further server would need another commit to open the session (rule R15).
+pub(super) fn an_opening_client_stays_at_a_fit_server() -> Result<(), String> {
+    let moves = [false, true].map(|reports_fitness| {
+        let mut core = SessionCore::new(SessionSecret([1; 32]), TIMEOUT_MS);
+        core.handle_connected(at(0), vec![SERVER]);
+        if reports_fitness {
+            core.rely_on_server();
+        }
+        core.poll_timeout(at(0))
+    });
+    match moves == [Some(at(2_500)), Some(at(60_000))] {
+        true => Ok(()),
+        false => Err(format!("the client moves at {moves:?}")),
+    }
+}
