@@ -140,9 +140,19 @@ impl Invariants {
             return Err(BrokenInvariant::Frozen(partition));
         }
         self.check_zones(placement, before, members)?;
+        self.plans(partition, spec, members);
+        Ok(())
+    }
+
+    /// Counts a partition on its planned members, without a check.
+    pub(super) fn plans(
+        &mut self,
+        partition: PartitionId,
+        spec: &PartitionSpec,
+        members: &[MemberIndex],
+    ) {
         self.holds(partition, spec, members);
         self.planned.insert(partition);
-        Ok(())
     }
 
     /// Checks that replicas are in distinct zones if there are enough, and otherwise spread evenly.

@@ -131,11 +131,11 @@ impl PlanCheck {
             }
         }
         for (partition, stored) in self.counting.advance(view, map, VISITS_PER_TURN) {
-            let members = holders(&stored.assignment);
-            self.take_room(members.iter(), stored);
-            // A policy does not see dropped partitions, so it cannot leave room for them.
+            self.take_room(holders(&stored.assignment).iter(), stored);
+            // A policy answers only for the replicas in its question. Moves wait for the room of the others.
             if !stored.assignment.is_dropping() {
-                self.invariants.holds(partition, &stored.spec, &members);
+                self.invariants
+                    .holds(partition, &stored.spec, &rows.shown_on(partition));
             }
         }
         if !self.counting.has_ended() {
@@ -334,7 +334,10 @@ impl PlanCheck {
             // An offline member can have been removed since.
             facts.incarnation == *seen && !facts.name.is_empty()
         });
+        let members: Vec<MemberIndex> = seen.into_iter().map(|(member, _)| member).collect();
         if (!as_seen || assignment.owner != owner) && !mutation::is_on(Mutation::StalePlan) {
+            // Other rows can count on the room that this one would have made.
+            self.invariants.plans(partition, &record.spec, &members);
             self.checked.left_out = true;
             return Ok(None);
         }
@@ -358,7 +361,6 @@ impl PlanCheck {
             // The policy has seen a list of allowed members, which frees it from the rule for zones.
             spec.to_mut().allowed = state.roster.known().keys().copied().collect();
         }
-        let members: Vec<MemberIndex> = seen.into_iter().map(|(member, _)| member).collect();
         let facts = PartitionFacts {
             partition,
             spec: &spec,

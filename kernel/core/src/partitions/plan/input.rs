@@ -34,8 +34,20 @@ pub(in crate::partitions) struct Rows {
     /// The members that accepted no partitions.
     pub(in crate::partitions) refusing: Vec<MemberIndex>,
     pub(in crate::partitions) partitions: Vec<(PartitionId, Option<Owner>)>,
+    /// The replicas, in the order of their partitions.
+    pub(in crate::partitions) replicas: Vec<(PartitionId, MemberIndex)>,
     /// The load of each partition. Empty in a map of names.
     pub(in crate::partitions) range_loads: LoadRows,
+}
+
+impl Rows {
+    /// Returns the members on which the question shows a partition.
+    pub(super) fn shown_on(&self, partition: PartitionId) -> Vec<MemberIndex> {
+        let first = self.replicas.partition_point(|(id, _)| *id < partition);
+        let replicas = self.replicas.iter().skip(first);
+        let own = replicas.take_while(|(id, _)| *id == partition);
+        own.map(|(_, member)| *member).collect()
+    }
 }
 
 /// The tables for a rebalancer, while they are gathered. Members are as they were at the beginning,
@@ -85,6 +97,7 @@ struct Partitions {
 /// Columns of `replicas`.
 #[derive(Debug, Default)]
 struct Replicas {
+    rows: Vec<(PartitionId, MemberIndex)>,
     partition: Vec<u32>,
     member: Vec<u32>,
     role: Vec<u32>,
@@ -201,7 +214,7 @@ impl PlanInput {
         // A stalled partition is planned like one that nobody has.
         if self.roster.stalled(&record.assignment, self.now).is_none() {
             self.replicas
-                .add(row, record, (&self.roster, &self.row_of), self.now);
+                .add((row, id), record, (&self.roster, &self.row_of), self.now);
             if let Some(moving) = UnderWay::new(&record.assignment)
                 && self.roster.is_moving(&record.assignment)
             {
@@ -241,6 +254,7 @@ impl PlanInput {
                 .collect(),
             refusing: refusing(known),
             partitions: self.partitions.rows.clone(),
+            replicas: self.replicas.rows.clone(),
             range_loads: self.range_loads,
         };
         let tables = vec![
@@ -318,7 +332,7 @@ impl Replicas {
     /// Adds the current replicas of a partition, or the target of a move in progress.
     fn add(
         &mut self,
-        row: u32,
+        (row, id): (u32, PartitionId),
         record: &PartitionRecord,
         (roster, row_of): (&MemberCache, &BTreeMap<MemberIndex, u32>),
         now: LogTime,
@@ -331,6 +345,7 @@ impl Replicas {
             let lives = members.get(&member).and_then(|facts| facts.incarnation);
             let is_ready = |it: &Replica| it.is_ready() && lives == Some(it.incarnation);
             let replica = replica_on(assignment, member);
+            self.rows.push((id, member));
             self.partition.push(row);
             self.member.push(*member_row);
             self.role.push(u32::from(!leads));

@@ -3,11 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::Outcome;
 
-use super::plans::{assign, everything_to_the_first, following, keeps_all, u32s, with_policy};
+use super::super::cluster::server;
+use super::plans::{
+    assign, everything_to_the_first, following, keeps_all, plans_for, u32s, with_policy,
+};
 use super::{Shards, move_to, other_than};
 use crate::policy::{Cells, PolicyAnswer, PolicyCall, Table};
 
@@ -287,4 +290,36 @@ fn a_change_of_another_map_causes_no_question() {
     assert_eq!(created, Ok(Outcome::MapChanged));
     shards.pass(1_000);
     assert_eq!(shards.answer_all(keeps_all), 0);
+}
+
+/// A question shows a moving partition only at its target.
+#[test]
+fn r37_a_plan_can_count_on_the_room_that_a_move_in_progress_makes() {
+    let mut shards = Shards::without_map(0);
+    let worker = shards.cluster.open(server(2));
+    let spec = MemberSpec {
+        capacity: vec![1],
+        ..MemberSpec::at("a")
+    };
+    let joined = shards.workers.join(&mut shards.cluster, "a", worker, spec);
+    assert_eq!(joined, Ok(Outcome::GroupChanged));
+    shards.join("b");
+    let config = MapConfig {
+        min_residence_ms: 0,
+        ..one_replica()
+    };
+    let mut shards = plans_for(shards, config, 2);
+    shards.answer_all(|_| Ok(assign(&[(0, &[0]), (1, &[1])])));
+    shards.obedient = false;
+    assert!(shards.ask(move_to(0, &["b"])).is_ok());
+    shards.join("c");
+    shards.pass(200);
+    assert_eq!(shards.answer_waiting(|_| Ok(assign(&[(1, &[0])]))), 1);
+    shards.pass(200);
+    let waiting = shards.assignment(PartitionId(1));
+    assert_eq!(waiting.movement, None, "the room is not free yet");
+    shards.obedient = true;
+    shards.pass(2_000);
+    assert_eq!(shards.owner_name(0).as_deref(), Some("b"));
+    assert_eq!(shards.owner_name(1).as_deref(), Some("a"));
 }
