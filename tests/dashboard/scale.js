@@ -12,6 +12,7 @@ const PATIENCE_MS = 1_200_000;
 
 const cluster = new Cluster();
 const sessions = [];
+let isStopping = false;
 const began = Date.now();
 const log = (text) => console.log(`[${String(Math.round((Date.now() - began) / 1000)).padStart(4)} s] ${text}`);
 
@@ -58,7 +59,10 @@ log(`creating ${NODES} nodes`);
 await cluster.run('bench', 'load', '--nodes', String(NODES), '--clients', '4', '--pipeline', '64');
 log(`opening ${SESSIONS} sessions: ${MEMBERS} are members, ${LOCKS} hold a lock, and as many wait`);
 await cluster.run('mount', 'add', '/locks', 'lock');
-void keepSessions();
+keepSessions().catch((error) => {
+  // A heartbeat can cross the end of the server.
+  if (!isStopping) throw error;
+});
 await each(SESSIONS, openSession);
 log(`assigning ${PARTITIONS} partitions`);
 await cluster.run(
@@ -132,4 +136,6 @@ const [report] = (await cluster.send('GET', 'status')).endpoints;
 log(`the server has ${report.nodes} nodes and ${report.sessions} sessions`);
 console.table(rows);
 await browser.close();
+isStopping = true;
+await cluster.stop();
 process.exit();

@@ -528,15 +528,18 @@ impl Drop for Cluster {
         // A server survives most panics, so that the test itself may not notice one.
         for process in self.servers.iter().flat_map(|server| &server.process) {
             let log = process.stderr();
-            let is_bug =
-                |line: &&str| line.contains("' panicked at") || line.contains("a recount gives");
-            let bug = log
-                .lines()
-                .filter(is_bug)
-                .find(|line| !line.contains("a planted bug"));
+            let bug = bug_in(&log);
             assert!(bug.is_none(), "a server has met a bug: {bug:?}");
         }
     }
+}
+
+/// Returns the first line of a server's log that shows a bug which no test has planted.
+#[must_use]
+pub fn bug_in(log: &str) -> Option<&str> {
+    log.lines()
+        .filter(|line| line.contains(" panicked at ") || line.contains("a recount gives"))
+        .find(|line| !line.contains("a planted bug"))
 }
 
 /// Runs `folkmoot server` with the given configuration.

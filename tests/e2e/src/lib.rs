@@ -28,7 +28,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 pub use cli::Cli;
-pub use cluster::{Address, Cluster, Status, free_ports, server};
+pub use cluster::{Address, Cluster, Status, bug_in, free_ports, server};
 pub use process::{Blocked, Process, Ran};
 pub use rustix::process::Signal;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser};
-use folkmoot_e2e::{Cluster, free_ports, use_folkmoot};
+use folkmoot_e2e::{Cluster, bug_in, free_ports, use_folkmoot};
 use serde_json::json;
 
 /// Run servers on loopback until standard input ends, so that they end with the test
@@ -88,7 +88,9 @@ impl Servers {
             let id = id.with_context(|| format!("unknown input {line:?}: write `kill ID`"))?;
             let log = cluster.kill(id).to_string();
             eprintln!("{log}");
-            anyhow::ensure!(!log.contains(" panicked at "), "server {id} has met a bug");
+            if let Some(bug) = bug_in(&log) {
+                anyhow::bail!("server {id} has met a bug: {bug}");
+            }
             println!("{line}");
         }
         cluster.print_logs();
