@@ -133,6 +133,7 @@ async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
             .unwrap_or(Duration::MAX)
             .saturating_sub(began.elapsed())
     };
+    let mut spent_on_leases = Duration::ZERO;
     loop {
         match group.join(id, spec.clone()).await {
             Ok(member) => return Ok(member),
@@ -143,6 +144,7 @@ async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
                     note(format!("waiting: {error}"));
                 }
                 tokio::time::sleep(left().min(FORMER_LEASES_PAUSE)).await;
+                spent_on_leases = began.elapsed();
                 continue;
             }
             Err(
@@ -156,7 +158,8 @@ async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
         let timeout = (holder.as_ref()).map_or(session.timeout(), |holder| {
             Duration::from_millis(holder.timeout_ms.into())
         });
-        let wait = arguments.wait.unwrap_or(EXPIRY_TIMEOUTS * timeout);
+        let default = spent_on_leases + EXPIRY_TIMEOUTS * timeout;
+        let wait = arguments.wait.unwrap_or(default);
         let place = holder.as_ref().and_then(place_of).unwrap_or_default();
         let group = &arguments.group;
         let in_use = format!("member {id} of {group} belongs to another session{place}");
