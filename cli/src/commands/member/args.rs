@@ -14,6 +14,7 @@ With --partitions:
     prepare         Catch up, and reply `ready PARTITION TOKEN`.
     cancelled       Stop catching up.
     assigned        Work on the partition, and pass GUARD to --guard for its writes.
+                    If the work fails with its data intact, write `unserved PARTITION TOKEN`.
     revoked, lost   Stop that work, and then reply `released PARTITION TOKEN`.
     follow          Keep the replica up to date: another member owns the partition.
     dropped         Free the replica's data.
@@ -136,8 +137,9 @@ pub(crate) struct Join {
     /// With --partitions: seconds for which COMMAND can leave events unread before it is stopped.
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = duration, requires = "partitions")]
     pub(crate) read_timeout: Duration,
-    /// Seconds to wait while another session has the id, as after a crash; 0 fails immediately.
-    /// [default: three timeouts of that session]
+    /// Seconds to wait while another session has the id, as after a crash, or while the leases of a
+    /// replaced cluster can run; 0 fails immediately. [default: three timeouts of that session, and
+    /// no limit for the leases]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
     /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so
