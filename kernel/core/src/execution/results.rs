@@ -10,7 +10,7 @@ use folkmoot_proto::zookeeper::CALL_RESULTS;
 
 use super::memory_limit::{MemoryLimit, SMALL_REPLY_BYTES};
 use crate::access::team_of;
-use crate::fairness::share;
+use crate::fairness::{share, soft_share};
 use crate::mutation::{self, Mutation};
 use crate::state::team_sums::{Measure, sum};
 use crate::state::{Key, PathKey, View, is_within, reply_bytes};
@@ -61,8 +61,7 @@ impl Excess {
 pub(super) fn result_share(view: &impl View, room: MemoryLimit, held: u64) -> u64 {
     let limit = room.result_bytes_max();
     let others = sum(view, Measure::ResultBytes, None).saturating_sub(held);
-    // Results can exceed a share before they are refused, and that must not cost the others theirs.
-    share(limit, others).max(limit / 16)
+    soft_share(limit, others)
 }
 
 /// Returns whether a call frees more space than its results take.

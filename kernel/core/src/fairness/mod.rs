@@ -9,5 +9,5 @@ mod pool;
 mod token_bucket;
 
 pub use self::fair_queue::{FairQueue, FairSet, Items};
-pub use self::pool::{Pool, queue_share, share};
+pub use self::pool::{Pool, queue_share, share, soft_share};
 pub use self::token_bucket::{TokenBucket, TokenBuckets};

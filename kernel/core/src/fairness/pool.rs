@@ -15,8 +15,15 @@ pub const fn share(limit: u64, others: u64) -> u64 {
     left - left / 4
 }
 
-/// Returns how much of a queue a team can fill. It is less than a [`share`], because all other teams
-/// wait behind it.
+/// Returns the [`share`] of a pool that teams can overfill, because some growth cannot be refused. It has
+/// a minimum, so that the excess of one team does not stop the others.
+#[must_use]
+pub fn soft_share(limit: u64, others: u64) -> u64 {
+    share(limit, others).max(limit / 16)
+}
+
+/// Returns how much of a queue a team can fill. A [`share`] divides space, but this bounds a delay: all
+/// other teams wait behind these items. So it is small, even while the rest of the queue is empty.
 #[must_use]
 pub const fn queue_share(limit: usize) -> usize {
     limit.div_ceil(8)
@@ -99,6 +106,12 @@ mod tests {
             }
             prop_assert_eq!(pool, Pool::default());
         }
+    }
+
+    #[test]
+    fn an_overfilled_pool_leaves_a_soft_share() {
+        let shares = [0, 768, 1024, 5000].map(|others| soft_share(1024, others));
+        assert_eq!(shares, [768, 192, 64, 64]);
     }
 
     #[test]
