@@ -161,6 +161,26 @@ fn release(view: &mut TxnView, session: SessionId) -> CallResult {
     }
 }
 
+/// As in the standard queue, `take` moves an item and returns it, and `ack` deletes it. Each letter of the
+/// payload names an item: the call acknowledges all, except that `take` takes the last.
+fn consume(view: &mut TxnView, operation: &str, payload: &[u8]) -> CallResult {
+    let mut names = payload.iter().copied().map(char::from);
+    let mut reply = Vec::new();
+    if operation == "take" {
+        let name = names.next_back().expect("a name");
+        let item = format!("items/{name}");
+        reply = view.read(&item).expect("an item").0;
+        view.create(&format!("hidden/{name}"), reply.clone(), None, false)
+            .expect("a node");
+        view.delete(&item, None).expect("an item");
+    }
+    for name in names {
+        view.delete(&format!("hidden/{name}"), None)
+            .expect("a delivery");
+    }
+    done(Ok(GuestOutcome::Reply(reply)))
+}
+
 fn hold(view: &mut TxnView, session: SessionId) -> Vec<u8> {
     let created = view.create("holder", Vec::new(), Some(session), false);
     let (token, _) = created.expect("a grant");
@@ -296,6 +316,7 @@ impl TestPlugins {
                     let reply = vec![0; if is_large { 1_000_000 } else { 1 }];
                     done(Ok(GuestOutcome::Reply(reply)))
                 }
+                "take" | "ack" => consume(view, &operation, &payload),
                 "escape" => {
                     let tried = [
                         view.create("../out", Vec::new(), None, false).is_err(),

@@ -2,6 +2,7 @@
 
 mod activity;
 mod background;
+mod draining;
 mod groups;
 mod maps;
 mod policies;
