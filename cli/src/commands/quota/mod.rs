@@ -59,12 +59,17 @@ fn rows(usages: &Usages) -> Vec<Vec<String>> {
     for (team, shares) in &usages.shares {
         let of = format!("share of {team}");
         for (resource, gauge) in shares {
+            let (resource, place) = match resource.split_once(':') {
+                Some((resource, place)) => (resource, format!(" at {place}")),
+                None => (resource.as_str(), String::new()),
+            };
+            let what = resource.replace('_', " ") + &place;
             let format = if resource.ends_with("bytes") {
                 size
             } else {
                 number
             };
-            rows.push(row(&of, &resource.replace('_', " "), *gauge, format));
+            rows.push(row(&of, &what, *gauge, format));
         }
     }
     rows
@@ -113,9 +118,11 @@ mod tests {
             "quotas": {"q": {"on": ["/q"], "nodes": gauge, "bytes": gauge, "mounts": gauge}},
             "roles": {},
             "used_by": {"q": ["pay"]},
-            "shares": {"pay": {"result_bytes": gauge}},
+            "shares": {"pay": {"result_bytes": gauge, "waits:/a_bytes": gauge}},
         });
         let rows = rows(&serde_json::from_value(usages).unwrap());
+        assert_eq!(rows[5][1], "waits at /a_bytes");
+        assert_eq!(rows[5][2], number(1024));
         assert_eq!(rows[3][..2], ["quota q", "used by role pay"]);
         assert_eq!(
             rows[4][..4],

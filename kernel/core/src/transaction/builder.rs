@@ -303,8 +303,8 @@ impl TransactionBuilder {
 
 impl TransactionBuilder {
     /// Returns the limit of a mount's waits: all of them end in the transaction that removes it.
-    fn mount_waits_max(&self) -> usize {
-        let ends_bytes = u64::from(self.view().limits().txn_bytes_max / 2);
+    pub(crate) fn mount_waits_max(view: &impl View) -> usize {
+        let ends_bytes = u64::from(view.limits().txn_bytes_max / 2);
         let end_bytes = 2 * ENVELOPE_BYTES + reply_size(&Err(Refusal::MountRemoved));
         let in_bytes = usize::try_from(ends_bytes).unwrap_or(usize::MAX) / end_bytes;
         in_bytes.min(TXN_EFFECTS_MAX / 2 - 1)
@@ -316,7 +316,7 @@ impl TransactionBuilder {
         session: SessionId,
         mount: MountId,
     ) -> Result<(), Refusal> {
-        let (view, limit) = (self.view(), self.mount_waits_max() as u64);
+        let (view, limit) = (self.view(), Self::mount_waits_max(self.view()) as u64);
         if view.counters().waits < share(limit, 0) || view.access().is_none() {
             return Ok(());
         }
@@ -330,7 +330,7 @@ impl TransactionBuilder {
 
     /// Checks that the mount can have another wait. They are counted only if the cluster has that many.
     fn check_waits_of_mount(&self, mount: MountId) -> Result<(), Refusal> {
-        let waits_max = self.mount_waits_max();
+        let waits_max = Self::mount_waits_max(self.view());
         if mount == KERNEL_MOUNT || self.view().counters().waits < waits_max as u64 {
             return Ok(());
         }

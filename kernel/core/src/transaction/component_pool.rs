@@ -65,7 +65,7 @@ pub(super) fn check_first_name(
 }
 
 /// Returns the number and the bytes of all components and uploads.
-fn totals(view: &impl View) -> (u64, u64) {
+pub(crate) fn totals(view: &impl View) -> (u64, u64) {
     let uploads = view.uploads();
     let promised = uploads
         .iter()

@@ -17,7 +17,7 @@ pub(crate) mod below_mounts;
 mod bounds;
 mod builder;
 mod component_names;
-mod component_pool;
+pub(crate) mod component_pool;
 pub(crate) mod components;
 pub(crate) mod detectors;
 pub(crate) mod failures;

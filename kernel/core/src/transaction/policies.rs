@@ -20,7 +20,7 @@ use crate::state::View;
 /// for a second leader to ask again.
 const WAIT_MS: u64 = 25_000;
 /// Maximum number of requests that wait for policies, over all sessions.
-const WAITS_MAX: usize = 256;
+pub(crate) const WAITS_MAX: usize = 256;
 
 /// The purpose of a wait that the leader completes. The wait's memo stores it.
 #[derive(Debug)]

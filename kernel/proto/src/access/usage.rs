@@ -19,8 +19,9 @@ pub struct Usages {
     pub used_by: BTreeMap<String, Vec<String>>,
     /// By team and resource: the shares that are in use. A limit falls when other teams use more.
     ///
-    /// The resources are `sessions`, `result_bytes`, `mounts`, `groups`, `partitions` and
-    /// `failure_detectors`. Later releases can add others.
+    /// The resources are `sessions`, `result_bytes`, `mounts`, `groups`, `partitions`,
+    /// `failure_detectors`, `uploads`, `components`, `component_bytes` and `policy_requests`. The fullest
+    /// mounts and groups have `waits:PATH` and `live_members:GROUP`. Later releases can add others.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shares: BTreeMap<String, BTreeMap<String, Gauge>>,
 }

@@ -1,21 +1,28 @@
 //! The users of quotas and shares, for `folkmoot quota list` (rule R55).
 
+use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use folkmoot_proto::access::{
     Access, ClusterPart, Gauge, Right, Rights, Role, Target, Team, Usages,
 };
-use folkmoot_proto::group::GROUPS;
-use folkmoot_proto::limits::{DETECTORS_MAX, GROUPS_MAX, PARTITIONS_MAX};
+use folkmoot_proto::group::{GROUPS, live_path};
+use folkmoot_proto::limits::{
+    COMPONENTS_MAX, DETECTORS_MAX, GROUP_MEMBERS_MAX, GROUPS_MAX, PARTITIONS_MAX, UPLOADS_MAX,
+};
+use folkmoot_proto::{MountId, SessionId};
 
+use crate::access::{identity_of, team_of};
 use crate::execution::memory_limit::MemoryLimit;
 use crate::execution::results::result_share;
 use crate::fairness::share;
 use crate::state::team_sums::Measure;
 use crate::state::{View, is_within, usage};
-use crate::transaction::detectors;
+use crate::transaction::{KERNEL_MOUNT, TransactionBuilder, component_pool, detectors, policies};
 
 const DOCUMENT: Target<'static> = Target::Cluster(ClusterPart::Access);
+/// The number of mounts, and of groups, whose own pools are listed. Each costs thousands of lookups.
+const CROWDED_MAX: usize = 4;
 
 /// Adds the roles and teams that an identity may see: its own, or all if it may read the document.
 pub(in crate::execution) fn add_users(
@@ -30,6 +37,7 @@ pub(in crate::execution) fn add_users(
     let rights = Rights::new(Some(access), identity);
     let mut listing = Listing {
         sees_all: rights.has(Right::Read, DOCUMENT),
+        own: access.identity_team(identity),
         usages,
         access,
         rights,
@@ -37,6 +45,9 @@ pub(in crate::execution) fn add_users(
     listing.add_roles();
     listing.add_sums(view, room);
     listing.add_pools(view);
+    listing.add_components(view);
+    listing.add_waits(view);
+    listing.add_members(view);
 }
 
 struct Listing<'a> {
@@ -44,6 +55,7 @@ struct Listing<'a> {
     access: &'a Access,
     rights: Rights<'a>,
     sees_all: bool,
+    own: Option<Team>,
 }
 
 impl Listing<'_> {
@@ -66,9 +78,8 @@ impl Listing<'_> {
 
     /// Adds the shares that count for the team of a session.
     fn add_sums(&mut self, view: &impl View, room: MemoryLimit) {
-        let own = self.access.identity_team(self.rights.identity());
         for ((measure, team), used) in usage::kept(view).teams {
-            let Some(team) = team.filter(|team| self.sees_all || own.as_ref() == Some(team)) else {
+            let Some(team) = team.filter(|team| self.sees(team)) else {
                 continue;
             };
             let (resource, limit) = match measure {
@@ -124,11 +135,152 @@ impl Listing<'_> {
         }
     }
 
+    /// Adds uploads and components. Several teams can hold one component, and any combination of roles can
+    /// be a team, so only teams with a session are listed.
+    fn add_components(&mut self, view: &impl View) {
+        let uploads = view.uploads();
+        let sessions = uploads.iter().map(|(_, it)| it.session);
+        self.add_session_pool(view, "uploads", UPLOADS_MAX, sessions);
+
+        let uploads = Vec::from_iter(
+            uploads
+                .iter()
+                .map(|(_, it)| (team_of(view, it.session), it.size)),
+        );
+        let components = Vec::from_iter(view.components().into_iter().map(|(_, it)| {
+            let targets = it.names().map(|name| Target::Plugin(name).text());
+            (Vec::from_iter(targets), it.size)
+        }));
+        let (count, bytes) = component_pool::totals(view);
+        let bytes_max = view.limits().components_bytes_max;
+        for (measure, team) in usage::kept(view).teams.into_keys() {
+            let Some(team) = team.filter(|team| measure == Measure::Sessions && self.sees(team))
+            else {
+                continue;
+            };
+            let roles = team.roles().iter();
+            let roles = roles.filter_map(|name| self.access.document().role.get(&**name));
+            let grants = Vec::from_iter(roles.flat_map(|role| &role.manage));
+            let installed = components.iter().filter_map(|(targets, size)| {
+                let manages = grants
+                    .iter()
+                    .any(|on| targets.iter().any(|it| covers(on, it)));
+                manages.then_some(u64::from(*size))
+            });
+            let begun = uploads.iter().filter(|(of, _)| of.as_ref() == Some(&team));
+            let sizes = Vec::from_iter(installed.chain(begun.map(|(_, size)| u64::from(*size))));
+            if sizes.is_empty() {
+                continue;
+            }
+            for (resource, used, total, limit) in [
+                (
+                    "components",
+                    sizes.len() as u64,
+                    count,
+                    COMPONENTS_MAX as u64,
+                ),
+                ("component_bytes", sizes.iter().sum(), bytes, bytes_max),
+            ] {
+                self.add_share(
+                    &team,
+                    resource,
+                    used,
+                    share(limit, total.saturating_sub(used)),
+                );
+            }
+        }
+    }
+
+    fn add_waits(&mut self, view: &impl View) {
+        let waiters = |mount: MountId| {
+            let tickets = view.waits_of_mount(mount).into_iter();
+            tickets.filter_map(move |ticket| Some(view.wait(ticket)?.session))
+        };
+        self.add_session_pool(
+            view,
+            "policy_requests",
+            policies::WAITS_MAX,
+            waiters(KERNEL_MOUNT),
+        );
+
+        let (mut mounts, limit) = (view.mounts(), TransactionBuilder::mount_waits_max(view));
+        mounts.retain(|it| self.sees_all || self.rights.has(Right::Call, Target::Path(&it.path)));
+        for mount in crowded(mounts, limit, |it| view.waits_of_mount(it.id).len() as u64) {
+            let resource = format!("waits:{}", mount.path);
+            self.add_session_pool(view, &resource, limit, waiters(mount.id));
+        }
+    }
+
+    /// Adds the live members of groups that several roles may join. Other groups have no shares.
+    fn add_members(&mut self, view: &impl View) {
+        let mut groups = view.children(GROUPS, None, usize::MAX);
+        groups.retain(|group| {
+            let target = Target::Group(group);
+            (self.sees_all || self.rights.has(Right::Read, target))
+                && self
+                    .access
+                    .target_team(target)
+                    .is_some_and(|team| team.roles().len() > 1)
+        });
+        let groups = crowded(groups, GROUP_MEMBERS_MAX, |group| {
+            view.node(&live_path(group))
+                .map_or(0, |node| node.stat.num_children)
+        });
+        for group in groups {
+            let (live, resource) = (live_path(&group), format!("live_members:{group}"));
+            let ids = view.children(&live, None, usize::MAX).into_iter();
+            let owners =
+                ids.filter_map(|id| view.node(&format!("{live}/{id}"))?.stat.ephemeral_owner);
+            self.add_session_pool(view, &resource, GROUP_MEMBERS_MAX, owners);
+        }
+    }
+
+    /// Adds a pool, given the session that holds each of its items.
+    fn add_session_pool(
+        &mut self,
+        view: &impl View,
+        resource: &str,
+        limit: usize,
+        holders: impl Iterator<Item = SessionId>,
+    ) {
+        let mut identities = BTreeMap::<&str, u64>::new();
+        for session in holders {
+            *identities.entry(identity_of(view, session)).or_default() += 1;
+        }
+        let (mut total, mut teams) = (0, BTreeMap::<Team, u64>::new());
+        for (identity, count) in identities {
+            total += count;
+            if let Some(team) = self
+                .access
+                .identity_team(identity)
+                .filter(|it| self.sees(it))
+            {
+                *teams.entry(team).or_default() += count;
+            }
+        }
+        for (team, used) in teams {
+            self.add_share(&team, resource, used, share(limit as u64, total - used));
+        }
+    }
+
+    fn sees(&self, team: &Team) -> bool {
+        self.sees_all || self.own.as_ref() == Some(team)
+    }
+
     fn add_share(&mut self, team: &Team, resource: &str, used: u64, limit: u64) {
         let shares = self.usages.shares.entry(team.to_string()).or_default();
         let limit = Some(limit);
         shares.insert(resource.to_owned(), Gauge { used, limit });
     }
+}
+
+/// Returns the fullest pools that are at least half full. No share of an emptier pool is near its limit.
+fn crowded<T>(pools: Vec<T>, limit: usize, count: impl Fn(&T) -> u64) -> Vec<T> {
+    let mut pools = Vec::from_iter(pools.into_iter().map(|pool| (count(&pool), pool)));
+    pools.retain(|(used, _)| 2 * used >= limit as u64);
+    pools.sort_by_key(|(used, _)| Reverse(*used));
+    pools.truncate(CROWDED_MAX);
+    pools.into_iter().map(|(_, pool)| pool).collect()
 }
 
 /// Returns whether a role may write or call something within the targets of a quota.

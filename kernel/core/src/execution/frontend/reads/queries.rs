@@ -104,14 +104,17 @@ pub(super) fn search_bytes(cx: &Context, query: &Query) -> usize {
     const LIST_BYTES: usize = 32 * 1024;
     /// For checking the identity of one session.
     const SESSION_BYTES: usize = 128;
+    const WAIT_BYTES: usize = 64;
     let all_sessions = || cx.state().counters().sessions as usize * SESSION_BYTES;
     let search = match query {
         Query::Sessions(query) if matches!(**query, SessionQuery::After(_)) => all_sessions(),
         Query::Access(query) if matches!(**query, AccessQuery::Preview(_)) => {
             LIST_BYTES + all_sessions()
         }
-        // It visits all mounts, groups and maps.
-        Query::Access(query) if matches!(**query, AccessQuery::Usage) => 16 * LIST_BYTES,
+        // It visits all mounts, groups, maps and components, and the index of waits.
+        Query::Access(query) if matches!(**query, AccessQuery::Usage) => {
+            16 * LIST_BYTES + cx.state().counters().waits as usize * WAIT_BYTES
+        }
         Query::Sessions(_) | Query::Access(_) => LIST_BYTES,
         _ => 0,
     };

@@ -1,6 +1,6 @@
 //! One team fills a replicated pool, and another one continues.
 
-use folkmoot_proto::access::{Credential, ROOT};
+use folkmoot_proto::access::{Credential, ROOT, Usages};
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::group_call::DropPartitions;
@@ -17,6 +17,8 @@ use super::super::clients::{
 use super::super::cluster::{Cluster, server};
 use super::super::policies::policy_config;
 use super::said;
+use crate::execution::memory_limit::MemoryLimit;
+use crate::execution::quotas::users::add_users;
 use crate::state::{State, View, usage};
 
 const DOCUMENT: &str = r#"{"role": {
@@ -61,6 +63,16 @@ impl Shared {
 
     pub(super) fn state(&self) -> &State {
         self.cluster.state(server(1))
+    }
+
+    /// Returns the use and the limit of a share, as `shop` sees them in its listing.
+    #[track_caller]
+    fn listed(&self, resource: &str) -> (u64, Option<u64>) {
+        let mut usages = Usages::new(server(1));
+        add_users(&mut usages, self.state(), MemoryLimit::default(), "shop");
+        assert!(!usages.shares.contains_key("pay"));
+        let gauge = usages.shares["shop"][resource];
+        (gauge.used, gauge.limit)
     }
 
     /// Checks that `shop` gets `count` items and no more, and that `pay` gets one afterwards.
@@ -234,9 +246,12 @@ fn r55_drops_take_no_place_from_a_requested_move() {
 
 #[test]
 fn r55_a_team_has_a_share_of_the_promised_bytes() {
-    Shared::new(Limits::default()).fill(6, "201326592 bytes of components", |team, number| {
+    let mut it = Shared::new(Limits::default());
+    it.fill(6, "201326592 bytes of components", |team, number| {
         upload(team, number, 32 << 20)
     });
+    assert_eq!(it.listed("uploads").0, 6);
+    assert_eq!(it.listed("component_bytes"), (192 << 20, Some(168 << 20)));
 }
 
 #[test]
@@ -246,6 +261,8 @@ fn r55_a_team_has_a_share_of_the_installed_bytes() {
         it.cluster.install(&mut it.shop, name);
     }
     assert_beyond(it.shop(upload("shop", 0, 1)), "24 bytes");
+    assert_eq!(it.listed("component_bytes"), (24, Some(24)));
+    assert_eq!(it.listed("components"), (4, Some(3072)));
     let (digest, name) = (
         it.cluster.install(&mut it.pay, "pay.a"),
         "shop.e".to_owned(),
@@ -377,6 +394,7 @@ fn r55_a_team_has_a_share_of_the_waits_at_a_mount() {
     });
     let waits = it.state().counters().waits;
     assert_beyond(Err(refusal.unwrap()), &format!("{waits} waits"));
+    assert_eq!(it.listed("waits:/pay/a"), (waits, Some(waits)));
     it.pay(invoke("/pay/a", "wait"))
         .expect("another team continues");
 }
