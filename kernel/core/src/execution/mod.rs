@@ -97,7 +97,7 @@ impl Execution {
             expiries: 0,
             range_changes: RangeChanges::default(),
             losses: Vec::new(),
-            frontend: Frontend::new(&state, now.tick, config.watch_bytes_max),
+            frontend: Frontend::new(&state, now.tick, config.run, config.watch_bytes_max),
             cx: Context::new(config, state, now),
             deferred: Deferred::default(),
             leader: None,

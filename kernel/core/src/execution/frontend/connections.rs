@@ -43,6 +43,13 @@ pub(super) struct Connections {
 }
 
 impl Connections {
+    pub(super) fn new(run: u64) -> Self {
+        Self {
+            heartbeats: Heartbeats::new(run),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn continue_after(&mut self, former: &Self) {
         self.leader = former.leader;
         self.first_term = former.first_term;

@@ -151,9 +151,9 @@ impl StreamParts {
 }
 
 impl Frontend {
-    pub(super) fn new(state: &State, now: Tick, watch_bytes_max: usize) -> Self {
+    pub(super) fn new(state: &State, now: Tick, run: u64, watch_bytes_max: usize) -> Self {
         Self {
-            connections: Connections::default(),
+            connections: Connections::new(run),
             parts: StreamParts {
                 writes: Writes::default(),
                 reads: Reads::default(),

@@ -30,6 +30,15 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
+    /// Begins far from the numbers of other runs, whose acknowledgements can arrive after a restart.
+    /// Runs can be random or consecutive. The highest bit stays free, so that no number overflows.
+    pub(super) fn new(run: u64) -> Self {
+        Self {
+            next: run.rotate_left(32) >> 1,
+            ..Self::default()
+        }
+    }
+
     /// Keeps the numbers unique, because an acknowledgement can still be on its way.
     pub(super) fn continue_after(&mut self, former: &Self) {
         self.next = former.next;
@@ -86,6 +95,19 @@ impl Heartbeats {
 mod tests {
     use super::super::Connections;
     use super::{ConnectionId, Tick};
+
+    #[test]
+    fn r16_an_acknowledgement_from_before_a_restart_confirms_no_later_heartbeat() {
+        for runs in [[1, 2], [u64::MAX, 0]] {
+            let [mut former, mut next] = runs.map(|run| Connections::new(run).heartbeats);
+            let source = (ConnectionId(1), None);
+            next.push(source, 0, Tick::ZERO);
+            for sequence in 0..100 {
+                let number = former.push(source, sequence, Tick::ZERO);
+                assert_eq!(next.acknowledged(number), None);
+            }
+        }
+    }
 
     #[test]
     fn r16_an_acknowledgement_from_before_a_snapshot_confirms_no_later_heartbeat() {

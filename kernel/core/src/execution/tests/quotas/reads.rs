@@ -23,7 +23,7 @@ fn start(watch_bytes_max: usize) -> (Teams, Client, Client) {
     let mut teams = Teams::new(json!({}), json!({}));
     let execution = &mut teams.cluster.server(server(2)).execution;
     execution.cx.config.watch_bytes_max = watch_bytes_max;
-    let mut frontend = Frontend::new(execution.state(), execution.cx.tick(), watch_bytes_max);
+    let mut frontend = Frontend::new(execution.state(), execution.cx.tick(), 1, watch_bytes_max);
     frontend.continue_after(&mut execution.frontend);
     execution.frontend = frontend;
     let (pay, shop) = (teams.open("pay/a"), teams.open("shop/a"));
