@@ -9,7 +9,7 @@ use folkmoot_proto::codec::Input;
 use folkmoot_proto::import::History;
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::zookeeper::Attributes;
-use folkmoot_proto::{LogIndex, LogTime, RequestId, SessionId, Term, Zxid};
+use folkmoot_proto::{LogIndex, LogTime, RequestId, SecretHash, SessionId, Term, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::apply::Stamp;
@@ -131,17 +131,22 @@ impl State {
         Ok(self)
     }
 
+    /// Returns what this cluster stores for a session that had `secret` in the former cluster.
+    pub(crate) fn renewed_secret(&self, mut secret: SecretHash) -> SecretHash {
+        for (byte, other) in secret.0.iter_mut().zip(self.bootstrap.cluster.0) {
+            *byte ^= other;
+        }
+        secret
+    }
+
     /// Changes the secrets of all sessions, so that nobody has one for them.
     fn change_secrets(&mut self) {
-        let cluster = self.bootstrap.cluster;
         let sessions = self.records.iter().filter_map(|(key, value)| match value {
             Value::Session(session) => Some((key.clone(), session.clone())),
             _ => None,
         });
         for (key, mut session) in sessions.collect::<Vec<_>>() {
-            for (byte, other) in session.secret.0.iter_mut().zip(cluster.0) {
-                *byte ^= other;
-            }
+            session.secret = self.renewed_secret(session.secret);
             // The index changes only if the record is replaced.
             write(self, key.clone(), None);
             write(self, key, Some(Value::Session(session)));

@@ -6,7 +6,7 @@ use folkmoot_proto::{Digest, RequestId, SessionId};
 
 use super::clients::{Client, create, create_ephemeral, invoke, mount, replies};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
-use crate::state::View;
+use crate::state::{State, View};
 
 fn total(cluster: &mut Cluster, client: &mut Client) -> u64 {
     match cluster.call(client, invoke("/m", "add")) {
@@ -219,6 +219,19 @@ pub(super) fn r15_a_wrong_secret_is_refused() {
     client.secret = cluster.new_secret();
     let stream = cluster.try_resume(&client, server(3));
     let refused = ServerFrame::AttachRefused(AttachRefused::WrongSecret);
+    assert_eq!(cluster.frames_of(stream), [refused]);
+}
+
+#[test]
+fn r47_a_session_of_the_former_cluster_has_ended_for_its_client() {
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
+    let state = cluster.server(server(3)).execution.state_mut();
+    let (bootstrap, zxid) = (state.bootstrap_bytes().clone(), state.position().zxid);
+    let former = core::mem::replace(state, State::new(bootstrap.clone()).expect("valid"));
+    *state = former.renewed(bootstrap, zxid).expect("valid");
+    assert!(state.session(client.session).is_some());
+    let stream = cluster.try_resume(&client, server(3));
+    let refused = ServerFrame::AttachRefused(AttachRefused::UnknownSession);
     assert_eq!(cluster.frames_of(stream), [refused]);
 }
 

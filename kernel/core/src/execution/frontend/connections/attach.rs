@@ -199,6 +199,10 @@ impl Connections {
         };
         match cx.state().session(session) {
             Some(open) if open.secret == secret => None,
+            // A session of the former cluster only waits to expire, so its client needs another (rule R47).
+            Some(open) if open.secret == cx.state().renewed_secret(secret) => {
+                Some(AttachRefused::UnknownSession)
+            }
             Some(_) => Some(AttachRefused::WrongSecret),
             None => {
                 let was_opened = session.0 <= cx.state().zxid().0;
