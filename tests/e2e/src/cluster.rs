@@ -534,11 +534,12 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns the first line of a server's log that shows a bug which no test has planted.
+/// Returns the first line of a server's log that shows a bug which no test has planted. The panic of a
+/// plugin names no thread, and does not count.
 #[must_use]
 pub fn bug_in(log: &str) -> Option<&str> {
     log.lines()
-        .filter(|line| line.contains(" panicked at ") || line.contains("a recount gives"))
+        .filter(|line| line.contains("' panicked at") || line.contains("a recount gives"))
         .find(|line| !line.contains("a planted bug"))
 }
 
