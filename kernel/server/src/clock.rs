@@ -1,5 +1,7 @@
 //! The clocks of the process.
 
+use std::time::{Duration, Instant};
+
 use folkmoot_proto::ids::Now;
 use folkmoot_proto::{Tick, WallTime};
 use rustix::time::{ClockId, clock_gettime};
@@ -22,4 +24,10 @@ pub(crate) fn now() -> Now {
         tick: Tick(micros(boot.tv_sec, boot.tv_nsec)),
         wall: WallTime(micros(wall.tv_sec, wall.tv_nsec) / 1000),
     }
+}
+
+/// Returns the time for a timer: `due`, but at most `longest` from now.
+pub(crate) fn instant(due: Option<Tick>, longest: Duration) -> Instant {
+    let wait = due.map(|due| Duration::from_micros(due.0.saturating_sub(now().tick.0)));
+    Instant::now() + wait.map_or(longest, |wait| wait.min(longest))
 }

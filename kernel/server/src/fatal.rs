@@ -3,8 +3,9 @@
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use folkmoot_stages::{OwnedStage, Stage};
+use futures_util::future::{AbortHandle, Abortable};
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 
 use crate::error::{RunError, StartError};
 use crate::lock::lock;
@@ -108,23 +109,58 @@ impl Fatal {
             .map_err(|source| StartError::Thread { what: name, source })
     }
 
-    /// Spawns a task that serves a peer or a client, and stops the server if the task panics. The runtime
-    /// would catch the panic, and the stream or peer that the task served would stay silent
-    /// forever.
-    pub(crate) fn spawn<T: Send + 'static>(
+    /// Does the same for the loop of a stage, whose end closes the stage.
+    pub(crate) fn start_stage(
         &self,
-        task: impl Future<Output = T> + Send + 'static,
-    ) -> JoinHandle<T> {
-        let current = std::thread::current();
-        let mut listeners = ["clients", "zookeeper"].into_iter();
-        let listener = listeners.find(|name| current.name() == Some(name));
-        let guard = self.guard(listener.unwrap_or("network"));
+        stage: OwnedStage,
+        body: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let fatal = self.clone();
+        Stage::clone(&stage).spawn(async move {
+            let thread = stage.name();
+            let _guard = fatal.guard(thread);
+            body.await;
+            fatal.ended(RunError::Ended { thread });
+        });
+    }
+
+    /// Spawns a task beside the calling one, in its stage or in its runtime. A panic stops the server:
+    /// otherwise, the stream or peer that the task served would stay silent forever.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Task {
+        let (stage, thread) = (Stage::current(), std::thread::current());
+        let guard = self.guard(match (&stage, thread.name()) {
+            (Some(stage), _) => stage.name(),
+            (None, Some("zookeeper")) => "zookeeper",
+            (None, _) => "clients",
+        });
+        let (handle, registration) = AbortHandle::new_pair();
         // The block below would reserve memory for the task twice, for each client.
-        let task = Box::pin(task);
-        tokio::spawn(async move {
+        let (task, finished) = (Abortable::new(Box::pin(task), registration), handle.clone());
+        let task = async move {
             let _guard = guard;
-            task.await
-        })
+            let _ = task.await;
+            finished.abort();
+        };
+        match stage {
+            Some(stage) => stage.spawn(task),
+            None => drop(tokio::spawn(task)),
+        }
+        Task(handle)
+    }
+}
+
+/// A spawned task. It continues when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Task(AbortHandle);
+
+impl Task {
+    /// Drops the task instead of polling it again.
+    pub(crate) fn abort(&self) {
+        self.0.abort();
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.0.is_aborted()
     }
 }
 
@@ -146,8 +182,20 @@ impl Drop for PanicGuard {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use folkmoot_stages::{Kind, Pool};
+
     use super::*;
+
+    /// Returns a stage with threads of its own.
+    pub(crate) fn stage() -> OwnedStage {
+        let (pool, [stage]) =
+            Pool::new([("network", Kind::Brief(std::num::NonZeroUsize::MIN))]).unwrap();
+        for pool in std::iter::repeat_n(pool.clone(), pool.threads()) {
+            std::thread::spawn(move || pool.run());
+        }
+        stage
+    }
 
     fn ended(thread: &'static str) -> RunError {
         RunError::Ended { thread }
@@ -213,11 +261,21 @@ mod tests {
     #[tokio::test]
     async fn a_panicking_task_stops_the_server() {
         let fatal = Fatal::default();
-        let task = fatal.spawn(async { panic!("for the test") });
-        assert!(task.await.is_err());
-        assert!(matches!(
-            fatal.take(),
-            Some(RunError::Panicked { thread: "network" })
-        ));
+        let panicked = async || {
+            tokio::time::timeout(Duration::from_secs(60), fatal.reported())
+                .await
+                .unwrap();
+            match fatal.take() {
+                Some(RunError::Panicked { thread }) => thread,
+                other => panic!("{other:?}"),
+            }
+        };
+        fatal.spawn(async { panic!("for the test") });
+        assert_eq!(panicked().await, "clients");
+        let (stage, own) = (stage(), fatal.clone());
+        stage.spawn(async move { _ = own.spawn(async { panic!("for the test") }) });
+        assert_eq!(panicked().await, "network");
+        fatal.start_stage(stage, async { panic!("for the test") });
+        assert_eq!(panicked().await, "network");
     }
 }

@@ -1,12 +1,14 @@
-//! The threads of a server and the channels between them.
+//! The stages and threads of a server, and the channels between them.
 
 use std::net::UdpSocket;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::LogIndex;
+use folkmoot_stages::{Kind, OwnedStage, Pool, Timer};
 use folkmoot_storage::LogCommand;
 use tokio::sync::{mpsc, oneshot};
 
@@ -107,11 +109,11 @@ pub(crate) fn start(
     let (output, outputs) = mpsc::channel(OUTPUT_TURNS_MAX);
     let first_keys = transport::first_reset_keys(&parts.identity, parts.config.id);
     let keys = parts.data.directory.reset_keys(first_keys);
-    let runtime_of_clients = runtime_with("clients", quic::threads(&parts.config))?;
+    let ([network_stage, log_stage, clients_stage, execution_stage], for_tcp) =
+        start_stages(&parts, &services, &mut handles)?;
     let ports = (sockets.client, sockets.tcp, &keys);
     let (serving, clients, entrance) =
-        ClientsThread::new(&runtime_of_clients, &parts, ports, turns, &services)?;
-    threads.push(as_task("clients", runtime_of_clients, serving.run()));
+        ClientsThread::new((&clients_stage, &for_tcp), &parts, ports, turns, &services)?;
     let links = Links {
         outputs,
         inputs,
@@ -123,9 +125,7 @@ pub(crate) fn start(
         stop,
     };
     let own = (sockets.peer, &keys);
-    let runtime = runtime("network")?;
-    let network = NetworkThread::new(&runtime, &parts, own, replica, links, &services)?;
-    threads.push(as_task("network", runtime, network.run()));
+    let network = NetworkThread::new(&network_stage, &parts, own, replica, links, &services)?;
 
     let Parts { data, fatal, .. } = parts;
     let executing = ExecutionThread {
@@ -133,6 +133,7 @@ pub(crate) fn start(
         plugins,
         checkpoints,
         input,
+        timer: Timer::new(&execution_stage),
         output,
         listeners,
         log_pace: data.log.pace(),
@@ -140,7 +141,6 @@ pub(crate) fn start(
         applied: None,
         observer: (services.metrics.clone()).map(|of| Observer::new(of, services.server, run)),
     };
-    threads.push(("execution", Box::new(|| executing.run())));
     let checkpointing = CheckpointThread {
         store: Box::new(data.store),
         jobs,
@@ -154,16 +154,67 @@ pub(crate) fn start(
         services: services.clone(),
     };
     threads.push(("checkpoint", Box::new(|| checkpointing.run())));
-    let logging = move || log::run(data.log, &log_commands, &log_results, &services);
-    threads.push(("log", Box::new(logging)));
     for (name, body) in threads {
         handles.push(fatal.start_thread(name, body)?);
     }
+    let logging = log::run(
+        data.log,
+        log_commands,
+        log_results,
+        Timer::new(&log_stage),
+        services,
+    );
+    fatal.start_stage(log_stage, logging);
+    fatal.start_stage(execution_stage, executing.run());
+    fatal.start_stage(clients_stage, serving.run());
+    fatal.start_stage(network_stage, network.run());
     Ok(Threads {
         handles,
         directory: data.directory,
         entrance,
     })
+}
+
+/// Starts the threads of the stages. Also returns the runtime for clients over TCP and pipes.
+fn start_stages(
+    parts: &Parts,
+    services: &Services,
+    handles: &mut Vec<JoinHandle<()>>,
+) -> Result<([OwnedStage; 4], tokio::runtime::Handle), StartError> {
+    let width = quic::threads(&parts.config);
+    let (pool, stages) = Pool::new([
+        ("network", Kind::Brief(NonZeroUsize::MIN)),
+        ("log", Kind::Blocking),
+        (
+            "clients",
+            Kind::Brief(NonZeroUsize::new(width).unwrap_or(NonZeroUsize::MIN)),
+        ),
+        ("execution", Kind::Blocking),
+    ])
+    .map_err(|source| StartError::Thread {
+        what: "stages",
+        source,
+    })?;
+    // The stages use tokio for rare timeouts and for blocking calls. Clients must not delay these.
+    let (timers, for_tcp) = (runtime("timers")?, runtime_with("clients", width)?);
+    // The runtimes end with the last thread of the pool.
+    let (running, ended) = tokio::sync::watch::channel(());
+    for _ in 0..pool.threads() {
+        let (pool, timers) = (pool.clone(), timers.handle().clone());
+        let (view, running) = (services.view.clone(), running.clone());
+        handles.push(parts.fatal.start_thread("stages", move || {
+            let _held = (timers.enter(), running);
+            folkmoot_core::state::progress::observe(move || view.begin_turn(clock::now().tick));
+            pool.run();
+        })?);
+    }
+    let handle = for_tcp.handle().clone();
+    for (name, runtime) in [("timers", timers), ("clients", for_tcp)] {
+        let mut ended = ended.clone();
+        let (name, body) = as_task(name, runtime, async move { _ = ended.changed().await });
+        handles.push(parts.fatal.start_thread(name, body)?);
+    }
+    Ok((stages, handle))
 }
 
 /// Creates the listeners, and adds their threads. Also returns the queue and the ids for QUIC, whose

@@ -103,12 +103,14 @@ impl Pool {
             };
             for event in events.iter().take(count) {
                 match event.data() {
-                    CALL => WOKEN.set(pool.scheduler.answer()),
+                    CALL => pool.scheduler.answer(),
                     ALARM => pool.timers.ring(),
                     _ => pool.sockets.wake(event),
                 }
             }
-            pool.scheduler.carry(WOKEN.take(), pool);
+            // A task that is awake already reports no stage, and the thread that owes it may be slow.
+            WOKEN.take();
+            pool.scheduler.carry(pool.scheduler.all(), pool);
         }
         POOL.set(None);
         pool.wake_one();

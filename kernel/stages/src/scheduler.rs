@@ -117,9 +117,12 @@ impl<J> Scheduler<J> {
         }
     }
 
-    /// Ends a call, and returns the stages that the called thread owes.
-    pub(crate) fn answer(&self) -> Owed {
+    /// Ends a call. The called thread then owes [all](Self::all) stages.
+    pub(crate) fn answer(&self) {
         self.is_calling.swap(false, Ordering::AcqRel);
+    }
+
+    pub(crate) fn all(&self) -> Owed {
         (0..self.queues.len()).fold(Owed::NONE, Owed::with)
     }
 

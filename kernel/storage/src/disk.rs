@@ -15,9 +15,11 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Waker;
 use std::thread;
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use folkmoot_core::log::{
     BLOCK_BYTES, Disk, DiskError, DiskOp, DiskOpKind, LogFile, LogReader, OpId, SegmentNumber,
 };
@@ -34,8 +36,7 @@ const PRIVATE: u32 = 0o600;
 const ZEROS_BYTES: usize = 1024 * 1024;
 
 /// The panic message if the worker thread, which must outlive its disk, has ended.
-pub(crate) const WORKER_ENDED: &str =
-    "the worker thread for the log's files has ended unexpectedly";
+const WORKER_ENDED: &str = "the worker thread for the log's files has ended unexpectedly";
 
 /// The result of an operation.
 pub(crate) type Done = (OpId, Result<(), DiskError>);
@@ -52,6 +53,8 @@ pub struct FileDisk {
     to_worker: Sender<DiskOp>,
     from_worker: Receiver<Done>,
     worker: thread::JoinHandle<()>,
+    /// The task that waits for the worker's results.
+    waiter: Arc<Mutex<Waker>>,
 }
 
 impl FileDisk {
@@ -72,12 +75,18 @@ impl FileDisk {
             directory: directory.to_owned(),
             direct,
         };
+        let waiter = Arc::new(Mutex::new(Waker::noop().clone()));
+        let waiting = waiter.clone();
         let worker = thread::Builder::new()
             .name("log-files".to_owned())
             .spawn(move || {
                 for op in ops {
                     // This fails only if the disk was dropped, and the result is not needed.
                     let _ = done.send((op.id, worker.carry_out(&op.kind)));
+                    waiting
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner)
+                        .wake_by_ref();
                 }
             })
             .map_err(|error| io_error(LogFile::Copy, &error))?;
@@ -90,13 +99,16 @@ impl FileDisk {
             to_worker,
             from_worker,
             worker,
+            waiter,
         })
     }
 
-    /// Returns the channel of the worker thread's results, for a `select` with other channels. A
-    /// result received from it is not returned by [`Disk::poll_done`].
-    pub(crate) const fn worker_results(&self) -> &Receiver<Done> {
-        &self.from_worker
+    /// Wakes this task for each result of the worker thread.
+    pub(crate) fn set_waiter(&self, waiter: &Waker) {
+        self.waiter
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone_from(waiter);
     }
 
     /// Waits for the next result.
@@ -187,7 +199,10 @@ impl Disk for FileDisk {
     fn poll_done(&mut self) -> Option<Done> {
         self.done
             .pop_front()
-            .or_else(|| self.from_worker.try_recv().ok())
+            .or_else(|| match self.from_worker.try_recv() {
+                Err(TryRecvError::Disconnected) => panic!("{WORKER_ENDED}"),
+                done => done.ok(),
+            })
     }
 }
 

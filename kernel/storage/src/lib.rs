@@ -2,7 +2,7 @@
 //!
 //! - [`FileDisk`] carries out the log's disk operations on files; [`folkmoot_core::log::Disk`]
 //!   defines their guarantees.
-//! - [`LogService`] recovers a log and runs it on a thread, which writes, syncs and reports.
+//! - [`LogService`] recovers a log and runs it in a stage, which writes, syncs and reports.
 //! - [`FjallStore`] is the checkpoint store. No other crate depends on fjall.
 //!
 //! The caller manages the data directory itself, with its lock and its identity.

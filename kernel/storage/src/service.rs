@@ -1,12 +1,13 @@
-//! The log thread: it writes all queued records together, and then reports them as durable.
+//! The log stage: it writes all queued records together, and then reports them as durable.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, TryRecvError, at, select};
+use crossbeam_channel::Sender;
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_core::consensus::{LogRead, LogReadRequest, PersistId, RecoveredLog};
 use folkmoot_core::log::{
@@ -15,8 +16,9 @@ use folkmoot_core::log::{
 };
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::entry::Entry;
+use folkmoot_stages::hand_off;
 
-use crate::disk::{FileDisk, WORKER_ENDED, sync_directory};
+use crate::disk::{FileDisk, sync_directory};
 use crate::growth::LogGrowth;
 use crate::space::LogSpace;
 
@@ -316,48 +318,51 @@ impl LogService {
         self.log.keep_after(after.into_iter().flatten().min());
     }
 
-    /// Handles commands from `inbox` until its senders are dropped. Then writes the remaining
-    /// records, as far as the disk has space, and returns; the files no longer change. Calls `done`
-    /// on this thread, in the order in which operations finish.
+    /// Handles commands from `inbox`, and blocks while the disk works. Calls `done` in the order in
+    /// which operations finish. Is ready once `inbox` has ended, and the remaining records are written as
+    /// far as the disk has space. Until then, call it when the task is woken, and at [`Self::due`].
     ///
     /// # Errors
     ///
     /// Fails if the disk fails. The process must then end (rule R22).
-    pub fn run(
-        mut self,
-        inbox: &Receiver<LogCommand>,
+    pub fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut inbox: impl FnMut(&mut Context<'_>) -> Poll<Option<LogCommand>>,
         mut done: impl FnMut(LogDone),
-    ) -> Result<(), LogStopped> {
-        let mut open = true;
+    ) -> Poll<Result<(), LogStopped>> {
+        self.disk.set_waiter(cx.waker());
         loop {
+            let (mut taken, mut has_ended) = (0, false);
+            while taken < COMMANDS_PER_TURN_MAX && !has_ended {
+                match inbox(cx) {
+                    Poll::Ready(Some(command)) => self.take(command),
+                    Poll::Ready(None) => has_ended = true,
+                    Poll::Pending => break,
+                }
+                taken += 1;
+            }
             // Make one read after each write, so that acknowledgements do not wait for reads.
             let wrote = self.turn(&mut done)?;
             let read = self.read_one(&mut done)?;
-            if wrote || read {
-                open = self.take_some(inbox) && open;
-                continue;
-            }
-            if !open && (!self.log.has_unwritten() || self.log.is_stuck()) {
-                self.disk.end();
-                return Ok(());
-            }
-            let never = crossbeam_channel::never();
-            let space_due = self.space_due.map_or_else(crossbeam_channel::never, at);
-            select! {
-                recv(if open { inbox } else { &never }) -> command => match command {
-                    Ok(command) => {
-                        self.take(command);
-                        open = self.take_some(inbox);
-                    }
-                    Err(_) => open = false,
-                },
-                recv(self.disk.worker_results()) -> ended => match ended {
-                    Ok((id, result)) => self.log.handle_done(id, result)?,
-                    Err(_) => panic!("{WORKER_ENDED}"),
-                },
-                recv(space_due) -> _ => {}
+            if !wrote && !read && taken < COMMANDS_PER_TURN_MAX {
+                return match has_ended && (!self.log.has_unwritten() || self.log.is_stuck()) {
+                    true => Poll::Ready(Ok(())),
+                    false => Poll::Pending,
+                };
             }
         }
+    }
+
+    /// Returns the time of the next attempt to get space on a full disk.
+    #[must_use]
+    pub fn due(&self) -> Option<Instant> {
+        self.space_due
+    }
+
+    /// Waits until the files no longer change.
+    pub fn end(self) {
+        self.disk.end();
     }
 
     /// Carries out the log's operations. Returns false if there were none.
@@ -365,6 +370,7 @@ impl LogService {
         let mut worked = false;
         self.update_space();
         while let Some(op) = self.log.poll_op() {
+            hand_off();
             match &op.kind {
                 DiskOpKind::Write { data, .. } => {
                     self.growth.add(data.len() as u64);
@@ -406,7 +412,7 @@ impl LogService {
     /// Carries out the oldest read. Returns false if there is none.
     fn read_one(&mut self, done: &mut impl FnMut(LogDone)) -> Result<bool, LogStopped> {
         let Self { log, disk, .. } = self;
-        match self.reads.pop_front() {
+        match self.reads.pop_front().inspect(|_| hand_off()) {
             None => return Ok(false),
             Some(Read::ForConsensus(read)) => {
                 let entries = log.read(disk, read.from, read.to, read.bytes_max)?;
@@ -419,18 +425,6 @@ impl LogService {
             }
         }
         Ok(true)
-    }
-
-    /// Takes queued commands, up to a limit. Returns false once all senders are dropped.
-    fn take_some(&mut self, inbox: &Receiver<LogCommand>) -> bool {
-        for _ in 0..COMMANDS_PER_TURN_MAX {
-            match inbox.try_recv() {
-                Ok(command) => self.take(command),
-                Err(TryRecvError::Empty) => break,
-                Err(TryRecvError::Disconnected) => return false,
-            }
-        }
-        true
     }
 
     fn take(&mut self, command: LogCommand) {
@@ -452,7 +446,7 @@ impl LogService {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::task::Waker;
 
     use folkmoot_proto::{ClusterId, Incarnation, ServerId};
 
@@ -476,6 +470,7 @@ mod tests {
 
     /// Without its worker thread, the log could loop forever without writing or ending.
     #[test]
+    #[should_panic(expected = "has ended unexpectedly")]
     fn the_log_ends_with_its_worker_thread() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = FjallStore::open(&directory.path().join("checkpoint")).expect("a store");
@@ -496,18 +491,10 @@ mod tests {
         )
         .expect("a log");
         log.disk.lose_worker();
-        let (commands, inbox) = crossbeam_channel::unbounded();
-        let (runs, ended) = crossbeam_channel::bounded::<()>(0);
-        let thread = std::thread::spawn(move || {
-            let _runs = runs;
-            log.run(&inbox, |_| {})
-        });
-        let patience = ended.recv_timeout(Duration::from_secs(20));
-        assert_eq!(
-            patience,
-            Err(crossbeam_channel::RecvTimeoutError::Disconnected)
+        let _ = log.poll(
+            &mut Context::from_waker(Waker::noop()),
+            |_| Poll::Pending,
+            |_| {},
         );
-        assert!(thread.join().is_err(), "the log thread panics");
-        drop(commands);
     }
 }

@@ -3,10 +3,12 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, Select, Sender, TryRecvError};
 use folkmoot_core::checkpoint::CheckpointStore;
 use folkmoot_core::consensus::{LogReadId, LogReadRequest, PersistId, RecoveredLog};
 use folkmoot_core::log::{LogConfig, LogOrigin, LogRecord, RecoverError};
@@ -148,7 +150,7 @@ impl Running {
     fn new(log: LogService) -> Self {
         let (commands, inbox) = crossbeam_channel::unbounded();
         let (out, done) = crossbeam_channel::unbounded();
-        let thread = thread::spawn(move || log.run(&inbox, |event| out.send(event).unwrap()));
+        let thread = thread::spawn(move || run(log, &inbox, |event| out.send(event).unwrap()));
         Self {
             commands: Some(commands),
             done,
@@ -483,7 +485,7 @@ fn a_write_does_not_wait_for_earlier_reads() {
     drop(commands);
     let mut reads_before = 0;
     let mut is_durable = false;
-    log.run(&inbox, |done| match done {
+    run(log, &inbox, |done| match done {
         LogDone::Durable(_) => is_durable = true,
         LogDone::Read(_) if !is_durable => reads_before += 1,
         LogDone::Read(_) | LogDone::Removed(_) => {}
@@ -508,7 +510,7 @@ fn queued_records_share_blocks() {
             .unwrap();
     }
     drop(commands);
-    log.run(&inbox, |_| ()).unwrap();
+    run(log, &inbox, |_| ()).unwrap();
     let used: usize = data
         .content()
         .iter()
@@ -542,11 +544,49 @@ fn a_long_queue_is_written_in_turns() {
     }
     drop(commands);
     let mut durable = Vec::new();
-    log.run(&inbox, |done| match done {
+    run(log, &inbox, |done| match done {
         LogDone::Durable(id) => durable.push(id.0),
         LogDone::Read(_) | LogDone::Removed(_) => {}
     })
     .unwrap();
     assert!(durable[0] < 1500, "{durable:?}");
     assert_eq!(durable.last(), Some(&3000));
+}
+
+struct Signal(Sender<()>);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        let _ = self.0.send(());
+    }
+}
+
+/// Runs the log on this thread, until the senders are dropped.
+fn run(
+    mut log: LogService,
+    inbox: &Receiver<LogCommand>,
+    mut done: impl FnMut(LogDone),
+) -> Result<(), LogStopped> {
+    let (signal, woken) = crossbeam_channel::unbounded();
+    let waker = Waker::from(Arc::new(Signal(signal)));
+    let next = |_: &mut Context<'_>| match inbox.try_recv() {
+        Err(TryRecvError::Empty) => Poll::Pending,
+        command => Poll::Ready(command.ok()),
+    };
+    while log
+        .poll(&mut Context::from_waker(&waker), next, &mut done)?
+        .is_pending()
+    {
+        let timer = log
+            .due()
+            .map_or_else(crossbeam_channel::never, crossbeam_channel::at);
+        let mut any = Select::new();
+        any.recv(inbox);
+        any.recv(&woken);
+        any.recv(&timer);
+        any.ready();
+        woken.try_iter().for_each(drop);
+    }
+    log.end();
+    Ok(())
 }

@@ -1,24 +1,26 @@
 //! The queue of the log thread, and the handling of its results.
 
-use crossbeam_channel::{Receiver, Sender};
+use std::future::poll_fn;
+
 use folkmoot_core::driver::ConsensusInput;
+use folkmoot_stages::{Timer, hand_off};
 use folkmoot_storage::{LogCommand, LogDone, LogService};
 use tokio::sync::mpsc;
 
 use crate::error::RunError;
 use crate::services::Services;
 
-/// The queue of the log thread. Cheap to clone. Commands are dropped after the thread has ended,
+/// The queue of the log thread. Cheap to clone. Commands are dropped after the stage has ended,
 /// because the server then stops.
 #[derive(Clone, Debug)]
 pub(crate) struct LogLink {
-    commands: Sender<LogCommand>,
+    commands: mpsc::UnboundedSender<LogCommand>,
 }
 
 impl LogLink {
     /// Returns the queue, and its receiver for the log thread.
-    pub(crate) fn new() -> (Self, Receiver<LogCommand>) {
-        let (commands, inbox) = crossbeam_channel::unbounded();
+    pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<LogCommand>) {
+        let (commands, inbox) = mpsc::unbounded_channel();
         (Self { commands }, inbox)
     }
 
@@ -28,14 +30,15 @@ impl LogLink {
 }
 
 /// Runs the log until all senders are dropped.
-pub(crate) fn run(
-    service: LogService,
-    inbox: &Receiver<LogCommand>,
-    inputs: &mpsc::UnboundedSender<ConsensusInput>,
-    services: &Services,
+pub(crate) async fn run(
+    mut service: LogService,
+    mut inbox: mpsc::UnboundedReceiver<LogCommand>,
+    inputs: mpsc::UnboundedSender<ConsensusInput>,
+    mut timer: Timer,
+    services: Services,
 ) {
     let pace = service.pace();
-    let stopped = service.run(inbox, |done| {
+    let report = |done| {
         let input = match done {
             LogDone::Durable(id) => ConsensusInput::Durable(id),
             LogDone::Read(read) => ConsensusInput::LogRead(read),
@@ -48,10 +51,23 @@ pub(crate) fn run(
         {
             metrics.figures().log_syncs.observe(time);
         }
-    });
-    if let Err(error) = stopped {
-        services.fatal.report(RunError::Disk {
+    };
+    let stopped = poll_fn(|cx| {
+        let polled = service.poll(cx, |cx| inbox.poll_recv(cx), report);
+        if service
+            .due()
+            .is_some_and(|due| timer.poll_until(cx, due).is_ready())
+        {
+            cx.waker().wake_by_ref();
+        }
+        polled
+    })
+    .await;
+    hand_off();
+    match stopped {
+        Ok(()) => service.end(),
+        Err(error) => services.fatal.report(RunError::Disk {
             reason: error.to_string(),
-        });
+        }),
     }
 }

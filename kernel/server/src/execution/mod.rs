@@ -10,13 +10,16 @@ pub(crate) mod plugins;
 mod policies;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, execution_turn_with_permits};
 use folkmoot_core::execution::{Execution, ExecutionAction, Progress};
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::{LogIndex, ServerId};
+use folkmoot_stages::{Timer, hand_off};
 use folkmoot_storage::LogPace;
 use tokio::sync::mpsc;
 
@@ -36,7 +39,7 @@ pub(crate) const OUTPUT_TURNS_MAX: usize = 64;
 /// entry. While writes follow each other, a follower's network thread thus does not wake up once
 /// more for each of them.
 const REPORT_DELAY: Duration = Duration::from_millis(10);
-/// The maximum time between two turns of the thread.
+/// The maximum time between two turns, if the pulse of the network stage fails.
 const IDLE: Duration = Duration::from_millis(250);
 
 /// The output of one turn for the network thread.
@@ -59,6 +62,7 @@ pub(crate) struct ExecutionThread {
     pub(crate) plugins: Plugins,
     pub(crate) checkpoints: CheckpointQueue,
     pub(crate) input: ExecutionInbox,
+    pub(crate) timer: Timer,
     pub(crate) output: mpsc::Sender<TurnOutput>,
     pub(crate) listeners: Listeners,
     pub(crate) log_pace: Arc<LogPace>,
@@ -70,7 +74,7 @@ pub(crate) struct ExecutionThread {
 
 impl ExecutionThread {
     /// Runs until the server stops or the state is wrong.
-    pub(crate) fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let started = clock::now().wall;
         let mut inbox = VecDeque::new();
         let mut announcements = Announcements::default();
@@ -79,9 +83,11 @@ impl ExecutionThread {
         let (mut reviewed, mut reported) = (None::<Instant>, Instant::now());
         let (mut allowed, mut needed_checkpoint) = (usize::MAX, false);
         let view = self.services.view.clone();
-        let turning = view.clone();
-        folkmoot_core::state::progress::observe(move || turning.begin_turn(clock::now().tick));
-        while let Some(items) = self.receive(progress, conditions.is_busy()) {
+        loop {
+            self.wait(progress, conditions.is_busy()).await;
+            // The recipients of the last turn must not wait for the plugins of this one (rule R7).
+            hand_off();
+            let items = self.input.take();
             let began = clock::now().tick;
             view.begin_turn(began);
             for item in items {
@@ -159,30 +165,28 @@ impl ExecutionThread {
                 output.consensus.extend(applied);
                 reported = Instant::now();
             }
-            if !output.is_empty() && self.output.blocking_send(output).is_err() {
+            if !output.is_empty() && self.output.send(output).await.is_err() {
                 return;
             }
             self.listeners.end_turn();
         }
     }
 
-    /// Takes all queued items. If execution is idle, waits for an item or for its timeout. Returns
-    /// none once all senders are dropped.
-    fn receive(&self, progress: Progress, is_observing: bool) -> Option<Vec<ToExecution>> {
-        let wait = match progress {
-            Progress::More => None,
-            Progress::Idle => {
-                let idle = match self.applied.is_some() || is_observing {
-                    true => REPORT_DELAY,
-                    false => IDLE,
-                };
-                Some(self.execution.poll_timeout().map_or(idle, |due| {
-                    let micros = due.0.saturating_sub(clock::now().tick.0);
-                    Duration::from_micros(micros).min(idle)
-                }))
-            }
+    /// If execution is idle, waits for an item or for its timeout.
+    async fn wait(&mut self, progress: Progress, is_observing: bool) {
+        if matches!(progress, Progress::More) {
+            return;
+        }
+        let idle = match self.applied.is_some() || is_observing {
+            true => REPORT_DELAY,
+            false => IDLE,
         };
-        self.input.receive(wait)
+        let due = clock::instant(self.execution.poll_timeout(), idle);
+        poll_fn(|cx| match self.input.poll_ready(cx) {
+            Poll::Pending => self.timer.poll_until(cx, due),
+            ready => ready,
+        })
+        .await;
     }
 
     /// Sorts the actions by recipient. Returns none if the state is wrong, because no output may

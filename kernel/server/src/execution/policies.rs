@@ -214,7 +214,7 @@ mod tests {
             ToExecution::Input(ExecutionInput::Policy(id, answer), None) => (id, answer),
             other => panic!("{other:?}"),
         };
-        let received = execution.receive(None).unwrap_or_default();
+        let received = execution.take();
         received.into_iter().map(answer).collect()
     }
 

@@ -58,6 +58,7 @@ impl<T> Sender<T> {
         let mailbox = &self.mailbox;
         let mut waiting = lock(&mailbox.waiting);
         if is_full(&mut waiting) {
+            folkmoot_stages::hand_off();
             let emptied = self
                 .view
                 .while_busy(|| mailbox.emptied.wait_while(waiting, is_full));
@@ -89,6 +90,10 @@ impl<T> Receiver<T> {
     pub(super) fn has_ended(&self) -> bool {
         let waiting = lock(&self.0.waiting);
         waiting.is_closed && waiting.turns.is_empty()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.0.waiting).turns.is_empty()
     }
 
     pub(super) fn take(&self) -> Vec<T> {

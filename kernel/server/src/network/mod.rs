@@ -1,4 +1,4 @@
-//! The network thread: consensus and the connections between servers, on a single-threaded runtime.
+//! The network stage: consensus and the connections between servers. Its tasks run one at a time.
 //!
 //! Tasks read and write streams. One loop owns consensus and all shared state: it takes all queued
 //! events, reads the clock, makes one turn, and sends the results together.
@@ -13,7 +13,7 @@ mod revocations;
 mod start;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{Action, Consensus, Role};
@@ -23,9 +23,9 @@ use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
+use folkmoot_stages::{Timer, yield_now};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 use crate::clock;
 use crate::data::log::LogLink;
@@ -35,7 +35,6 @@ use crate::execution::TurnOutput;
 use crate::listeners::quic::{ClientsLink, OperatorEvent};
 use crate::network::certificates::Certificates;
 use crate::peers::snapshots::Snapshots;
-use crate::peers::socket::PeerSocket;
 use crate::peers::{self, LocalServer, PeerEvent, PeersContext, dial};
 use crate::services::{Services, ToExecution};
 use crate::snapshots::checkpoint::CheckpointQueue;
@@ -54,6 +53,9 @@ const TURN_EVENTS_MAX: usize = 4096;
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
 /// The maximum time between two turns of the loop.
 const IDLE: Duration = Duration::from_millis(REVIEW_EVERY_MS.1);
+/// The least time between two pulses, which give the other stages their periodic turns. A pulse comes
+/// with a heartbeat, so an idle server does not wake up for it.
+const PULSE: Duration = Duration::from_millis(90);
 /// The time for which the only founder of a cluster waits with a new data directory. If the cluster
 /// has grown and this machine was set up again, the others dial it at least twice meanwhile.
 const FOUNDER_WAIT: Duration = Duration::from_secs(2);
@@ -94,7 +96,7 @@ pub(crate) struct NetworkThread {
     consensus: Consensus,
     election_timeout_ms: u64,
     founder: Founder,
-    peer_socket: Arc<PeerSocket>,
+    timer: Timer,
     peer_endpoint: quinn::Endpoint,
     certificates: Option<Certificates>,
     revocations: revocations::Revocations,
@@ -117,9 +119,9 @@ impl NetworkThread {
         }
         let revocations = self.revocations.clone().run(self.peers_context.clone());
         self.services.fatal.spawn(revocations);
-        let (socket, context) = (self.peer_socket.clone(), self.peers_context.clone());
+        let (endpoint, context) = (self.peer_endpoint.clone(), self.peers_context.clone());
         self.services.fatal.spawn(async move {
-            while let Ok(address) = socket.refused().await {
+            while let Some(address) = endpoint.refused().await {
                 context.send_event(PeerEvent::Refused(address)).await;
             }
         });
@@ -155,10 +157,12 @@ impl NetworkThread {
         self.servers_changed(&mut state);
         let mut metrics = self.services.metrics.clone().map(metrics::Publisher::new);
         let mut stopping: Option<Instant> = None;
+        let mut pulsed = Instant::now();
         loop {
-            let due = state.held_until.unwrap_or_else(|| self.due());
-            let due = due.min(stopping.unwrap_or_else(in_an_hour));
-            let mut from_peers = Vec::new();
+            let timeout = || clock::instant(self.consensus.poll_timeout(), IDLE);
+            let due = state.held_until.unwrap_or_else(timeout);
+            let due = stopping.map_or(due, |deadline| due.min(deadline));
+            let (mut from_peers, mut is_late) = (Vec::new(), false);
             tokio::select! {
                 // One in each turn, so that operators cannot delay consensus.
                 Some(event) = self.links.clients.events.recv() => self.operator_event(&mut state, event),
@@ -168,16 +172,25 @@ impl NetworkThread {
                     None => break,
                 },
                 Some(input) = self.links.inputs.recv() => state.inbox.push(input),
-                () = tokio::time::sleep_until(due) => {}
+                () = self.timer.until(due) => is_late = true,
                 _ = &mut self.links.stop, if stopping.is_none() => {
                     stopping = Some(Instant::now() + TRANSFER_TIMEOUT);
                     state.inbox.push(ConsensusInput::TransferLeadership);
                 }
             }
+            if is_late {
+                // A timeout that stays due must not keep the streams from running.
+                yield_now().await;
+            }
             self.take_all(&mut state, from_peers);
             self.turn(&mut state);
             if let Some(metrics) = &mut metrics {
                 metrics.end_turn(&self.consensus, &self.own);
+            }
+            if pulsed.elapsed() >= PULSE {
+                pulsed = Instant::now();
+                self.services.queue.pulse();
+                self.links.clients.pulse.notify_one();
             }
             // Without waiting events, the writers of the streams run next anyway.
             if !(self.links.clients.events.is_empty()
@@ -185,7 +198,7 @@ impl NetworkThread {
                 && self.links.outputs.is_empty()
                 && self.links.inputs.is_empty())
             {
-                tokio::task::yield_now().await;
+                yield_now().await;
             }
             if let Some(deadline) = stopping {
                 let status = self.consensus.status();
@@ -199,14 +212,6 @@ impl NetworkThread {
         self.links.clients.events.close();
         accepting.abort();
         close::close_endpoint(&self.peer_endpoint).await;
-    }
-
-    /// Returns the time of the next turn, if no event arrives before.
-    fn due(&self) -> Instant {
-        let wait = self.consensus.poll_timeout().map_or(IDLE, |due| {
-            Duration::from_micros(due.0.saturating_sub(clock::now().tick.0)).min(IDLE)
-        });
-        Instant::now() + wait
     }
 
     /// Handles the queued inputs, up to a limit for each kind.
@@ -396,7 +401,7 @@ impl NetworkThread {
                 }
                 Action::CheckLeader { leader, .. } => {
                     if let Some(connection) = state.peers.connection(leader) {
-                        self.peer_socket.probe(connection.remote_address());
+                        self.peer_endpoint.probe(connection.remote_address());
                     }
                 }
                 Action::SnapshotNeeded { to, .. } => {

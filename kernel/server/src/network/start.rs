@@ -7,19 +7,18 @@ use folkmoot_core::consensus::{Consensus, ConsensusConfig, RecoveredLog};
 use folkmoot_proto::Digest;
 use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::peer::PeerProcess;
-use tokio::runtime::Runtime;
+use folkmoot_stages::{Stage, Timer};
 use tokio::sync::mpsc;
 
 use super::{EVENTS_MAX, Founder, Links, NetworkThread, for_clients};
 use crate::clock;
 use crate::data::servers_file::ServersFile;
-use crate::error::{EndpointError, StartError};
+use crate::error::StartError;
 use crate::listeners::quic::ClientsLink;
 use crate::network::certificates::Certificates;
 use crate::network::revocations::Revocations;
 use crate::parts::Parts;
 use crate::peers::snapshots::Snapshots;
-use crate::peers::socket::PeerSocket;
 use crate::peers::{LocalServer, PeersContext};
 use crate::services::Services;
 use crate::transport::{self, ResetKeys};
@@ -64,9 +63,9 @@ impl Replica {
 }
 
 impl NetworkThread {
-    /// Creates the thread, which must run on `runtime`.
+    /// Creates the loop, which must run in `stage`.
     pub(crate) fn new(
-        runtime: &Runtime,
+        stage: &Stage,
         parts: &Parts,
         (peer_socket, keys): (UdpSocket, &ResetKeys),
         replica: Replica,
@@ -86,10 +85,9 @@ impl NetworkThread {
                 run: replica.config.run,
             },
         };
-        let _entered = runtime.enter();
-        let peer_socket = Arc::new(PeerSocket::new(peer_socket).map_err(EndpointError::from)?);
         let certificates =
-            open_endpoint(parts, (peer_socket.clone(), keys), &links.clients, services)?;
+            open_endpoint(stage, parts, (peer_socket, keys), &links.clients, services)?;
+        certificates.peers.report_refusals();
         links
             .clients
             .greeting
@@ -117,7 +115,7 @@ impl NetworkThread {
             consensus: replica.consensus,
             election_timeout_ms: replica.config.election_timeout_ms,
             founder: replica.founder,
-            peer_socket,
+            timer: Timer::new(stage),
             peer_endpoint: certificates.peers.clone(),
             peers_context,
             revocations,
@@ -134,8 +132,9 @@ impl NetworkThread {
 
 /// Returns the endpoint for peers, with the files of the certificates and their other users.
 fn open_endpoint(
+    stage: &Stage,
     parts: &Parts,
-    (peers, keys): (Arc<PeerSocket>, &ResetKeys),
+    (peers, keys): (UdpSocket, &ResetKeys),
     clients: &ClientsLink,
     services: &Services,
 ) -> Result<Certificates, StartError> {
@@ -149,7 +148,7 @@ fn open_endpoint(
         keys: services.keys.clone(),
         problems: parts.options.problems.clone(),
         metrics: parts.options.metrics.clone(),
-        peers: transport::endpoint(peers, keys, identity.peer_server()?, Protocol::Peer)?,
+        peers: transport::endpoint(stage, peers, keys, identity.peer_server()?, Protocol::Peer)?,
         clients: clients.endpoint.clone(),
         tcp: clients.tcp.clone(),
         dial_config: Arc::new(Mutex::new(transport::dialler(identity.peer_client()?)?)),

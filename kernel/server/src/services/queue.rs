@@ -1,15 +1,15 @@
 //! The queue of the execution thread. [`ExecutionQueue::admit`] limits the input from clients, which
 //! therefore never delays that from consensus (rule R7).
 
-use std::sync::{Arc, OnceLock};
-use std::thread::Thread;
-use std::time::Duration;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use crossbeam_channel::{Receiver, Sender, TryRecvError};
+use crossbeam_channel::{Receiver, Sender};
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::fairness::queue_share;
 use folkmoot_proto::access::{Credential, Team};
 use folkmoot_proto::intent::{Intent, Refused};
+use futures_util::task::AtomicWaker;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::state_access::StateRequest;
@@ -74,7 +74,7 @@ pub(crate) struct Announce {
 #[derive(Clone, Debug)]
 pub(crate) struct ExecutionQueue {
     sender: Sender<Vec<ToExecution>>,
-    receives: Arc<OnceLock<Thread>>,
+    receives: Arc<AtomicWaker>,
     budget: Budget,
     heartbeat_budget: Budget,
 }
@@ -83,29 +83,24 @@ pub(crate) struct ExecutionQueue {
 #[derive(Debug)]
 pub(crate) struct ExecutionInbox {
     receiver: Receiver<Vec<ToExecution>>,
-    receives: Arc<OnceLock<Thread>>,
+    receives: Arc<AtomicWaker>,
 }
 
 impl ExecutionInbox {
-    /// Takes all queued items. If there are none, waits for up to `wait`, even if the last sender is
-    /// dropped meanwhile. Returns none once all senders are dropped. Only one thread may receive.
-    ///
-    /// The thread sleeps immediately. A channel's own functions spin first, which takes the time of
-    /// the threads that would send something.
-    pub(crate) fn receive(&self, wait: Option<Duration>) -> Option<Vec<ToExecution>> {
-        self.receives.get_or_init(std::thread::current);
-        if let Some(wait) = wait
-            && self.receiver.is_empty()
-        {
-            std::thread::park_timeout(wait);
+    /// Is ready if items or a pulse are queued. Only one task may wait.
+    pub(crate) fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
+        self.receives.register(cx.waker());
+        match self.receiver.is_empty() {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
         }
-        let mut items = match self.receiver.try_recv() {
-            Ok(first) => first,
-            Err(TryRecvError::Empty) => Vec::new(),
-            Err(TryRecvError::Disconnected) => return None,
-        };
+    }
+
+    /// Takes all queued items.
+    pub(crate) fn take(&self) -> Vec<ToExecution> {
+        let mut items = self.receiver.try_recv().unwrap_or_default();
         items.extend(self.receiver.try_iter().flatten());
-        Some(items)
+        items
     }
 }
 
@@ -113,7 +108,7 @@ impl ExecutionQueue {
     /// Returns the queue, and its receiver for the execution thread.
     pub(crate) fn new() -> (Self, ExecutionInbox) {
         let (sender, receiver) = crossbeam_channel::unbounded();
-        let receives = Arc::new(OnceLock::new());
+        let receives = Arc::new(AtomicWaker::new());
         let queue = Self {
             sender,
             receives: receives.clone(),
@@ -162,9 +157,15 @@ impl ExecutionQueue {
     pub(crate) fn send(&self, items: Vec<ToExecution>) {
         if !items.is_empty() {
             let _ = self.sender.send(items);
-            if let Some(thread) = self.receives.get() {
-                thread.unpark();
-            }
+            self.receives.wake();
+        }
+    }
+
+    /// Lets execution make a turn without input.
+    pub(crate) fn pulse(&self) {
+        if self.sender.is_empty() {
+            let _ = self.sender.send(Vec::new());
+            self.receives.wake();
         }
     }
 }
@@ -205,6 +206,9 @@ async fn acquire(budget: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphore
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::time::Duration;
+
     use folkmoot_proto::ServerId;
 
     use super::*;
@@ -233,9 +237,12 @@ mod tests {
         for (inbox, other) in [(first_inbox, second), (second_inbox, first)] {
             let report = report.clone();
             std::thread::spawn(move || {
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .build()
+                    .unwrap();
                 for _ in 0..ITEMS {
-                    let an_hour = Some(Duration::from_secs(3_600));
-                    while inbox.receive(an_hour).expect("a sender").is_empty() {}
+                    runtime.block_on(poll_fn(|cx| inbox.poll_ready(cx)));
+                    assert_eq!(inbox.take().len(), 1);
                     other.send(item());
                     let _ = report.send(());
                 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, Version};
+use folkmoot_stages::Stage;
 use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{AckFrequencyConfig, IdleTimeout, TransportConfig, VarInt};
@@ -184,18 +185,19 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// Returns an endpoint on a bound socket. Must be called within the runtime that serves it.
+/// Returns an endpoint on a bound socket.
 pub(crate) fn endpoint(
-    socket: Arc<dyn quinn::AsyncUdpSocket>,
+    stage: &Stage,
+    socket: UdpSocket,
     reset_keys: &ResetKeys,
     tls: rustls::ServerConfig,
     protocol: Protocol,
 ) -> Result<quinn::Endpoint, EndpointError> {
-    Ok(quinn::Endpoint::new_with_abstract_socket(
+    Ok(quinn::Endpoint::new(
+        stage,
+        socket,
         resetting(reset_keys, protocol),
         Some(serving(tls, protocol)?),
-        socket,
-        Arc::new(quinn::TokioRuntime),
     )?)
 }
 

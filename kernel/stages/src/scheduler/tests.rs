@@ -56,7 +56,8 @@ impl World {
         while !state.has_ended {
             if std::mem::take(&mut state.is_called) {
                 drop(state);
-                self.scheduler.carry(self.scheduler.answer(), self);
+                self.scheduler.answer();
+                self.scheduler.carry(self.scheduler.all(), self);
                 state = self.state.lock().unwrap();
             } else {
                 state = self.called.wait(state).unwrap();

@@ -469,7 +469,7 @@ async fn open_stream(
     let opened = SessionStream {
         connection: id,
         outgoing,
-        tasks: [reading.abort_handle(), writing.abort_handle()],
+        tasks: [reading, writing],
         is_metered: false,
     };
     context

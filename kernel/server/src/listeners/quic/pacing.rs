@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use crate::transport::stream::Outgoing;
 
-/// Each takes two tasks, and tokio returns to the loop after 61.
+/// Their packets take about as long as a write.
 const STREAMS_PER_TURN: usize = 24;
 
 /// The streams whose writers are yet to be woken.

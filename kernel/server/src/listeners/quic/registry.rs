@@ -7,13 +7,13 @@ use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ConnEpoch, ServerId, SessionId, Tick, frame};
-use tokio::task::AbortHandle;
 
 use super::output::{Frames, StreamOutput};
 use super::pacing::Pacing;
 use super::{Client, ClientsEvent, Drained, Handle};
 use crate::buffers::Meter;
 use crate::clock;
+use crate::fatal::Task;
 use crate::services::{Permit, ToExecution};
 use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
@@ -127,7 +127,7 @@ impl Connection {
 pub(super) struct SessionStream {
     pub(super) connection: ConnectionId,
     pub(super) outgoing: Outgoing,
-    pub(super) tasks: [AbortHandle; 2],
+    pub(super) tasks: [Task; 2],
     /// Whether execution needs to learn what was sent. Otherwise, each reply would wake it again.
     pub(super) is_metered: bool,
 }
@@ -151,7 +151,7 @@ impl SessionStream {
 
     /// Closes the stream immediately.
     fn cut(&self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
+        self.tasks.iter().for_each(Task::abort);
     }
 }
 

@@ -1,19 +1,18 @@
-//! The threads of clients, and the loop that passes their frames to execution and back.
+//! The stage of clients, and the loop that passes their frames to execution and back.
 //!
-//! Tasks read and write the streams, on any of these threads. Nothing here waits for consensus, and
-//! consensus waits for nothing here.
+//! Tasks read and write the streams: in this stage for QUIC, and in a runtime of tokio for TCP and pipes.
+//! Nothing here waits for consensus, and consensus waits for nothing here.
 
 use std::net::UdpSocket;
 use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use folkmoot_proto::handshake::Protocol;
-use quinn::Runtime as _;
-use tokio::runtime::Runtime;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use folkmoot_stages::{Stage, Timer, yield_now};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, mpsc};
 
 use super::output::TurnReceiver;
 use super::{
@@ -22,6 +21,7 @@ use super::{
 use crate::clock;
 use crate::config::ServerConfig;
 use crate::error::{EndpointError, StartError};
+use crate::fatal::Task;
 use crate::listeners::Ids;
 use crate::parts::Parts;
 use crate::services::Services;
@@ -40,8 +40,8 @@ const THREADS_MAX: usize = 8;
 const HEARTBEATS_EVERY: Duration = Duration::from_millis(25);
 /// The time after which execution learns that the writers have taken the events of a turn.
 const DRAINED_AFTER: Duration = Duration::from_millis(5);
-/// The maximum time between two turns of the loop.
-const IDLE: Duration = Duration::from_millis(100);
+/// The maximum time between two turns of the loop, if the pulse of the network stage fails.
+const IDLE: Duration = Duration::from_millis(250);
 
 /// Returns the number of threads for clients.
 pub(crate) fn threads(config: &ServerConfig) -> usize {
@@ -55,6 +55,7 @@ pub(crate) struct ClientsLink {
     /// Closing it stops the listener.
     pub(crate) events: mpsc::Receiver<OperatorEvent>,
     pub(crate) greeting: Arc<Greeting>,
+    pub(crate) pulse: Arc<Notify>,
     /// These get renewed certificates.
     pub(crate) endpoint: quinn::Endpoint,
     pub(crate) tcp: tcp::Settings,
@@ -66,12 +67,15 @@ pub(crate) struct ClientsThread {
     context: ClientsContext,
     events: mpsc::Receiver<ClientsEvent>,
     turns: TurnReceiver,
+    pulse: Arc<Notify>,
+    timer: Timer,
+    runtime: Handle,
 }
 
 impl ClientsThread {
-    /// Creates the listener, which must run on `runtime`.
+    /// Creates the listener, which must run in `stage`. The `runtime` serves TCP and pipes.
     pub(crate) fn new(
-        runtime: &Runtime,
+        (stage, runtime): (&Stage, &Handle),
         parts: &Parts,
         (socket, port, keys): (UdpSocket, tcp::Bound, &ResetKeys),
         (turns, ids): (TurnReceiver, Ids),
@@ -79,13 +83,9 @@ impl ClientsThread {
     ) -> Result<(Self, ClientsLink, Entrance), StartError> {
         let (config, identity) = (&parts.config, &parts.identity);
         let _entered = runtime.enter();
-        let socket = quinn::TokioRuntime.wrap_udp_socket(socket);
-        let (socket, tls) = (
-            socket.map_err(EndpointError::from)?,
-            identity.client_server()?,
-        );
+        let tls = identity.client_server()?;
         let tcp = Arc::new(Mutex::new(Arc::new(tls.clone())));
-        let endpoint = transport::endpoint(socket, keys, tls, Protocol::Client)?;
+        let endpoint = transport::endpoint(stage, socket, keys, tls, Protocol::Client)?;
         let certificate = OwnCertificate {
             files: Mutex::new(config.tls.clone()),
             server: config.id,
@@ -105,17 +105,21 @@ impl ClientsThread {
         );
         let link = ClientsLink {
             events: operators.1,
+            pulse: Arc::default(),
             greeting: context.greeting.clone(),
             endpoint: endpoint.clone(),
             tcp: tcp.clone(),
         };
-        let entrance = Entrance::new(context.clone(), runtime.handle().clone());
+        let entrance = Entrance::new(context.clone(), runtime.clone());
         let thread = Self {
             endpoint,
             arrivals: tcp::Arrivals::new(port, tcp).map_err(EndpointError::from)?,
             context,
             events: events.1,
             turns,
+            pulse: link.pulse.clone(),
+            timer: Timer::new(stage),
+            runtime: runtime.clone(),
         };
         Ok((thread, link, entrance))
     }
@@ -129,19 +133,33 @@ impl ClientsThread {
             (services.fatal).spawn(super::announce_servers(context.clone())),
             (services.fatal).spawn(async move { handshakes.run().await }),
             (services.fatal).spawn(super::accept(self.endpoint.clone(), context.clone())),
-            (services.fatal).spawn(super::tcp::accept(self.arrivals, context.clone())),
         ];
+        let (guard, over_tcp) = (
+            services.fatal.guard("clients"),
+            super::tcp::accept(self.arrivals, context.clone()),
+        );
+        let over_tcp = self.runtime.spawn(async move {
+            let _guard = guard;
+            over_tcp.await;
+        });
         let mut clients = Clients::new(services.buffers.bytes_max() / 2);
-        let (mut stopped, mut alarm) = (pin!(context.operators.closed()), pin!(sleep(IDLE)));
+        let (mut stopped, mut alarm) = (pin!(context.operators.closed()), Instant::now());
+        let mut pulse = pin!(self.pulse.notified());
         let (mut events, mut inputs) = (Vec::new(), Vec::new());
         let (mut heartbeats_due, mut has_events, mut is_stopping) = (Instant::now(), false, false);
+        let mut drained_due = None::<Instant>;
         let mut service = services.service.subscribe();
         service.mark_changed();
         while !is_stopping {
+            let mut is_periodic = false;
             tokio::select! {
                 _ = self.events.recv_many(&mut events, EVENTS_MAX) => {}
                 () = self.turns.0.arrived() => {}
-                () = &mut alarm => {}
+                () = self.timer.until(alarm) => is_periodic = true,
+                () = &mut pulse => {
+                    pulse.set(self.pulse.notified());
+                    is_periodic = true;
+                }
                 () = std::future::ready(()), if has_events => {}
                 Ok(()) = service.changed() => {
                     let service = *service.borrow_and_update();
@@ -157,9 +175,10 @@ impl ClientsThread {
             }
             let (now, held) = (Instant::now(), inputs.len());
             let mut due = now + IDLE;
+            drained_due.take_if(|due| *due <= now);
             for frames in self.turns.0.take() {
                 if clients.send(&frames, &mut inputs) {
-                    due = now + DRAINED_AFTER;
+                    drained_due.get_or_insert(now + DRAINED_AFTER);
                 }
             }
             // While a change goes out to thousands of watchers, one report can cover many.
@@ -175,19 +194,19 @@ impl ClientsThread {
             } else if !inputs.is_empty() {
                 due = due.min(heartbeats_due);
             }
-            if alarm.is_elapsed() || due < alarm.deadline() {
-                if let Some(metrics) = &services.metrics {
-                    metrics.figures().clients_turned = Some(clock::now().tick);
-                }
-                alarm.as_mut().reset(due);
+            if is_periodic && let Some(metrics) = &services.metrics {
+                metrics.figures().clients_turned = Some(clock::now().tick);
             }
+            alarm = drained_due.map_or(due, |drained| due.min(drained));
             has_events = clients.send_events();
-            if has_events {
-                tokio::task::yield_now().await;
+            // Tasks on other threads can fill the queue as fast as this empties it.
+            if has_events || !self.events.is_empty() || !self.turns.0.is_empty() {
+                yield_now().await;
             }
         }
         clients.stop(STOPPING);
-        accepting.iter().for_each(tokio::task::JoinHandle::abort);
+        accepting.iter().for_each(Task::abort);
+        over_tcp.abort();
         drop(self.turns);
         close_endpoint(&self.endpoint).await;
     }

@@ -59,7 +59,7 @@ impl Driven {
 
     /// Returns the entry of the state that execution has received.
     fn replaced(&self) -> Option<LogIndex> {
-        match self.execution.receive(None)?.pop()? {
+        match self.execution.take().pop()? {
             ToExecution::State(StateRequest::Replace(state)) => Some(state.position().index),
             other => panic!("{other:?}"),
         }
