@@ -1,6 +1,6 @@
 //! The frames between servers.
 //!
-//! A connection between two servers has two streams: one for [`ConsensusMessage::Append`] and
+//! A server sends to another one on two streams: one for [`ConsensusMessage::Append`] and
 //! [`ExecutionMessage`]s, and one with priority for votes and heartbeats. Each stream is ordered,
 //! but messages on one can overtake those on the other, and any message can be lost with the
 //! connection.
@@ -47,7 +47,18 @@ pub struct PeerProcess {
     pub run: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub enum StreamPurpose {
     /// Appends and forwarded work, in order.
     Ordered,
@@ -55,6 +66,9 @@ pub enum StreamPurpose {
     Priority,
     /// A single snapshot.
     Snapshot,
+    /// Only the hello and the process, from a server that can send its messages on the receiver's
+    /// connection. Since version 5.
+    Greeting,
 }
 
 /// A frame between servers.

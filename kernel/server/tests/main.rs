@@ -8,5 +8,6 @@ mod full_disk;
 mod identities;
 mod overload;
 mod partitions;
+mod peers;
 mod refused;
 mod support;

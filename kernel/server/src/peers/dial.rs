@@ -1,5 +1,6 @@
-//! Connections to the other servers. Each server dials the others, and sends on the connections
-//! that it opened: on one ordered stream, and on one with priority.
+//! Connections to the other servers. Each server dials the others, and sends to a peer only while
+//! that connection is open. It carries snapshots, and the peer's verdict on this server. `route`
+//! chooses the connection for messages.
 //!
 //! When a connection is lost, consensus sends its messages again by itself. Execution is notified
 //! that the ordered stream was lost, and requests resends (rule R2).
@@ -12,13 +13,15 @@ use std::time::Duration;
 
 use folkmoot_io::names::Names;
 use folkmoot_proto::handshake::{Version, server_name};
-use folkmoot_proto::peer::{PeerMessage, StreamPurpose};
+use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::servers::Servers;
-use folkmoot_proto::{Digest, ServerId, frame};
+use folkmoot_proto::{Digest, ServerId};
+use rustls::pki_types::CertificateDer;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use super::{LocalServer, PeersContext, is_removed, peer_certificate, peer_version};
+use super::sender::Sender;
+use super::{PeersContext, accept_streams, is_removed, peer_certificate, peer_version, route};
 use crate::lock::lock;
 use crate::peers::PeerEvent;
 use crate::problems::ProblemKind;
@@ -40,8 +43,6 @@ const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// consensus, and for forwarded requests. Beyond it, the connection is closed, as if it had been
 /// lost.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The priority of the priority stream. The ordered stream has 0.
-const PRIORITY: i32 = 1;
 
 /// The time between two look-ups of a peer's name, and the time after which one counts as failed.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
@@ -279,23 +280,44 @@ impl Dialler {
         for attempt in 0.. {
             let address = self.address(attempt);
             match self.connect(&address).await {
-                Ok((connection, (key, chain), mut ordered, mut priority)) => {
+                Ok(Connected {
+                    connection,
+                    began,
+                    version,
+                    certificate,
+                    key,
+                    chain,
+                }) => {
                     tracing::info!(%peer, %address, %key, "connected to a peer");
                     warned = false;
                     let since = tokio::time::Instant::now();
                     link.set(Some(connection.clone()));
                     // Messages that were sent without a connection are lost too.
                     context.send_event(PeerEvent::StreamLost(peer)).await;
+                    if route::answers(peer, context.own.server, version) {
+                        let opened = (connection.clone(), began);
+                        let answers = accept_streams(opened, certificate, version, context.clone());
+                        context.fatal.spawn(answers);
+                    }
+                    let sender = Sender {
+                        peer,
+                        dialled: &connection,
+                        version,
+                        ordered: &link.ordered,
+                        priority: &link.priority,
+                        context,
+                    };
                     let reason = tokio::select! {
-                        result = link.ordered.write(&mut ordered, |_| {}) => result.err(),
-                        result = link.priority.write(&mut priority, |_| {}) => result.err(),
-                        reason = connection.closed() => Some(reason.into()),
-                        _ = context.keys.until_revoked(&chain) => None,
+                        biased;
                         length = end_of_pause() => {
                             let millis = length.as_millis();
                             tracing::warn!(%peer, millis, "this server was paused: connecting to a peer again");
+                            sender.close_shared();
                             None
                         }
+                        _ = connection.closed() => None,
+                        _ = context.keys.until_revoked(&chain) => None,
+                        result = sender.run() => result.err().map(|error| error.to_string()),
                     };
                     link.set(None);
                     // The error of a stream contains only that the connection was lost, so log the
@@ -307,7 +329,7 @@ impl Dialler {
                     }
                     let cause = cause.map(|cause| cause.to_string());
                     close(&connection, Close::Gone);
-                    if let Some(reason) = cause.or(reason.map(|reason| reason.to_string())) {
+                    if let Some(reason) = cause.or(reason) {
                         tracing::info!(%peer, %reason, "lost the connection to a peer");
                     }
                     context.send_event(PeerEvent::StreamLost(peer)).await;
@@ -370,7 +392,7 @@ impl Dialler {
         next.cloned().unwrap_or_default()
     }
 
-    async fn connect(&self, address: &str) -> Result<Streams, DialError> {
+    async fn connect(&self, address: &str) -> Result<Connected, DialError> {
         let found = tokio::time::timeout(DIAL_TIMEOUT, self.names.addresses(address)).await;
         let found = found.map_err(|_| DialError::ResolveTimeout)?;
         let has_ipv6 = self.endpoint.local_addr().is_ok_and(|own| own.is_ipv6());
@@ -422,41 +444,44 @@ enum DialError {
     Connect(#[from] quinn::ConnectError),
     #[error("{0}")]
     Connection(#[from] quinn::ConnectionError),
-    #[error("{0}")]
-    Write(#[from] quinn::WriteError),
-    #[error("{0}")]
-    Hello(#[from] frame::FrameError),
 }
 
-type Streams = (
-    quinn::Connection,
-    (Digest, Vec<Digest>),
-    quinn::SendStream,
-    quinn::SendStream,
-);
+/// A connection that this server has dialled.
+struct Connected {
+    connection: quinn::Connection,
+    /// The beginning of the handshake (rule R52).
+    began: tokio::time::Instant,
+    version: Version,
+    certificate: CertificateDer<'static>,
+    key: Digest,
+    chain: Vec<Digest>,
+}
 
 async fn dial(
     endpoint: &quinn::Endpoint,
     peer: ServerId,
     address: SocketAddr,
     context: &PeersContext,
-) -> Result<Streams, DialError> {
+) -> Result<Connected, DialError> {
     let config = lock(&context.dial_config).clone();
-    let own = &context.own;
+    let began = tokio::time::Instant::now();
     let connecting = endpoint.connect_with(config, address, &server_name(peer))?;
     let connection = connecting.await?;
-    let (_, chain) = peer_certificate(&connection).ok_or(DialError::Revoked)?;
+    let (certificate, chain) = peer_certificate(&connection).ok_or(DialError::Revoked)?;
     let key = *chain
         .first()
         .filter(|_| !chain.iter().any(|key| context.keys.is_revoked(*key)))
         .ok_or(DialError::Revoked)?;
     context.keys.set_peer(peer, key);
     let version = peer_version(&connection).ok_or(DialError::Version)?;
-    let ordered = open(&connection, version, own, StreamPurpose::Ordered).await?;
-    let priority = open(&connection, version, own, StreamPurpose::Priority).await?;
-    // This fails only if the stream is closed, which the first write reports too.
-    let _ = priority.set_priority(PRIORITY);
-    Ok((connection, (key, chain), ordered, priority))
+    Ok(Connected {
+        connection,
+        began,
+        version,
+        certificate,
+        key,
+        chain,
+    })
 }
 
 /// Dials one address after the other, until one answers in time. Returns the last error if none
@@ -478,22 +503,6 @@ where
         }
     }
     answer
-}
-
-async fn open(
-    connection: &quinn::Connection,
-    version: Version,
-    own: &LocalServer,
-    purpose: StreamPurpose,
-) -> Result<quinn::SendStream, DialError> {
-    let mut stream = connection.open_uni().await?;
-    let mut frames = Vec::new();
-    frame::encode(&own.hello(purpose), version, &mut frames)?;
-    if version >= Version::V3 {
-        frame::encode(&own.process, version, &mut frames)?;
-    }
-    stream.write_all(&frames).await?;
-    Ok(stream)
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
-//! The connections between servers. This file accepts those on which the server receives; `dial`
-//! opens those on which it sends.
+//! The connections between servers. This file accepts connections and reads streams; `dial` opens
+//! connections, and `sender` writes streams.
 
 pub(crate) mod dial;
 pub(crate) mod memory_reports;
 mod processes;
+mod route;
+mod sender;
 pub(crate) mod snapshots;
 pub(crate) mod socket;
 
@@ -20,7 +22,7 @@ use folkmoot_proto::peer::{PeerHello, PeerMessage, PeerProcess, StreamPurpose};
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term};
 use rustls::pki_types::CertificateDer;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -34,7 +36,7 @@ use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
 use crate::tls;
 use crate::transport::close::{Close, close, close_revoked};
-use crate::transport::stream::FrameReader;
+use crate::transport::stream::{FrameReader, ReadError};
 use crate::transport::{self, DialConfig};
 use crate::views::ServerKeys;
 
@@ -103,8 +105,8 @@ impl LocalServer {
     }
 }
 
-/// A peer, its data directory, and whether the stream is the ordered one.
-type Incoming = (ServerId, Incarnation, bool);
+/// A peer, its data directory, and the purpose of its stream.
+type Incoming = (ServerId, Incarnation, StreamPurpose);
 
 /// Values shared by the tasks of all peer connections.
 #[derive(Clone, Debug)]
@@ -119,6 +121,8 @@ pub(crate) struct PeersContext {
     processes: Arc<Mutex<Processes>>,
     /// The tasks that read from peers, with their connections.
     incoming: Arc<Mutex<BTreeMap<Incoming, (AbortHandle, quinn::Connection)>>>,
+    /// The last connection that each peer has dialled, and on which it has passed the checks.
+    accepted: watch::Sender<BTreeMap<ServerId, quinn::Connection>>,
     /// The committed servers.
     servers: Arc<Mutex<Servers>>,
 }
@@ -141,6 +145,7 @@ impl PeersContext {
             keys: services.keys.clone(),
             processes: Arc::default(),
             incoming: Arc::default(),
+            accepted: watch::Sender::new(BTreeMap::new()),
             servers: Arc::default(),
         }
     }
@@ -173,12 +178,12 @@ impl PeersContext {
         }
     }
 
-    /// Stops reading from a peer at once, and closes its connections.
+    /// Stops reading from a peer at once, and closes the connections that it has dialled.
     pub(crate) fn stop_reading(&self, peer: ServerId, reason: &Close) {
         let mut incoming = lock(&self.incoming);
         for (_, (task, connection)) in incoming.extract_if(.., |(server, ..), _| *server == peer) {
             task.abort();
-            if connection.close_reason().is_none() {
+            if connection.side().is_server() && connection.close_reason().is_none() {
                 close(&connection, reason.clone());
             }
         }
@@ -307,12 +312,25 @@ async fn serve(connection: quinn::Connection, began: Instant, context: PeersCont
     let Some(version) = peer_version(&connection) else {
         return close(&connection, Close::Version);
     };
+    tokio::select! {
+        biased;
+        key = context.keys.until_revoked(&chain) => close_revoked(&connection, key),
+        () = accept_streams((connection.clone(), began), certificate, version, context.clone()) => {}
+    }
+}
+
+/// Serves the streams that a peer opens, until the connection ends.
+async fn accept_streams(
+    (connection, began): (quinn::Connection, Instant),
+    certificate: CertificateDer<'static>,
+    version: Version,
+    context: PeersContext,
+) {
     let unfinished = Meter::default();
     let certificate = Arc::new(certificate);
     loop {
         let (receive, answer) = tokio::select! {
             biased;
-            key = context.keys.until_revoked(&chain) => return close_revoked(&connection, key),
             stream = connection.accept_uni() => match stream {
                 Ok(receive) => (receive, None),
                 Err(_) => return,
@@ -373,8 +391,14 @@ async fn serve_stream(
         (StreamPurpose::Snapshot, Some(answer)) => {
             context.snapshots.receive(from, reader, answer).await;
         }
-        (purpose @ (StreamPurpose::Ordered | StreamPurpose::Priority), None) => {
+        (StreamPurpose::Ordered | StreamPurpose::Priority | StreamPurpose::Greeting, None) => {
             let ordered = purpose == StreamPurpose::Ordered;
+            let is_answer = connection.side().is_client();
+            if ordered && !is_answer {
+                context.accepted.send_modify(|accepted| {
+                    accepted.insert(from, connection.clone());
+                });
+            }
             let reading = context.fatal.spawn(read_messages(
                 connection.clone(),
                 (from, incarnation),
@@ -383,13 +407,20 @@ async fn serve_stream(
                 context.clone(),
             ));
             let reading = (reading.abort_handle(), connection);
-            let previous = lock(&context.incoming).insert((from, incarnation, ordered), reading);
+            let previous = lock(&context.incoming).insert((from, incarnation, purpose), reading);
             // A new stream replaces the peer's former one, even if that one still seems to work.
-            if let Some((previous, _)) = previous.filter(|(task, _)| !task.is_finished()) {
-                previous.abort();
-                if ordered {
-                    context.send_event(PeerEvent::StreamLost(from)).await;
+            let replaced = previous.filter(|(task, _)| !task.is_finished());
+            if let Some((task, former)) = &replaced {
+                task.abort();
+                // If the streams have overtaken each other, the peer still answers on that one. The
+                // end of the connection shows it the loss (rule R2).
+                if former.side().is_client() && former.close_reason().is_none() {
+                    close(former, Close::Gone);
                 }
+            }
+            // The peer can have sent its first answers on a connection that was closed already.
+            if ordered && (is_answer || replaced.is_some()) {
+                context.send_event(PeerEvent::StreamLost(from)).await;
             }
         }
         _ => {
@@ -416,7 +447,10 @@ async fn read_messages(
             Err(error) => break Some(error),
         }
     };
-    if let Some(error) = error.filter(transport::stream::ReadError::is_senders_fault) {
+    // A peer that answers can leave a stream within a frame, while the connection stays open.
+    let has_left = matches!(error, Some(ReadError::Truncated { .. }))
+        && peer_version(&connection).is_some_and(|it| route::answers(from, context.own.server, it));
+    if let Some(error) = error.filter(|error| error.is_senders_fault() && !has_left) {
         close(&connection, error.into());
     }
     if ordered {
