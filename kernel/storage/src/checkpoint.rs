@@ -16,6 +16,7 @@
 mod database;
 mod full;
 mod pointer;
+mod tables;
 
 use std::fs;
 use std::io;

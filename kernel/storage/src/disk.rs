@@ -28,6 +28,7 @@ use rustix::io::Errno;
 
 use crate::aligned::AlignedBuffer;
 use crate::files::patiently;
+use crate::steps::SyncSteps;
 
 /// Permissions of a segment. It contains data of clients, so only its owner can read it.
 const PRIVATE: u32 = 0o600;
@@ -298,7 +299,9 @@ impl FileWorker {
         options.write(true).create_new(true).mode(PRIVATE);
         options.custom_flags(flags.bits().cast_signed());
         let created = patiently(|| options.open(&path))?;
-        let made = allocate(&created, bytes).and_then(|_| write_zeros(&created, bytes));
+        // The copy is made at the start, when there is no write of the log to delay.
+        let steps = (file != LogFile::Copy).then(SyncSteps::new);
+        let made = allocate(&created, bytes).and_then(|_| write_zeros(&created, bytes, steps));
         // Some file systems report only now that there is no space.
         let made = made.and_then(|()| created.sync_all());
         if made.is_err() {
@@ -310,13 +313,16 @@ impl FileWorker {
 }
 
 /// Writes `bytes` zeros. The file can be open with or without `O_DIRECT`.
-pub(crate) fn write_zeros(file: &File, bytes: u64) -> io::Result<()> {
+pub(crate) fn write_zeros(file: &File, bytes: u64, mut steps: Option<SyncSteps>) -> io::Result<()> {
     let mut buffer = AlignedBuffer::default();
     let mut offset = 0;
     while offset < bytes {
         let count = usize::try_from(bytes - offset)
             .unwrap_or(usize::MAX)
             .min(ZEROS_BYTES);
+        if let Some(steps) = &mut steps {
+            steps.before_write(count, || file.sync_data())?;
+        }
         file.write_all_at(buffer.bytes_mut(count), offset)?;
         offset += count as u64;
     }

@@ -15,6 +15,7 @@ mod growth;
 mod reserve;
 mod service;
 mod space;
+mod steps;
 
 pub use checkpoint::{FjallStore, StoredState};
 pub use disk::{FileDisk, LogFiles, create_private_dir};

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::disk::{allocate, write_zeros};
+use crate::steps::SyncSteps;
 
 /// A file that only occupies space. Without it, a full disk would stay full: there would be no
 /// space for the checkpoint that frees log segments, nor for the copy of the last segment that the
@@ -76,7 +77,8 @@ impl Reserve {
             .open(&self.path);
         let taken = created.and_then(|file| match allocate(&file, self.bytes)? {
             true => Ok(()),
-            false => write_zeros(&file, self.bytes).and_then(|()| file.sync_all()),
+            false => write_zeros(&file, self.bytes, Some(SyncSteps::new()))
+                .and_then(|()| file.sync_all()),
         });
         if let Err(error) = taken {
             self.release()?;

@@ -3,9 +3,11 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fjall::compaction::filter::Factory;
 use fjall::config::{CompressionPolicy, FilterPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use folkmoot_core::checkpoint::CheckpointError;
@@ -15,7 +17,9 @@ use folkmoot_proto::record::{RecordChange, StateMeta};
 use rustix::fs::{Advice, fadvise};
 
 use super::io_error;
+use super::tables::Tables;
 use crate::files::{lacks_files, patiently_while};
+use crate::steps::SyncSteps;
 
 /// fjall's defaults (32 and 64 MiB, twice that while a memtable is flushed) would double a server's
 /// memory. The data is read only once, from beginning to end.
@@ -39,6 +43,7 @@ const RECORD_TAG: u8 = 1;
 pub(super) struct StateDatabase {
     database: Database,
     keyspace: Keyspace,
+    tables: Tables,
 }
 
 impl StateDatabase {
@@ -51,14 +56,22 @@ impl StateDatabase {
                 true => _ = fs::remove_dir_all(path),
                 false => forget_cached_journals(path)?,
             }
+            let tables = Tables::default();
+            let filter: Arc<dyn Factory> = Arc::new(tables.clone());
             let database = Database::builder(path)
                 .cache_size(CACHE_BYTES)
                 .max_cached_files(Some(CACHED_FILES))
                 .max_journaling_size(JOURNALS_BYTES)
                 .worker_threads(1)
+                .with_compaction_filter_factories(Arc::new(move |_: &str| Some(filter.clone())))
                 .open()?;
             let keyspace = database.keyspace("state", options)?;
-            Ok(Self { database, keyspace })
+            tables.locate(&keyspace);
+            Ok(Self {
+                database,
+                keyspace,
+                tables,
+            })
         };
         patiently_while(open, fjall_lacks_files).map_err(fjall_error)
     }
@@ -142,8 +155,12 @@ impl StateDatabase {
         ingestion
             .write(POSITION_KEY, position(meta))
             .map_err(fjall_error)?;
+        let mut steps = SyncSteps::new();
         for RecordChange { key, value } in records {
             let value = value.unwrap_or_default();
+            steps
+                .before_write(key.len() + value.len(), || self.tables.sync_newest())
+                .map_err(|error| io_error(&error))?;
             ingestion
                 .write(tagged(&key), &*value)
                 .map_err(fjall_error)?;
@@ -212,5 +229,24 @@ pub(super) fn fjall_error(error: fjall::Error) -> CheckpointError {
         _ => CheckpointError::Io {
             reason: error.to_string(),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// fjall does not promise the names of its files.
+    #[test]
+    fn early_syncs_find_the_table_that_is_being_written() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDatabase::open(&directory.path().join("state")).unwrap();
+        let mut ingestion = state.keyspace.start_ingestion().unwrap();
+        for key in [b"a", b"b"] {
+            ingestion.write(tagged(key), vec![1_u8; 200_000]).unwrap();
+        }
+        let table = state.tables.newest().expect("a table");
+        assert!(table.metadata().unwrap().len() >= 200_000);
+        state.tables.sync_newest().unwrap();
     }
 }
