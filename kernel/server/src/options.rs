@@ -31,7 +31,8 @@ pub struct ServerOptions {
     pub commit: Option<&'static str>,
 }
 
-/// The conditions for a checkpoint. One is taken as soon as any of them is reached.
+/// The conditions for a checkpoint. One is taken as soon as any of them is reached. A server lowers
+/// them by up to a quarter, at random, so that servers do not all write at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointPolicy {
     /// Bytes of log on disk since the last checkpoint, including those from before a restart.
@@ -59,5 +60,17 @@ impl CheckpointPolicy {
     pub(crate) fn within(mut self, reserved_bytes: u64) -> Self {
         self.dirty_bytes = self.dirty_bytes.min(reserved_bytes / 4);
         self
+    }
+
+    /// Returns this policy with limits that are lower by `dice` in 1,024.
+    pub(crate) fn lowered(self, dice: u8) -> Self {
+        let lower = |bytes: u64| bytes - bytes / 1024 * u64::from(dice);
+        Self {
+            log_bytes: lower(self.log_bytes),
+            dirty_bytes: lower(self.dirty_bytes),
+            interval: self
+                .interval
+                .saturating_sub(self.interval / 1024 * u32::from(dice)),
+        }
     }
 }

@@ -1,11 +1,12 @@
 //! The checkpoint thread. It regularly writes the changes of the state (rule R26), and receives
 //! snapshots from peers (rule R25). It owns the store, and no other thread waits for it.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Select, Sender};
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_core::state::{Delta, State};
 use folkmoot_proto::LogIndex;
@@ -20,6 +21,8 @@ use crate::snapshots::incoming::{IncomingId, Receiving, SnapshotRefused};
 
 /// The interval at which the conditions for a checkpoint are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while no entry is applied. Other programs can still fill the disk.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause between two attempts to get space on a full disk.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -162,15 +165,17 @@ impl CheckpointThread {
         let mut last = Instant::now();
         let mut asked = last;
         let mut covered = self.current();
+        let mut policy = self.next_policy();
         loop {
-            match self.jobs.0.recv_timeout(CHECK_INTERVAL) {
+            match self.next_job() {
                 Ok(job) => snapshot = self.job(job, snapshot)?,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-            if self.is_due(last, covered) {
+            if self.is_due(policy, last, covered) {
                 let began = Instant::now();
                 covered = self.checkpoint(covered)?;
+                policy = self.next_policy();
                 last = Instant::now();
                 if let Some(metrics) = &self.services.metrics {
                     metrics.figures().checkpoints.observe(last - began);
@@ -191,6 +196,28 @@ impl CheckpointThread {
         }
     }
 
+    /// Waits for a job, until the conditions must be checked again.
+    fn next_job(&self) -> Result<Job, RecvTimeoutError> {
+        let (jobs, applied) = (&self.jobs.0, self.services.view.applied_signal());
+        if self.reserve.is_whole() && self.unwritten.is_none() && !self.space.is_wanted() {
+            let mut either = Select::new();
+            either.recv(jobs);
+            either.recv(applied);
+            if either.ready_timeout(IDLE_INTERVAL).is_err() {
+                return Err(RecvTimeoutError::Timeout);
+            }
+        }
+        let _ = applied.try_recv();
+        jobs.recv_timeout(CHECK_INTERVAL)
+    }
+
+    /// Returns the conditions for one checkpoint. All servers apply the same entries, so equal ones
+    /// would occupy the disks of a majority at the same time.
+    fn next_policy(&self) -> CheckpointPolicy {
+        let [dice, ..] = RandomState::new().hash_one(0_u8).to_le_bytes();
+        self.policy.lowered(dice)
+    }
+
     /// This thread waits for the disk anyway, and a scrape must not.
     fn measure_disk(&self) {
         let [_, log] = &*self.services.directories;
@@ -208,15 +235,15 @@ impl CheckpointThread {
             .map_or(LogIndex::ZERO, |meta| meta.index)
     }
 
-    fn is_due(&self, last: Instant, covered: LogIndex) -> bool {
-        let grown = self.growth.bytes() >= self.policy.log_bytes
-            || self.services.view.dirty_bytes() >= self.policy.dirty_bytes
+    fn is_due(&self, policy: CheckpointPolicy, last: Instant, covered: LogIndex) -> bool {
+        let grown = self.growth.bytes() >= policy.log_bytes
+            || self.services.view.dirty_bytes() >= policy.dirty_bytes
             || self.services.view.needs_checkpoint();
         let changed = self.services.view.status().applied_index > covered;
         if self.unwritten.is_some() || (changed && self.space.is_wanted()) {
             return last.elapsed() >= SPACE_PAUSE;
         }
-        changed && (grown || last.elapsed() >= self.policy.interval)
+        changed && (grown || last.elapsed() >= policy.interval)
     }
 
     /// Reserves space for a checkpoint again, if the disk has any.

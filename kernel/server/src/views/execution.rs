@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use crossbeam_channel::{Receiver, Sender};
 use folkmoot_core::access::control::Gate;
 use folkmoot_core::execution::{Execution, ExecutionStatus};
 use folkmoot_core::state::{State, View as _};
@@ -17,6 +18,7 @@ use crate::lock::lock;
 #[derive(Debug)]
 pub(crate) struct ExecutionView {
     status: Mutex<ExecutionStatus>,
+    applied_signal: (Sender<()>, Receiver<()>),
     gate: watch::Sender<Gate>,
     /// The paths of the mounts in the status, once a document can hide them.
     mounts: Mutex<BTreeMap<MountId, String>>,
@@ -40,6 +42,7 @@ impl ExecutionView {
     pub(crate) fn new(execution: &Execution) -> Self {
         Self {
             status: Mutex::new(execution.status()),
+            applied_signal: crossbeam_channel::bounded(1),
             gate: watch::Sender::new(Gate::new(execution.state())),
             mounts: Mutex::default(),
             dirty_bytes: AtomicU64::new(0),
@@ -54,6 +57,12 @@ impl ExecutionView {
 
     pub(crate) fn status(&self) -> ExecutionStatus {
         lock(&self.status).clone()
+    }
+
+    /// Returns a channel that holds one message once further entries are applied. Only the checkpoint
+    /// thread may take it.
+    pub(crate) fn applied_signal(&self) -> &Receiver<()> {
+        &self.applied_signal.1
     }
 
     pub(crate) fn has_lost_leader(&self) -> bool {
@@ -168,7 +177,11 @@ impl ExecutionView {
         if *self.gate.borrow() != gate {
             self.gate.send_replace(gate);
         }
-        *lock(&self.status) = status;
+        let applied = status.applied_index;
+        let before = std::mem::replace(&mut *lock(&self.status), status);
+        if before.applied_index != applied {
+            let _ = self.applied_signal.0.try_send(());
+        }
         let dirty_bytes = execution.state().dirty_bytes() as u64;
         self.dirty_bytes.store(dirty_bytes, Ordering::Relaxed);
         self.busy_since.store(0, Ordering::Relaxed);

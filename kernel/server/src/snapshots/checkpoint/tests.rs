@@ -235,3 +235,16 @@ fn a_failed_snapshot_does_not_affect_the_next() {
         .expect("received");
     driven.ask(|done| Job::Finish(next, done)).expect("durable");
 }
+
+#[test]
+fn the_limits_of_checkpoints_vary_below_those_of_the_policy() {
+    let driven = Driven::new();
+    let most = driven.thread.policy.dirty_bytes;
+    let limits = Vec::from_iter((0..32).map(|_| driven.thread.next_policy().dirty_bytes));
+    assert!(
+        limits
+            .iter()
+            .all(|limit| (most / 4 * 3..=most).contains(limit))
+    );
+    assert!(limits.iter().any(|limit| *limit != limits[0]));
+}
