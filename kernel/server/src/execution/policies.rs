@@ -123,11 +123,17 @@ fn serve(
     discard_instances: Duration,
 ) {
     loop {
-        match requests.recv_timeout(discard_instances) {
-            Ok((id, call)) => answers.send(answer(id, policies.ask(call))),
-            Err(RecvTimeoutError::Timeout) => policies.discard_instances(),
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
+        let request = match requests.recv_timeout(discard_instances) {
+            Err(RecvTimeoutError::Timeout) => {
+                policies.discard_instances();
+                requests.recv().ok()
+            }
+            received => received.ok(),
+        };
+        let Some((id, call)) = request else {
+            return;
+        };
+        answers.send(answer(id, policies.ask(call)));
     }
 }
 

@@ -1,11 +1,13 @@
 //! The limits of the host, and a thread that compares the server with them.
 
+mod files;
 mod memory;
 
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use self::files::SystemFiles;
 use self::memory::{CONNECTION_BYTES, Memory};
 use crate::config;
 use crate::metrics::{Metrics, Process};
@@ -13,8 +15,12 @@ use crate::problems::ProblemKind;
 use crate::services::Services;
 use crate::views::{Fault, Service, StateLimit};
 
-/// The time between two looks at the memory.
+/// The time between two looks at the server.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The looks for each reading of the memory, while the server is idle and has ample room.
+const IDLE_LOOKS: u64 = 4;
+/// The room for the state that counts as ample: more than clients write between two looks.
+const AMPLE_BYTES: u64 = 256 << 20;
 /// The looks with room after which a full memory is over. The free memory varies from one to the next.
 const FULL_LOOKS: u32 = 12;
 /// The number of these looks for each count of the open files.
@@ -39,14 +45,16 @@ pub(crate) fn raise_files_max() {
 /// Returns the limit that is nearly reached, if there is one. A compilation or a snapshot must then end.
 pub(crate) fn exhausted_memory() -> Option<&'static str> {
     // Resource limits also count freed memory, and a child process has its own.
-    let memory = Memory::read(u64::MAX).filter(|memory| memory.is_exhausted())?;
+    let memory = Memory::read(&mut SystemFiles::default(), u64::MAX)
+        .filter(|memory| memory.is_exhausted())?;
     Some(memory.limited_by)
 }
 
 /// Returns the budget for the buffers of all clients.
 pub(crate) fn buffer_bytes_max(config: &config::Memory, state_bytes: u64) -> usize {
     let default = || {
-        let free = Memory::read(0).map_or(u64::MAX, |memory| memory.free);
+        let free =
+            Memory::read(&mut SystemFiles::default(), 0).map_or(u64::MAX, |memory| memory.free);
         (free.saturating_add(state_bytes) / 16).min(BUFFER_BYTES.1)
     };
     let bytes = config.buffer_bytes_max.unwrap_or_else(default);
@@ -58,6 +66,7 @@ pub(crate) struct HostThread {
     configured: Option<u64>,
     limit: StateLimit,
     services: Services,
+    files: SystemFiles,
     /// The most that the state and the connections have taken together in this process.
     used_bytes_most: u64,
     /// The looks for which the problem of a full memory remains.
@@ -72,6 +81,7 @@ impl HostThread {
             configured,
             limit: limit.clone(),
             services: services.clone(),
+            files: SystemFiles::default(),
             used_bytes_most: 0,
             full_looks: 0,
         };
@@ -82,6 +92,7 @@ impl HostThread {
     /// Runs until the server stops.
     pub(crate) fn run(mut self) {
         let mut crowded_looks = 0;
+        let mut seen = None;
         for look in 0.. {
             if self.services.fatal.stops_within(LOOK_EVERY) {
                 return;
@@ -96,7 +107,13 @@ impl HostThread {
                     .service
                     .send_replace(Service::SendsAway(Fault::Network));
             }
-            self.set_limits();
+            let status = self.services.view.status();
+            let activity = (status.applied_index, self.services.buffers.connections());
+            let is_active = seen.replace(activity) != Some(activity);
+            let room = self.limit.bytes().saturating_sub(status.state_bytes);
+            if is_active || room < AMPLE_BYTES || self.full_looks > 0 || look % IDLE_LOOKS == 0 {
+                self.set_limits();
+            }
             if look % LOOKS_PER_COUNT == 0 {
                 self.count_files();
                 self.services
@@ -121,8 +138,8 @@ impl HostThread {
         // A connection frees at least half of what it is expected to take.
         let used = size + connections as u64 * CONNECTION_BYTES / 2;
         self.used_bytes_most = self.used_bytes_most.max(used);
-        // Without a free file descriptor, the last limit stays.
-        let Some(memory) = Memory::read(self.used_bytes_most - used) else {
+        // Without a reading, the last limit stays.
+        let Some(memory) = Memory::read(&mut self.files, self.used_bytes_most - used) else {
             return;
         };
         let buffers = &self.services.buffers;
@@ -163,18 +180,18 @@ impl HostThread {
         }
     }
 
-    fn count_files(&self) {
+    fn count_files(&mut self) {
         let Some(limit) = getrlimit(Resource::Nofile).current else {
             return;
         };
-        let open = match std::fs::read_dir("/proc/self/fd") {
-            Ok(files) => files.count() as u64,
+        let open = match self.files.count_descriptors() {
+            Ok(open) => open,
             Err(error) if folkmoot_storage::lacks_files(&error) => limit,
             Err(_) => return,
         };
         if let Some(metrics) = &self.services.metrics {
             let process = Process {
-                resident_bytes: memory::resident_bytes(),
+                resident_bytes: memory::resident_bytes(&mut self.files),
                 open_files: open,
                 files_max: limit,
             };

@@ -351,6 +351,8 @@ impl Handshakes {
             tracing::warn!("{message}");
             let problems = &self.services.problems;
             problems.begin(ProblemKind::Connections, &message, &message);
+            // `run` ends the problem, and has no timer while there is none.
+            self.pushed.notify_one();
         }
     }
 
@@ -376,6 +378,8 @@ impl Handshakes {
                 tokio::task::yield_now().await;
             } else if let Some(due) = due {
                 tokio::time::sleep_until(due).await;
+            } else if lock(&self.refusals).is_empty() {
+                self.pushed.notified().await;
             } else {
                 let _ = timeout_at(now + PROBLEM_LASTS / 10, self.pushed.notified()).await;
             }
