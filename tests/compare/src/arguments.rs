@@ -19,6 +19,8 @@ pub(crate) const STORM: &str = "storm";
 pub(crate) const SKEW: &str = "skew";
 /// The name for `--only` of the table of slow disks.
 pub(crate) const DISKS: &str = "disks";
+/// The name for `--only` of the counts of packets, sleeps and system calls.
+pub(crate) const COUNTS: &str = "counts";
 const FLEETS: &str = "current:4500,current:10000,released:4500,gateway:4500,zookeeper:4500";
 
 /// Measure Folkmoot, ZooKeeper and etcd beside each other, and update all figures in
@@ -32,6 +34,10 @@ pub(crate) struct Arguments {
     /// Measure Folkmoot alone, also during a backup, a replacement and beside another team, and leave the page as it is.
     #[arg(long)]
     pub(crate) alone: bool,
+    /// Replace the rows of `--only` on the page, and name their versions there.
+    #[arg(long, requires = "only")]
+    #[arg(conflicts_with_all = ["zones", "gateway", "leader", "answers", "watchers", "render", "trial"])]
+    pub(crate) update: bool,
     /// Measure nothing, but write the page, its charts and the README's table from saved samples.
     /// FILE replaces the committed samples.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = crate::page::SAMPLES)]
@@ -44,7 +50,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', requires = "trial", value_parser = crate::page::part_names())]
     pub(crate) parts: Vec<String>,
     /// Time limit of the page's run. It skips the parts that do not fit.
-    #[arg(long, default_value_t = 39)]
+    #[arg(long, default_value_t = 44)]
     pub(crate) minutes: u32,
     /// Number of rounds that warm up the JVM, and are not counted.
     #[arg(long, default_value_t = 1)]
@@ -114,6 +120,9 @@ pub(crate) struct Arguments {
     /// Program `folkmoot` to measure. [default: a build like that of `cargo install`]
     #[arg(long)]
     pub(crate) folkmoot: Option<PathBuf>,
+    /// Second program `folkmoot` to measure in the same rounds, with the same client.
+    #[arg(long, requires = "only")]
+    pub(crate) baseline: Option<PathBuf>,
     /// Directory of another ZooKeeper release, or of its jars. [default: Debian's package]
     #[arg(long)]
     pub(crate) zookeeper: Option<PathBuf>,
@@ -131,7 +140,7 @@ fn names() -> Vec<String> {
     let workloads = Workload::value_variants().iter().map(name);
     workloads
         .chain(Situation::value_variants().iter().map(name))
-        .chain([STORM, SKEW, DISKS].map(String::from))
+        .chain([COUNTS, STORM, SKEW, DISKS].map(String::from))
         .chain(LOADS.map(Load::id))
         .collect()
 }
@@ -159,7 +168,8 @@ impl Arguments {
     }
 
     pub(crate) fn updates_page(&self) -> bool {
-        self.only.is_empty() && !self.alone && !self.zones && self.answers.is_none()
+        self.update
+            || (self.only.is_empty() && !self.alone && !self.zones && self.answers.is_none())
     }
 
     pub(crate) fn layout(&self) -> Layout {

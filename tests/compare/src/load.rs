@@ -112,14 +112,7 @@ impl Load {
         on_leader: bool,
     ) -> Result<Vec<Figure>> {
         let Self(_, workload, clients, depth, rate) = self;
-        let mut endpoints = cluster.endpoints();
-        let leader = endpoints.remove(cluster.leader());
-        if on_leader {
-            endpoints.clear();
-        }
-        // The leader comes last, so that a single client uses a follower in each system.
-        endpoints.push(leader);
-        let clients = prepare::<C>(workload, connect(&endpoints, clients).await?, depth).await?;
+        let clients = clients_for::<C>(cluster, workload, (clients, depth), on_leader).await?;
         let running = clients.start(workload);
         if let Some(per_second) = rate {
             running.fix_rate(per_second);
@@ -134,12 +127,21 @@ impl Load {
     }
 }
 
-/// Creates the nodes that a workload needs.
-async fn prepare<C: Dial>(
+/// Connects clients to the leader or to all servers, and creates the nodes that their workload needs.
+pub(crate) async fn clients_for<C: Dial>(
+    cluster: &dyn Servers,
     workload: Workload,
-    connections: Vec<C>,
-    depth: usize,
+    (clients, depth): (usize, usize),
+    on_leader: bool,
 ) -> Result<Clients<C>> {
+    let mut endpoints = cluster.endpoints();
+    let leader = endpoints.remove(cluster.leader());
+    if on_leader {
+        endpoints.clear();
+    }
+    // The leader comes last, so that a single client uses a follower in each system.
+    endpoints.push(leader);
+    let connections = connect::<C>(&endpoints, clients).await?;
     let (first, directory) = (&connections[0], "/compare/nodes");
     let path = new_node(&connections).await?;
     let nodes = (0..NODES).map(|node| format!("{directory}/{node}"));

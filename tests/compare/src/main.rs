@@ -10,6 +10,7 @@ mod access;
 mod answers;
 mod arguments;
 mod clients;
+mod counts;
 mod disks;
 #[cfg(feature = "etcd")]
 mod etcd;
@@ -47,7 +48,7 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     ensure!(
         arguments.seconds >= SECONDS_MIN || !arguments.updates_page() || arguments.trial,
-        "the page needs --seconds {SECONDS_MIN} or more: pass --only or --alone for a shorter run"
+        "the page needs --seconds {SECONDS_MIN} or more: for a shorter run, pass --only or --alone without --update"
     );
     if arguments.isolated {
         zones::create()?;

@@ -9,9 +9,11 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use clap::ValueEnum as _;
 use folkmoot_bench::{Folkmoot, machine};
+use folkmoot_e2e::use_folkmoot;
 
-use crate::arguments::{Arguments, name};
+use crate::arguments::{Arguments, COUNTS, name};
 use crate::clients::Dial;
+use crate::counts::{CASES, Case};
 use crate::load::{LOADS, Load};
 use crate::other::{Other, Program};
 use crate::report::{FAILED, Figure, Report, SYNCS};
@@ -47,9 +49,10 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
         for at in order(round, clusters.len()) {
             let cluster = clusters[at].as_mut();
             let system = cluster.system();
-            if round == 0 && matches!(system, System::Folkmoot | System::Etcd) {
+            if round == 0 && matches!(system, System::Folkmoot | System::Baseline | System::Etcd) {
                 continue;
             }
+            cluster.select();
             let ended = match stuck[at] {
                 0..STUCK_MAX => {
                     guarded(task.limit(arguments), task.run_on(cluster, arguments, disk)).await
@@ -106,8 +109,20 @@ pub(crate) async fn guarded<T>(limit: Duration, work: impl Future<Output = T>) -
 fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
     eprintln!("starting Folkmoot");
     let place = (disk, arguments.layout());
-    let own = Own::start_all(place, |plugin| arguments.needs(plugin), arguments.gateway)?;
-    let mut clusters: Vec<Box<dyn Servers>> = vec![Box::new(own)];
+    let own = |system| {
+        Own::start_all(
+            system,
+            place,
+            |plugin| arguments.needs(plugin),
+            arguments.gateway,
+        )
+    };
+    let mut clusters: Vec<Box<dyn Servers>> = vec![Box::new(own(System::Folkmoot)?)];
+    if let Some(program) = &arguments.baseline {
+        eprintln!("starting the baseline");
+        use_folkmoot(program);
+        clusters.push(Box::new(own(System::Baseline)?));
+    }
     let zookeeper = |has_tls| Program::zookeeper(arguments.zookeeper.as_deref(), has_tls);
     let etcd = Program::etcd(arguments.etcd.as_deref());
     for (system, program) in [
@@ -136,6 +151,10 @@ fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
         let loads = LOADS.into_iter().filter(|load| arguments.measures(*load));
         tasks.extend(loads.map(|load| (round, Task::Load(load))));
     }
+    // Counts vary little, so one round is enough. The loads have warmed up the JVM, and a failover restarts it.
+    if arguments.only.iter().any(|name| name == COUNTS) {
+        tasks.extend(CASES.map(|case| (1, Task::Count(case))));
+    }
     for &situation in Situation::value_variants() {
         let rounds = 1..=arguments.repeats_of(situation);
         tasks.extend(rounds.map(|round| (round, Task::Situation(situation))));
@@ -146,6 +165,7 @@ fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
 #[derive(Clone, Copy)]
 enum Task {
     Load(Load),
+    Count(Case),
     Situation(Situation),
 }
 
@@ -153,6 +173,7 @@ impl Task {
     fn id(self) -> String {
         match self {
             Self::Load(load) => load.id(),
+            Self::Count(case) => case.0.to_owned(),
             Self::Situation(situation) => name(&situation),
         }
     }
@@ -169,7 +190,7 @@ impl Task {
     fn limit(self, arguments: &Arguments) -> Duration {
         match self {
             _ if arguments.samples.is_none() => Duration::MAX,
-            Self::Load(_) | Self::Situation(Situation::Failover) => {
+            Self::Load(_) | Self::Count(_) | Self::Situation(Situation::Failover) => {
                 Duration::from_secs(45 + arguments.seconds)
             }
             Self::Situation(_) => Duration::from_secs(5 * u64::from(arguments.minutes)),
@@ -183,7 +204,7 @@ impl Task {
         disk: &Path,
     ) -> Result<Vec<Figure>> {
         match (cluster.system(), self) {
-            (System::Folkmoot, _) if !arguments.gateway => {
+            (System::Folkmoot | System::Baseline, _) if !arguments.gateway => {
                 self.run::<Folkmoot>(cluster, arguments, disk).await
             }
             (System::Etcd, Self::Load(load)) if !load.is_in_etcd() => Ok(Vec::new()),
@@ -205,6 +226,7 @@ impl Task {
         let duration = Duration::from_secs(arguments.seconds);
         match self {
             Self::Load(load) => load.measure::<C>(cluster, duration, arguments.leader).await,
+            Self::Count(case) => case.measure::<C>(cluster).await,
             Self::Situation(Situation::Access) if cluster.system() == System::Folkmoot => {
                 access::cost(disk, arguments.repeats, duration).await
             }

@@ -2,11 +2,11 @@
 
 use std::fs::DirEntry;
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use folkmoot_bench::connection::PERMITS;
-use folkmoot_e2e::{Address, Cluster, Status, monitor, wait_until};
+use folkmoot_e2e::{Address, Cluster, Status, monitor, program, use_folkmoot, wait_until};
 use tempfile::TempDir;
 
 use crate::clients::use_context;
@@ -21,6 +21,8 @@ pub(crate) const IDS: RangeInclusive<u64> = 1..=SERVERS as u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum System {
     Folkmoot,
+    /// Another build of Folkmoot.
+    Baseline,
     ZooKeeper,
     ZooKeeperTls,
     Etcd,
@@ -29,6 +31,8 @@ pub(crate) enum System {
 /// A running cluster. Its servers are killed and its files deleted when it is dropped.
 pub(crate) trait Servers {
     fn system(&self) -> System;
+    /// Makes new clients and commands use the certificates and the program of this cluster.
+    fn select(&self) {}
     /// The version that the servers report.
     fn version(&self) -> String;
     /// The address of each server for clients.
@@ -64,6 +68,7 @@ impl System {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Folkmoot => "Folkmoot",
+            Self::Baseline => "baseline",
             Self::ZooKeeper => "ZooKeeper",
             Self::ZooKeeperTls => "ZooKeeper with TLS",
             Self::Etcd => "etcd",
@@ -73,6 +78,8 @@ impl System {
 
 /// A cluster of Folkmoot.
 pub(crate) struct Own {
+    system: System,
+    program: PathBuf,
     cluster: Cluster,
     endpoints: Vec<String>,
     layout: Layout,
@@ -84,6 +91,8 @@ impl Own {
         let endpoints = IDS.map(|server| cluster.endpoint(server)).collect();
         let layout = Layout::Loopback;
         Self {
+            system: System::Folkmoot,
+            program: program("folkmoot"),
             cluster,
             endpoints,
             layout,
@@ -104,6 +113,7 @@ impl Own {
     /// Starts a cluster with some of the standard recipes. `for_zookeeper` makes clients use the
     /// gateway.
     pub(crate) fn start_all(
+        system: System,
         (disk, layout): (&Path, Layout),
         needs: impl Fn(&str) -> bool,
         for_zookeeper: bool,
@@ -146,6 +156,8 @@ impl Own {
         }
         wait_for_compilers(&cluster, mounts.len());
         Ok(Self {
+            system,
+            program: program("folkmoot"),
             cluster,
             endpoints,
             layout,
@@ -173,11 +185,21 @@ pub(crate) fn wait_for_compilers(cluster: &Cluster, plugins: usize) {
 
 impl Servers for Own {
     fn system(&self) -> System {
-        System::Folkmoot
+        self.system
+    }
+
+    fn select(&self) {
+        use_folkmoot(&self.program);
+        use_context(self.cluster.folder().join("context.toml"));
     }
 
     fn version(&self) -> String {
-        self.cluster.cli().text(&["--version"]).trim().to_owned()
+        self.select();
+        let text = self.cluster.cli().text(&["--version"]);
+        match self.system {
+            System::Baseline => format!("baseline {}", text.trim()),
+            _ => text.trim().to_owned(),
+        }
     }
 
     fn endpoints(&self) -> Vec<String> {

@@ -85,7 +85,9 @@ pub(crate) async fn observe<C: Dial>(
         (Situation::Routers, System::Folkmoot) => {
             scale::routers(restarted(cluster, arguments), arguments).await
         }
-        (Situation::Checkpoints, System::Folkmoot) => scale::checkpoints(cluster).await,
+        (Situation::Checkpoints, System::Folkmoot | System::Baseline) => {
+            scale::checkpoints(cluster).await
+        }
         (Situation::Maps, System::Folkmoot) => {
             large_maps::pauses(cluster, arguments.partitions).await
         }

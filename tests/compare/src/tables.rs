@@ -1,5 +1,6 @@
 //! Tables of samples, with one figure in each cell.
 
+use crate::counts;
 use crate::load::Load;
 use crate::report::{
     BYTES, CLIENT_CPU, CPU, FAILED, OTHERS, P50, P99, P999, RATE, REQUESTS, Report, STOLEN, SYNCS,
@@ -109,9 +110,11 @@ pub(crate) fn by_figure(report: &Report, figures: &[&str]) -> String {
     figures.iter().map(one).collect()
 }
 
-/// Returns the rows of all tasks that are not loads.
+/// Returns the rows of all tasks that are neither loads nor counts.
 pub(crate) fn situations(report: &Report) -> Vec<Row<'_>> {
-    rows(report, |row| Load::find(row.task).is_none())
+    rows(report, |row| {
+        Load::find(row.task).is_none() && !counts::is_case(row.task)
+    })
 }
 
 /// Returns the names and values of the machine's noise during the loads.
@@ -131,6 +134,7 @@ pub(crate) fn everything(report: &Report) -> String {
             &[RATE, P50, P99, P999, CPU, CLIENT_CPU, REQUESTS, BYTES],
         ),
         compared(None, &situations(report)),
+        counts::tables(report),
     ]
     .concat()
 }

@@ -24,7 +24,7 @@ pub mod release;
 pub mod zookeeper;
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 pub use cli::Cli;
@@ -77,20 +77,20 @@ fn wait_within<T>(
 }
 
 /// The program that [`use_folkmoot`] has set.
-static FOLKMOOT: OnceLock<PathBuf> = OnceLock::new();
+static FOLKMOOT: Mutex<Option<PathBuf>> = Mutex::new(None);
 
-/// Runs this `folkmoot` instead of the one next to the current program. Only the first call has an
-/// effect.
+/// Runs this `folkmoot` instead of the one next to the current program. The last call counts.
 pub fn use_folkmoot(program: &Path) {
     let program = program.canonicalize();
-    FOLKMOOT.get_or_init(|| program.expect("the program `folkmoot` to use"));
+    let program = program.expect("the program `folkmoot` to use");
+    *FOLKMOOT.lock().expect("no earlier panic") = Some(program);
 }
 
 /// Returns the path of a program of the project.
 #[must_use]
 pub fn program(name: &str) -> PathBuf {
     if name == "folkmoot"
-        && let Some(program) = FOLKMOOT.get()
+        && let Some(program) = FOLKMOOT.lock().expect("no earlier panic").as_ref()
     {
         return program.clone();
     }

@@ -7,6 +7,7 @@ mod record;
 mod run;
 mod sections;
 mod summary;
+mod update;
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +27,7 @@ pub(crate) const SAMPLES: &str = concat!(
 const PAGE: &str = "docs/reference/performance.md";
 const README: &str = "README.md";
 
-/// Measures all parts unless `--render` names their samples, and writes the files.
+/// Measures all parts or the rows of `--update`, unless `--render` names their samples, and writes the files.
 pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
     let this = std::env::current_exe()?;
     let target = this.ancestors().nth(2).context("a target directory")?;
@@ -37,9 +38,28 @@ pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
     });
     // Reports a missing marker before the long run.
     files(&Record::default())?;
+    fs::create_dir_all(&scratch)?;
     let record = match &arguments.render {
         Some(file) => Record::read(file)?,
-        None => run::measure(arguments, disk, &scratch).await?,
+        None if arguments.update => {
+            let (record, planned) = (
+                Record::read(Path::new(SAMPLES))?,
+                update::planned(arguments)?,
+            );
+            // A single part has the whole time limit, whatever its expected seconds are.
+            let parts = [("update", 30, planned.as_str())];
+            let later = run::measure(arguments, &parts, disk, &scratch.join("update.json")).await?;
+            update::merge(record, later)?
+        }
+        None => {
+            run::measure(
+                arguments,
+                &plan::PARTS,
+                disk,
+                &scratch.join("progress.json"),
+            )
+            .await?
+        }
     };
     ensure!(
         record
@@ -64,6 +84,13 @@ pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
         .iter()
         .filter(|part| part.has_failed())
         .map(|part| part.name.as_str())
+        .chain(
+            record
+                .updates
+                .iter()
+                .any(|one| !one.is_complete)
+                .then_some("update"),
+        )
         .collect();
     ensure!(
         failed.is_empty() || arguments.render.is_some(),

@@ -13,6 +13,21 @@ pub(super) struct Record {
     pub(super) build: String,
     pub(super) machine: String,
     pub(super) parts: Vec<Part>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) updates: Vec<Update>,
+}
+
+/// The conditions of a later run, whose samples have replaced those of some tasks.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Update {
+    pub(super) tasks: Vec<String>,
+    pub(super) options: String,
+    pub(super) is_complete: bool,
+    pub(super) versions: Vec<String>,
+    pub(super) build: String,
+    pub(super) machine: String,
+    /// The mean percentage of a core that other programs and virtual machines have used.
+    pub(super) noise: f64,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use procfs_core::{CpuInfo, FromRead as _, Meminfo};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::noise::{DISTURBING, Others};
-use super::plan::{PARTS, options};
+use super::plan::options;
 use super::record::{Outcome, Part, Record};
 use crate::arguments::Arguments;
 use crate::load::processors;
@@ -21,17 +21,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A part can take its share of the time limit and this much more: a factor, and a fixed time.
 const SLACK: (f64, Duration) = (1.2, Duration::from_secs(120));
 
-/// Measures all parts, and saves the samples in `scratch` after each.
-pub(super) async fn measure(arguments: &Arguments, disk: &Path, scratch: &Path) -> Result<Record> {
-    std::fs::create_dir_all(scratch)?;
-    let (progress, given) = (
-        scratch.join("progress.json"),
-        Arguments::command().get_matches(),
-    );
-    eprintln!(
-        "saving the samples in {}, which --render accepts",
-        progress.display()
-    );
+/// Measures parts like those of the plan. Saves the samples in `progress` after each.
+pub(super) async fn measure(
+    arguments: &Arguments,
+    parts: &[(&str, u64, &str)],
+    disk: &Path,
+    progress: &Path,
+) -> Result<Record> {
+    let given = Arguments::command().get_matches();
+    eprintln!("saving the samples in {}", progress.display());
     let build = match arguments.folkmoot {
         Some(_) => "a binary selected with `--folkmoot`",
         None if cfg!(debug_assertions) => "cargo profile `dev`",
@@ -40,11 +38,11 @@ pub(super) async fn measure(arguments: &Arguments, disk: &Path, scratch: &Path) 
     let mut record = Record {
         build: build.to_owned(),
         machine: machine(),
-        parts: Vec::new(),
+        ..Record::default()
     };
     let (began, budget) = (Instant::now(), Duration::from_secs(60) * arguments.minutes);
-    let total = Duration::from_secs(PARTS.iter().map(|part| part.1).sum());
-    for (number, (name, seconds, planned)) in (1..).zip(PARTS) {
+    let total = Duration::from_secs(parts.iter().map(|part| part.1).sum());
+    for (number, &(name, seconds, planned)) in (1..).zip(parts) {
         let mut part = Part {
             name: name.to_owned(),
             options: options(planned, &given),
@@ -56,7 +54,7 @@ pub(super) async fn measure(arguments: &Arguments, disk: &Path, scratch: &Path) 
         );
         eprintln!(
             "== part {number} of {}, {name}: about {seconds} s, {} s left",
-            PARTS.len(),
+            parts.len(),
             left.as_secs()
         );
         let is_selected = arguments.parts.is_empty() || arguments.parts.contains(&part.name);
@@ -82,7 +80,7 @@ pub(super) async fn measure(arguments: &Arguments, disk: &Path, scratch: &Path) 
             );
         }
         record.parts.push(part);
-        std::fs::write(&progress, record.to_json()?)?;
+        std::fs::write(progress, record.to_json()?)?;
     }
     Ok(record)
 }
@@ -114,6 +112,7 @@ async fn attempt(
         ("--samples", Some(samples.as_path())),
         ("--directory", Some(data.path())),
         ("--folkmoot", arguments.folkmoot.as_deref()),
+        ("--baseline", arguments.baseline.as_deref()),
         ("--zookeeper", arguments.zookeeper.as_deref()),
         ("--etcd", arguments.etcd.as_deref()),
     ] {

@@ -2,11 +2,13 @@
 
 use super::noise::DISTURBING;
 use super::plan::PARTS;
-use super::record::{Outcome, Part, Record};
+use super::record::{Outcome, Part, Record, Update};
 use super::summary;
+use super::update::home;
+use crate::load::Load;
 use crate::report::{CPU, FAILED, P99, RATE, Values, distinct, table};
 use crate::tables::{by_figure, compared, noise, rows, situations};
-use crate::{skew, storm};
+use crate::{counts, skew, storm};
 
 /// Returns each marker with its text.
 pub(super) fn all(record: &Record) -> Vec<(&'static str, String)> {
@@ -21,7 +23,9 @@ pub(super) fn all(record: &Record) -> Vec<(&'static str, String)> {
             options: planned.to_owned(),
             ..Part::default()
         };
-        blocks.push((name, section(record.part(name).unwrap_or(&missing))));
+        let mut text = section(record.part(name).unwrap_or(&missing));
+        text.extend(record.updates.iter().filter_map(|one| later(name, one)));
+        blocks.push((name, text));
     }
     blocks
 }
@@ -46,7 +50,11 @@ fn section(part: &Part) -> String {
                     &rows(report, |row| [cpu, memory].contains(&row.figure)),
                 )
         }
-        name => by_figure(report, load_figures(name)) + &compared(None, &situations(report)),
+        name => {
+            by_figure(report, load_figures(name))
+                + &compared(None, &situations(report))
+                + &counts::tables(report)
+        }
     };
     let outcome = match part.outcome {
         Outcome::Complete => "",
@@ -65,6 +73,27 @@ fn section(part: &Part) -> String {
         part.options,
         failed.concat()
     )
+}
+
+/// Returns the note on the rows of a part that a later run has measured.
+fn later(part: &str, update: &Update) -> Option<String> {
+    let tasks = update.tasks.iter().filter(|task| home(task) == Some(part));
+    let titles = tasks.map(|task| Load::find(task).map_or_else(|| task.clone(), Load::title));
+    let titles = titles.reduce(|all, title| all + "; " + &title)?;
+    let outcome = match update.is_complete {
+        true => "",
+        false => " **That run failed**, so samples can be missing.",
+    };
+    Some(format!(
+        "These rows come from a later run with **{}**: {titles}.{outcome}\n\
+         Build: {}. Machine: {}. Other programs and machines took {} % of a core.\n\n\
+         ```console\n$ cargo xtask compare {}\n```\n\n",
+        update.versions.join(", "),
+        update.build,
+        update.machine,
+        update.noise,
+        update.options
+    ))
 }
 
 fn conditions(record: &Record) -> String {

@@ -1,6 +1,6 @@
 //! The verdicts in few words, for the README and for the top of the page.
 
-use super::record::Record;
+use super::record::{Record, Update};
 use super::sections::load_figures;
 use crate::load::Load;
 use crate::report::{P99, RATE, number};
@@ -20,6 +20,7 @@ fn topic(part: &str, row: Row<'_>) -> String {
         "read-8x1" => "linearizable reads",
         "read-8x32" => "pipelined reads",
         "local-read-64x1" => "local reads",
+        "local-read-8x32" => "pipelined local reads",
         "lock-1x1" => "uncontended locks",
         "lock-8x1" => "contended locks",
         "queue-32x1" => "queues",
@@ -84,6 +85,12 @@ pub(super) fn page(record: &Record) -> String {
     )
 }
 
+/// Names the cores and the versions of a run.
+fn origin(machine: &str, versions: &[String]) -> String {
+    let cores = machine.split(',').next().unwrap_or_default();
+    format!("{cores}: {}.", versions.join(", "))
+}
+
 pub(super) fn readme(record: &Record) -> String {
     let size = |part, option| {
         number(
@@ -110,6 +117,17 @@ pub(super) fn readme(record: &Record) -> String {
             OUTAGE,
         ),
     ];
+    let first = origin(&record.machine, &record.report("loads").versions);
+    let has = |update: &Update, task: &str| update.tasks.iter().any(|one| one == task);
+    let is_shown = |update: &&Update| lines.iter().any(|line| has(update, line.2));
+    let updates: Vec<_> = record.updates.iter().filter(is_shown).collect();
+    let mut notes = String::new();
+    for (number, update) in (1..).zip(&updates) {
+        notes += &format!(
+            "({number}) {}\n\n",
+            origin(&update.machine, &update.versions)
+        );
+    }
     let lines = lines
         .map(|(title, part, task, figure)| {
             let row = Row {
@@ -119,15 +137,17 @@ pub(super) fn readme(record: &Record) -> String {
             };
             let [own, other] =
                 [row.values(System::Folkmoot), row.rivals()[0]].map(|values| number(values.median));
-            format!("|{title}|{own}|{other}|{}|\n", row.verdicts()[0])
+            let update = updates.iter().position(|update| has(update, task));
+            let mark = update.map_or_else(String::new, |at| format!(" ({})", at + 1));
+            format!("|{title}{mark}|{own}|{other}|{}|\n", row.verdicts()[0])
         })
         .concat();
     let block = |most| {
         let [zookeeper, etcd] = topics(record, most, is_worse);
         format!(
-            "Three servers share one machine. ZooKeeper shows its better result, with or without TLS. \
+            "Three servers share {first}\nZooKeeper shows its better result, with or without TLS. \
              \"Equal\" means within the noise.\n\n\
-             |median|Folkmoot|ZooKeeper|verdict|\n|---|--:|--:|---|\n{lines}\n\
+             |median|Folkmoot|ZooKeeper|verdict|\n|---|--:|--:|---|\n{lines}\n{notes}\
              Folkmoot is slower or costlier than ZooKeeper for {zookeeper}.\nIt is slower or costlier than etcd for {etcd}."
         )
     };

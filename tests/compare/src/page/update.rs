@@ -1,0 +1,113 @@
+//! Replaces some rows of the page with those of a later run, and keeps the conditions of each.
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::record::{Outcome, Record, Update};
+use crate::arguments::{Arguments, COUNTS};
+use crate::counts::is_case;
+use crate::load::{LOADS, Load};
+use crate::report::distinct;
+
+/// Returns the part that shows a task, if a later run can replace its rows. Figures of memory need new
+/// clusters, so they come only from the full run.
+pub(super) fn home(task: &str) -> Option<&'static str> {
+    match task {
+        "watch" | "failover" | COUNTS => Some("loads"),
+        "idle" | "connections" => Some("clients"),
+        "checkpoints" => Some("routers"),
+        _ => (is_case(task) || Load::find(task).is_some()).then_some("loads"),
+    }
+}
+
+/// Returns the options of the later run, without its sizes.
+pub(super) fn planned(arguments: &Arguments) -> Result<String> {
+    for name in &arguments.only {
+        ensure!(
+            home(name).is_some(),
+            "--update cannot replace {name}: choose from watch, failover, counts, idle, connections, checkpoints, {}",
+            LOADS.map(Load::id).join(", ")
+        );
+    }
+    let alone = if arguments.alone { "--alone " } else { "" };
+    Ok(format!("{alone}--only {}", arguments.only.join(",")))
+}
+
+/// Replaces all samples of the tasks in `later`, so that no row compares two runs.
+pub(super) fn merge(mut record: Record, mut later: Record) -> Result<Record> {
+    let run = later.parts.pop().context("nothing has run")?;
+    let tasks = distinct(run.report.series.iter().map(|one| one.0.clone()));
+    ensure!(
+        !tasks.is_empty(),
+        "there are no samples: the page stays as it is"
+    );
+    for task in &tasks {
+        let mut parts = record.parts.iter_mut();
+        let part = parts.find(|part| Some(part.name.as_str()) == home(task));
+        let part = part.with_context(|| format!("the page has no part for {task}"))?;
+        let series = &mut part.report.series;
+        let at = series.iter().position(|one| one.0 == *task);
+        let mut rest = series.split_off(at.unwrap_or(series.len()));
+        rest.retain(|one| one.0 != *task);
+        let new = run.report.series.iter().filter(|one| one.0 == *task);
+        series.extend(new.cloned().chain(rest));
+    }
+    for update in &mut record.updates {
+        update.tasks.retain(|task| !tasks.contains(task));
+    }
+    record.updates.retain(|update| !update.tasks.is_empty());
+    record.updates.push(Update {
+        tasks,
+        options: run.options,
+        is_complete: run.outcome == Outcome::Complete,
+        versions: run.report.versions,
+        build: later.build,
+        machine: later.machine,
+        noise: run.others + run.stolen,
+    });
+    Ok(record)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::page::record::Part;
+    use crate::page::{sections, summary};
+    use crate::report::RATE;
+
+    fn run(version: &str, samples: &[(&str, &str, f64)]) -> Record {
+        let mut part = Part {
+            name: "loads".to_owned(),
+            ..Part::default()
+        };
+        part.report.versions.push(version.to_owned());
+        for &(task, system, rate) in samples {
+            part.report.add(task, system, [(RATE, rate)]);
+        }
+        Record {
+            machine: "2 cores, a model".to_owned(),
+            parts: vec![part],
+            ..Record::default()
+        }
+    }
+
+    #[test]
+    fn each_row_comes_from_one_run_and_has_its_version() {
+        let first = [
+            ("write-1x1", "Folkmoot", 1.0),
+            ("write-1x1", "ZooKeeper", 2.0),
+            ("write-64x1", "Folkmoot", 3.0),
+        ];
+        let mut record = run("v1", &first);
+        for (version, rate) in [("v2", 4.0), ("v3", 5.0)] {
+            record = merge(record, run(version, &[("write-1x1", "Folkmoot", rate)])).unwrap();
+        }
+        let readme = summary::readme(&record);
+        assert!(readme.contains("|writes/s, 1 client (1)|5|–|–|\n|writes/s, 64 clients|3|"));
+        assert!(readme.contains("2 cores: v1.") && readme.contains("(1) 2 cores: v3."));
+        let page: String = sections::all(&record)
+            .into_iter()
+            .map(|one| one.1)
+            .collect();
+        assert_eq!(["v2", "v3"].map(|one| page.matches(one).count()), [0, 1]);
+    }
+}
