@@ -1,0 +1,89 @@
+//! An endpoint on a stage, and one of quinn.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_quic::{
+    ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TransportConfig,
+};
+use folkmoot_stages::{Kind, OwnedStage, Pool};
+use quinn::rustls::RootCertStore;
+use quinn::rustls::pki_types::PrivateKeyDer;
+
+pub(crate) const ANY: &str = "127.0.0.1:0";
+pub(crate) const NAME: &str = "localhost";
+
+pub(crate) struct Pair {
+    pub(crate) stage: OwnedStage,
+    pub(crate) ours: Endpoint,
+    pub(crate) address: SocketAddr,
+    pub(crate) theirs: quinn::Endpoint,
+    pub(crate) dialling: ClientConfig,
+}
+
+/// Runs a test on a narrow and on a wide stage.
+pub(crate) fn run(test: impl AsyncFn(Pair)) {
+    run_with(|_| {}, test);
+}
+
+pub(crate) fn run_with(configure: impl Fn(&mut TransportConfig), test: impl AsyncFn(Pair)) {
+    let mut transport = TransportConfig::default();
+    transport
+        .initial_rtt(Duration::from_millis(10))
+        .max_idle_timeout(None);
+    configure(&mut transport);
+    let transport = Arc::new(transport);
+    let own = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
+    let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+    let mut serving = ServerConfig::with_single_cert(vec![own.cert.der().clone()], key).unwrap();
+    serving.transport_config(transport.clone());
+    let mut roots = RootCertStore::empty();
+    roots.add(own.cert.der().clone()).unwrap();
+    let mut dialling = ClientConfig::with_root_certificates(Arc::new(roots)).unwrap();
+    dialling.transport_config(transport);
+
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let _entered = runtime.enter();
+    for width in [1, 4] {
+        let (pool, [stage]) =
+            Pool::new([("quic", Kind::Brief(width.try_into().unwrap()))]).unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..pool.threads() {
+                scope.spawn(|| pool.run());
+            }
+            let socket = UdpSocket::bind(ANY).unwrap();
+            let pair = Pair {
+                address: socket.local_addr().unwrap(),
+                ours: Endpoint::new(
+                    &stage,
+                    socket,
+                    EndpointConfig::default(),
+                    Some(serving.clone()),
+                )
+                .unwrap(),
+                stage,
+                theirs: quinn::Endpoint::server(serving.clone(), ANY.parse().unwrap()).unwrap(),
+                dialling: dialling.clone(),
+            };
+            let test = tokio::time::timeout(Duration::from_secs(30), test(pair));
+            runtime.block_on(test).expect("the test ends");
+        });
+    }
+}
+
+impl Pair {
+    pub(crate) fn dial(&self) -> quinn::Connecting {
+        self.theirs
+            .connect_with(self.dialling.clone(), self.address, NAME)
+            .unwrap()
+    }
+
+    pub(crate) async fn connect(&self) -> (Connection, quinn::Connection) {
+        let ours = async { self.ours.accept().await.unwrap().await };
+        tokio::try_join!(ours, self.dial()).unwrap()
+    }
+}
