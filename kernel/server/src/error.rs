@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use folkmoot_proto::bootstrap::BootstrapError;
 use folkmoot_proto::{ClusterId, Digest, ServerId};
-use quinn::crypto::rustls::NoInitialCipherSuite;
+use folkmoot_quic::crypto::rustls::NoInitialCipherSuite;
 
 /// The reason a server does not start. The data directory is unchanged, unless the message says
 /// otherwise.

@@ -33,8 +33,8 @@ pub(super) struct Certificates {
     pub(super) keys: ServerKeys,
     pub(super) problems: Problems,
     pub(super) metrics: Option<Metrics>,
-    pub(super) peers: quinn::Endpoint,
-    pub(super) clients: quinn::Endpoint,
+    pub(super) peers: folkmoot_quic::Endpoint,
+    pub(super) clients: folkmoot_quic::Endpoint,
     pub(super) tcp: transport::tcp::Settings,
     pub(super) dial_config: DialConfig,
 }

@@ -97,7 +97,7 @@ pub(crate) struct NetworkThread {
     election_timeout_ms: u64,
     founder: Founder,
     timer: Timer,
-    peer_endpoint: quinn::Endpoint,
+    peer_endpoint: folkmoot_quic::Endpoint,
     certificates: Option<Certificates>,
     revocations: revocations::Revocations,
     peers_context: PeersContext,

@@ -18,10 +18,10 @@ use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{Digest, ServerId};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::Notify;
-use tokio::task::AbortHandle;
 
 use super::sender::Sender;
 use super::{PeersContext, accept_streams, is_removed, peer_certificate, peer_version, route};
+use crate::fatal::Task;
 use crate::lock::lock;
 use crate::peers::PeerEvent;
 use crate::problems::ProblemKind;
@@ -51,7 +51,7 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(900);
 /// The connections to the other servers.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    endpoint: quinn::Endpoint,
+    endpoint: folkmoot_quic::Endpoint,
     context: PeersContext,
     names: Names,
     links: BTreeMap<ServerId, Dialled>,
@@ -69,7 +69,7 @@ const ADDRESSES_MAX: usize = 2;
 struct Dialled {
     addresses: Addresses,
     link: Arc<Link>,
-    task: AbortHandle,
+    task: Task,
 }
 
 #[derive(Debug, Default)]
@@ -78,14 +78,14 @@ struct Link {
     priority: Outgoing,
     /// The number of the connection's version, or 0 without a connection.
     version: AtomicU32,
-    connection: Mutex<Option<quinn::Connection>>,
+    connection: Mutex<Option<folkmoot_quic::Connection>>,
     last_address: Mutex<Option<SocketAddr>>,
     /// The peer has connected to this server, so that dialling it is worth another attempt.
     is_back: Notify,
 }
 
 impl Peers {
-    pub(crate) fn new(endpoint: quinn::Endpoint, context: PeersContext) -> Self {
+    pub(crate) fn new(endpoint: folkmoot_quic::Endpoint, context: PeersContext) -> Self {
         Self {
             endpoint,
             context,
@@ -140,7 +140,7 @@ impl Peers {
         let dialled = Dialled {
             addresses,
             link,
-            task: task.abort_handle(),
+            task,
         };
         self.links.insert(server, dialled);
     }
@@ -231,7 +231,7 @@ impl Peers {
     }
 
     /// Returns the connection to a peer, for a snapshot.
-    pub(crate) fn connection(&self, to: ServerId) -> Option<quinn::Connection> {
+    pub(crate) fn connection(&self, to: ServerId) -> Option<folkmoot_quic::Connection> {
         lock(&self.link(to)?.connection).clone()
     }
 }
@@ -241,7 +241,7 @@ impl Link {
         Version::from_number(self.version.load(Ordering::Relaxed))
     }
 
-    fn set(&self, connection: Option<quinn::Connection>) {
+    fn set(&self, connection: Option<folkmoot_quic::Connection>) {
         self.ordered.clear();
         self.priority.clear();
         let version = connection.as_ref().and_then(peer_version);
@@ -263,7 +263,7 @@ impl Link {
 
 /// The task that dials one peer.
 struct Dialler {
-    endpoint: quinn::Endpoint,
+    endpoint: folkmoot_quic::Endpoint,
     peer: ServerId,
     addresses: Addresses,
     names: Names,
@@ -441,14 +441,14 @@ enum DialError {
     )]
     Version,
     #[error("{0}")]
-    Connect(#[from] quinn::ConnectError),
+    Connect(#[from] folkmoot_quic::ConnectError),
     #[error("{0}")]
-    Connection(#[from] quinn::ConnectionError),
+    Connection(#[from] folkmoot_quic::ConnectionError),
 }
 
 /// A connection that this server has dialled.
 struct Connected {
-    connection: quinn::Connection,
+    connection: folkmoot_quic::Connection,
     /// The beginning of the handshake (rule R52).
     began: tokio::time::Instant,
     version: Version,
@@ -458,7 +458,7 @@ struct Connected {
 }
 
 async fn dial(
-    endpoint: &quinn::Endpoint,
+    endpoint: &folkmoot_quic::Endpoint,
     peer: ServerId,
     address: SocketAddr,
     context: &PeersContext,

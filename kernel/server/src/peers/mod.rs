@@ -7,7 +7,6 @@ mod processes;
 mod route;
 mod sender;
 pub(crate) mod snapshots;
-pub(crate) mod socket;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,14 +22,13 @@ use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::processes::{Processes, Verdict};
 use self::snapshots::Snapshots;
 use crate::buffers::Meter;
 use crate::error::RunError;
-use crate::fatal::Fatal;
+use crate::fatal::{Fatal, Task};
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
@@ -120,9 +118,9 @@ pub(crate) struct PeersContext {
     keys: ServerKeys,
     processes: Arc<Mutex<Processes>>,
     /// The tasks that read from peers, with their connections.
-    incoming: Arc<Mutex<BTreeMap<Incoming, (AbortHandle, quinn::Connection)>>>,
+    incoming: Arc<Mutex<BTreeMap<Incoming, (Task, folkmoot_quic::Connection)>>>,
     /// The last connection that each peer has dialled, and on which it has passed the checks.
-    accepted: watch::Sender<BTreeMap<ServerId, quinn::Connection>>,
+    accepted: watch::Sender<BTreeMap<ServerId, folkmoot_quic::Connection>>,
     /// The committed servers.
     servers: Arc<Mutex<Servers>>,
 }
@@ -272,13 +270,13 @@ pub(crate) fn is_removed(servers: &Servers, server: ServerId) -> bool {
 }
 
 /// Returns the version of a connection to another server.
-pub(crate) fn peer_version(connection: &quinn::Connection) -> Option<Version> {
+pub(crate) fn peer_version(connection: &folkmoot_quic::Connection) -> Option<Version> {
     transport::version(connection, Protocol::Peer)
 }
 
 /// Returns the certificate with which a peer has made a connection, and the keys of its chain.
 fn peer_certificate(
-    connection: &quinn::Connection,
+    connection: &folkmoot_quic::Connection,
 ) -> Option<(CertificateDer<'static>, Vec<Digest>)> {
     let chain = connection
         .peer_identity()?
@@ -289,7 +287,7 @@ fn peer_certificate(
 }
 
 /// Accepts peers until the endpoint is closed.
-pub(crate) async fn accept(endpoint: quinn::Endpoint, context: PeersContext) {
+pub(crate) async fn accept(endpoint: folkmoot_quic::Endpoint, context: PeersContext) {
     while let Some(incoming) = endpoint.accept().await {
         let fatal = context.fatal.clone();
         let context = context.clone();
@@ -305,7 +303,7 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: PeersContext) {
     context.fatal.ended(RunError::Socket { what: "peers" });
 }
 
-async fn serve(connection: quinn::Connection, began: Instant, context: PeersContext) {
+async fn serve(connection: folkmoot_quic::Connection, began: Instant, context: PeersContext) {
     let Some((certificate, chain)) = peer_certificate(&connection) else {
         return close(&connection, Close::NoHello);
     };
@@ -321,7 +319,7 @@ async fn serve(connection: quinn::Connection, began: Instant, context: PeersCont
 
 /// Serves the streams that a peer opens, until the connection ends.
 async fn accept_streams(
-    (connection, began): (quinn::Connection, Instant),
+    (connection, began): (folkmoot_quic::Connection, Instant),
     certificate: CertificateDer<'static>,
     version: Version,
     context: PeersContext,
@@ -360,10 +358,10 @@ async fn read_first<T: Frame>(reader: &mut FrameReader) -> Result<T, Close> {
 }
 
 async fn serve_stream(
-    (connection, began): (quinn::Connection, Instant),
+    (connection, began): (folkmoot_quic::Connection, Instant),
     certificate: Arc<CertificateDer<'static>>,
     mut reader: FrameReader,
-    answer: Option<quinn::SendStream>,
+    answer: Option<folkmoot_quic::SendStream>,
     context: PeersContext,
 ) {
     let greeted = async {
@@ -406,7 +404,7 @@ async fn serve_stream(
                 reader,
                 context.clone(),
             ));
-            let reading = (reading.abort_handle(), connection);
+            let reading = (reading, connection);
             let previous = lock(&context.incoming).insert((from, incarnation, purpose), reading);
             // A new stream replaces the peer's former one, even if that one still seems to work.
             let replaced = previous.filter(|(task, _)| !task.is_finished());
@@ -431,7 +429,7 @@ async fn serve_stream(
 }
 
 async fn read_messages(
-    connection: quinn::Connection,
+    connection: folkmoot_quic::Connection,
     (from, incarnation): (ServerId, Incarnation),
     ordered: bool,
     mut reader: FrameReader,

@@ -7,10 +7,10 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::StreamPurpose;
 use folkmoot_proto::{ServerId, frame};
 use tokio::sync::mpsc;
-use tokio::task::AbortHandle;
 
 use super::route::{self, Route};
 use super::{PeerEvent, PeersContext, peer_version};
+use crate::fatal::Task;
 use crate::transport;
 use crate::transport::close::{Close, close};
 use crate::transport::stream::Outgoing;
@@ -25,9 +25,9 @@ const ACCEPT_WAIT: Duration = Duration::from_millis(500);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SendError {
     #[error("{0}")]
-    Connection(#[from] quinn::ConnectionError),
+    Connection(#[from] folkmoot_quic::ConnectionError),
     #[error("{0}")]
-    Write(#[from] quinn::WriteError),
+    Write(#[from] folkmoot_quic::WriteError),
     #[error("{0}")]
     Hello(#[from] frame::FrameError),
 }
@@ -35,7 +35,7 @@ pub(super) enum SendError {
 /// The sender of the queued messages for a peer. It lasts as long as one dialled connection.
 pub(super) struct Sender<'a> {
     pub(super) peer: ServerId,
-    pub(super) dialled: &'a quinn::Connection,
+    pub(super) dialled: &'a folkmoot_quic::Connection,
     pub(super) version: Version,
     pub(super) ordered: &'a Outgoing,
     pub(super) priority: &'a Outgoing,
@@ -43,7 +43,7 @@ pub(super) struct Sender<'a> {
 }
 
 /// The task that writes one stream. It ends when this is dropped.
-struct Writer(AbortHandle);
+struct Writer(Task);
 
 impl Drop for Writer {
     fn drop(&mut self) {
@@ -90,9 +90,10 @@ impl Sender<'_> {
         route::answers(self.context.own.server, self.peer, self.version)
     }
 
-    fn choice(&self) -> Option<quinn::Connection> {
-        let remote =
-            |it: &quinn::Connection| (transport::canonical(it.remote_address()), peer_version(it));
+    fn choice(&self) -> Option<folkmoot_quic::Connection> {
+        let remote = |it: &folkmoot_quic::Connection| {
+            (transport::canonical(it.remote_address()), peer_version(it))
+        };
         let accepted = self.context.accepted.borrow().get(&self.peer).cloned();
         let accepted = accepted.filter(|it| it.close_reason().is_none());
         match route::choose(remote(self.dialled), accepted.as_ref().map(remote))? {
@@ -102,7 +103,7 @@ impl Sender<'_> {
     }
 
     /// Waits until a connection is chosen that does not have the id `present`.
-    async fn next_choice(&self, present: Option<usize>) -> quinn::Connection {
+    async fn next_choice(&self, present: Option<usize>) -> folkmoot_quic::Connection {
         let mut changes = self.context.accepted.subscribe();
         loop {
             if let Some(next) = self.choice().filter(|it| Some(it.stable_id()) != present) {
@@ -115,20 +116,20 @@ impl Sender<'_> {
 
     /// Opens both streams, and writes them until one fails. Each has a task of its own, so that a
     /// message polls nothing else.
-    async fn write(&self, connection: &quinn::Connection) -> Result<Infallible, SendError> {
+    async fn write(&self, connection: &folkmoot_quic::Connection) -> Result<Infallible, SendError> {
         let ordered = self.open(connection, StreamPurpose::Ordered).await?;
         let priority = self.open(connection, StreamPurpose::Priority).await?;
         // This fails only if the stream is closed, which the first write reports too.
         let _ = priority.set_priority(PRIORITY);
-        let (failed, mut failures) = mpsc::channel::<quinn::WriteError>(1);
-        let spawn = |queue: Outgoing, mut stream: quinn::SendStream| {
+        let (failed, mut failures) = mpsc::channel::<folkmoot_quic::WriteError>(1);
+        let spawn = |queue: Outgoing, mut stream: folkmoot_quic::SendStream| {
             let failed = failed.clone();
             let task = self.context.fatal.spawn(async move {
                 if let Err(error) = queue.write(&mut stream, |_| {}).await {
                     let _ = failed.try_send(error);
                 }
             });
-            Writer(task.abort_handle())
+            Writer(task)
         };
         let _writers = [
             spawn(self.ordered.clone(), ordered),
@@ -142,9 +143,9 @@ impl Sender<'_> {
 
     async fn open(
         &self,
-        connection: &quinn::Connection,
+        connection: &folkmoot_quic::Connection,
         purpose: StreamPurpose,
-    ) -> Result<quinn::SendStream, SendError> {
+    ) -> Result<folkmoot_quic::SendStream, SendError> {
         let (own, version) = (&self.context.own, self.version);
         let mut stream = connection.open_uni().await?;
         let mut frames = Vec::new();

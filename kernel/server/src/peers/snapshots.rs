@@ -29,7 +29,7 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// Begins to send the state to a peer. If another peer is being served, or this one cannot be
     /// reached, consensus receives a failure, and tries again when the peer answers.
-    pub(crate) fn send(&self, to: ServerId, connection: Option<quinn::Connection>) {
+    pub(crate) fn send(&self, to: ServerId, connection: Option<folkmoot_quic::Connection>) {
         let turn = self.turn.clone().try_lock_owned().ok();
         let Some((connection, turn)) = connection.zip(turn) else {
             self.notify_consensus(ConsensusInput::SnapshotFailed(to));
@@ -64,7 +64,7 @@ impl Snapshots {
         &self,
         from: ServerId,
         mut reader: FrameReader,
-        mut answer: quinn::SendStream,
+        mut answer: folkmoot_quic::SendStream,
     ) {
         let result = transfer::receive(&mut reader, self.own.cluster, &self.checkpoints).await;
         let result = match result {

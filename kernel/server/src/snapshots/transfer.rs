@@ -32,7 +32,7 @@ const PRIORITY: i32 = -1;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
     #[error("{0}")]
-    Connection(#[from] quinn::ConnectionError),
+    Connection(#[from] folkmoot_quic::ConnectionError),
     #[error("{0}")]
     Write(#[from] std::io::Error),
     #[error("{0}")]
@@ -63,7 +63,7 @@ pub(crate) enum SnapshotError {
 /// asked for the snapshot. `turn` is released after the last byte, so that another transfer need
 /// not wait for this receiver's answer.
 pub(crate) async fn send(
-    connection: quinn::Connection,
+    connection: folkmoot_quic::Connection,
     hello: &PeerHello,
     state: &StateAccess,
     begun: impl AsyncFnOnce(LogIndex) -> Option<Term>,
@@ -100,7 +100,7 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// Streams this server's state to a client, as a backup.
 pub(crate) async fn back_up(
-    connection: &quinn::Connection,
+    connection: &folkmoot_quic::Connection,
     state: &StateAccess,
 ) -> Result<StateMeta, SnapshotError> {
     let mut stream = connection.open_uni().await?;

@@ -7,7 +7,7 @@ use folkmoot_proto::access::Denial;
 use folkmoot_proto::client::Closure;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, Digest, ServerId};
-use quinn::VarInt;
+use folkmoot_quic::VarInt;
 
 use crate::error::RunError;
 use crate::shares::BeyondShare;
@@ -87,16 +87,16 @@ const REVOKED: u32 = 20;
 
 /// Closes a connection that a peer has made with a revoked key. That peer can have a new one by now,
 /// so it gets the hash.
-pub(crate) fn close_revoked(connection: &quinn::Connection, key: Digest) {
+pub(crate) fn close_revoked(connection: &folkmoot_quic::Connection, key: Digest) {
     let reason = Close::Revoked { key };
     reason.log(None, super::canonical(connection.remote_address()));
     close_quietly(connection, &reason, &key.to_string());
 }
 
 /// Returns the key for which a peer has called [`close_revoked`].
-pub(crate) fn revoked_key(error: &quinn::ConnectionError) -> Option<Digest> {
+pub(crate) fn revoked_key(error: &folkmoot_quic::ConnectionError) -> Option<Digest> {
     match error {
-        quinn::ConnectionError::ApplicationClosed(close)
+        folkmoot_quic::ConnectionError::ApplicationClosed(close)
             if close.error_code == VarInt::from_u32(REVOKED) =>
         {
             std::str::from_utf8(&close.reason).ok()?.parse().ok()
@@ -106,8 +106,8 @@ pub(crate) fn revoked_key(error: &quinn::ConnectionError) -> Option<Digest> {
 }
 
 /// Returns the reason why this server must stop, if a peer has closed a connection with one.
-pub(crate) fn verdict(error: &quinn::ConnectionError, by: ServerId) -> Option<RunError> {
-    let quinn::ConnectionError::ApplicationClosed(close) = error else {
+pub(crate) fn verdict(error: &folkmoot_quic::ConnectionError, by: ServerId) -> Option<RunError> {
+    let folkmoot_quic::ConnectionError::ApplicationClosed(close) = error else {
         return None;
     };
     match u32::try_from(close.error_code.into_inner()) {
@@ -161,18 +161,18 @@ impl Close {
 }
 
 /// Closes the connection, and reports the reason to the other side and in the log.
-pub(crate) fn close(connection: &quinn::Connection, reason: Close) {
+pub(crate) fn close(connection: &folkmoot_quic::Connection, reason: Close) {
     reason.log(None, super::canonical(connection.remote_address()));
     close_quietly(connection, &reason, &reason.to_string());
 }
 
 /// Closes the connection, and sends the code of the reason and `text` to the other side.
-pub(crate) fn close_quietly(connection: &quinn::Connection, reason: &Close, text: &str) {
+pub(crate) fn close_quietly(connection: &folkmoot_quic::Connection, reason: &Close, text: &str) {
     connection.close(VarInt::from_u32(reason.code()), text.as_bytes());
 }
 
 /// Closes all connections of an endpoint, because the server is stopping.
-pub(crate) async fn close_endpoint(endpoint: &quinn::Endpoint) {
+pub(crate) async fn close_endpoint(endpoint: &folkmoot_quic::Endpoint) {
     // Gives the writers time to send queued messages, but does not wait for clients that do not read.
     tokio::time::sleep(CLOSE_TIMEOUT / 3).await;
     endpoint.close(VarInt::from_u32(0), STOPPING.as_bytes());

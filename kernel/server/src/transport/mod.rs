@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, Version};
+use folkmoot_quic::congestion::CubicConfig;
+use folkmoot_quic::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
+use folkmoot_quic::{AckFrequencyConfig, IdleTimeout, TransportConfig, VarInt};
 use folkmoot_stages::Stage;
-use quinn::congestion::CubicConfig;
-use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
-use quinn::{AckFrequencyConfig, IdleTimeout, TransportConfig, VarInt};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use socket2::{Domain, Socket, Type};
@@ -87,18 +87,25 @@ const PEER_UNI_STREAMS_MAX: u32 = 4;
 const PEER_BI_STREAMS_MAX: u32 = 1;
 
 /// The configuration of connections to other servers.
-pub(crate) type DialConfig = Arc<Mutex<quinn::ClientConfig>>;
+pub(crate) type DialConfig = Arc<Mutex<folkmoot_quic::ClientConfig>>;
 
 /// Returns the version that the handshake of a connection has selected. Returns none if the other
 /// side supports no common one.
-pub(crate) fn version(connection: &quinn::Connection, protocol: Protocol) -> Option<Version> {
+pub(crate) fn version(
+    connection: &folkmoot_quic::Connection,
+    protocol: Protocol,
+) -> Option<Version> {
     let data = connection.handshake_data()?.downcast::<HandshakeData>();
     protocol.selected(data.ok()?.protocol.as_deref()?)
 }
 
 /// Allows a client to open more streams, once it has opened half of those that it may. Returns the
 /// new maximum.
-pub(crate) fn more_streams(connection: &quinn::Connection, open: usize, allowed: u32) -> u32 {
+pub(crate) fn more_streams(
+    connection: &folkmoot_quic::Connection,
+    open: usize,
+    allowed: u32,
+) -> u32 {
     if open <= allowed as usize / 2 || allowed == SESSION_STREAMS_MAX {
         return allowed;
     }
@@ -114,7 +121,7 @@ pub(crate) fn window(bytes: usize) -> u32 {
 }
 
 /// Limits the buffers that QUIC itself keeps for a client to about `bytes` in each direction.
-pub(crate) fn set_windows(connection: &quinn::Connection, bytes: usize) {
+pub(crate) fn set_windows(connection: &folkmoot_quic::Connection, bytes: usize) {
     let bytes = window(bytes);
     connection.set_receive_window(VarInt::from_u32(bytes));
     connection.set_send_window(CLIENT_SEND_BYTES.min(bytes.into()));
@@ -129,9 +136,9 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
 /// Completes the handshake of a peer or a client, or logs why it has failed.
 pub(crate) async fn handshake(
     from: SocketAddr,
-    accepted: Result<quinn::Connecting, quinn::ConnectionError>,
+    accepted: Result<folkmoot_quic::Connecting, folkmoot_quic::ConnectionError>,
     who: &str,
-) -> Option<quinn::Connection> {
+) -> Option<folkmoot_quic::Connection> {
     let from = canonical(from);
     match async { accepted?.await }.await {
         Ok(connection) => return Some(connection),
@@ -146,10 +153,12 @@ pub(crate) async fn handshake(
 }
 
 /// Returns whether a handshake failed only because the other side stopped answering, or gave it up.
-fn is_abandoned(error: &quinn::ConnectionError) -> bool {
-    use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, Reset, TimedOut};
+fn is_abandoned(error: &folkmoot_quic::ConnectionError) -> bool {
+    use folkmoot_quic::ConnectionError::{ApplicationClosed, ConnectionClosed, Reset, TimedOut};
     match error {
-        ConnectionClosed(close) => close.error_code == quinn::TransportErrorCode::APPLICATION_ERROR,
+        ConnectionClosed(close) => {
+            close.error_code == folkmoot_quic::TransportErrorCode::APPLICATION_ERROR
+        }
         error => matches!(error, TimedOut | Reset | ApplicationClosed(_)),
     }
 }
@@ -192,8 +201,8 @@ pub(crate) fn endpoint(
     reset_keys: &ResetKeys,
     tls: rustls::ServerConfig,
     protocol: Protocol,
-) -> Result<quinn::Endpoint, EndpointError> {
-    Ok(quinn::Endpoint::new(
+) -> Result<folkmoot_quic::Endpoint, EndpointError> {
+    Ok(folkmoot_quic::Endpoint::new(
         stage,
         socket,
         resetting(reset_keys, protocol),
@@ -205,9 +214,9 @@ pub(crate) fn endpoint(
 pub(crate) fn serving(
     tls: rustls::ServerConfig,
     protocol: Protocol,
-) -> Result<quinn::ServerConfig, EndpointError> {
+) -> Result<folkmoot_quic::ServerConfig, EndpointError> {
     let crypto = QuicServerConfig::try_from(tls)?;
-    let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
+    let mut config = folkmoot_quic::ServerConfig::with_crypto(Arc::new(crypto));
     config.transport_config(Arc::new(transport(protocol)));
     config.migration(protocol == Protocol::Client);
     Ok(config)
@@ -231,13 +240,13 @@ pub(crate) fn first_reset_keys(identity: &Identity, server: ServerId) -> ResetKe
 /// one uses these tokens to reset its old connections immediately (RFC 9000 §10.3), so that peers
 /// and clients need not wait for a timeout. Each endpoint has its own key, so that it does not
 /// reveal tokens for connections of the other (RFC 9000 §21.11).
-fn resetting([clients, peers]: &ResetKeys, protocol: Protocol) -> quinn::EndpointConfig {
+fn resetting([clients, peers]: &ResetKeys, protocol: Protocol) -> folkmoot_quic::EndpointConfig {
     let key = match protocol {
         Protocol::Client => clients,
         Protocol::Peer => peers,
     };
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-    let mut config = quinn::EndpointConfig::new(Arc::new(key));
+    let mut config = folkmoot_quic::EndpointConfig::new(Arc::new(key));
     // All connections are stale at once. A reset is smaller than the packet that it answers, so it
     // amplifies nothing.
     config.min_reset_interval(Duration::ZERO);
@@ -249,12 +258,12 @@ fn resetting([clients, peers]: &ResetKeys, protocol: Protocol) -> quinn::Endpoin
 /// them itself, and would silently drop packets with the ids of an earlier process.
 struct RandomIds(SystemRandom);
 
-impl quinn::ConnectionIdGenerator for RandomIds {
-    fn generate_cid(&mut self) -> quinn::ConnectionId {
+impl folkmoot_quic::ConnectionIdGenerator for RandomIds {
+    fn generate_cid(&mut self) -> folkmoot_quic::ConnectionId {
         let mut bytes = [0; CONNECTION_ID_BYTES];
         let filled = self.0.fill(&mut bytes);
         assert!(filled.is_ok(), "the system provides no random numbers");
-        quinn::ConnectionId::new(&bytes)
+        folkmoot_quic::ConnectionId::new(&bytes)
     }
 
     fn cid_len(&self) -> usize {
@@ -267,9 +276,11 @@ impl quinn::ConnectionIdGenerator for RandomIds {
 }
 
 /// Returns the configuration for dialling another server.
-pub(crate) fn dialler(tls: rustls::ClientConfig) -> Result<quinn::ClientConfig, EndpointError> {
+pub(crate) fn dialler(
+    tls: rustls::ClientConfig,
+) -> Result<folkmoot_quic::ClientConfig, EndpointError> {
     let crypto = QuicClientConfig::try_from(tls)?;
-    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+    let mut config = folkmoot_quic::ClientConfig::new(Arc::new(crypto));
     config.transport_config(Arc::new(transport(Protocol::Peer)));
     Ok(config)
 }
@@ -308,7 +319,7 @@ fn transport(protocol: Protocol) -> TransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(unidirectional))
         .datagram_receive_buffer_size(None);
     if protocol == Protocol::Client {
-        let mut discovery = quinn::MtuDiscoveryConfig::default();
+        let mut discovery = folkmoot_quic::MtuDiscoveryConfig::default();
         discovery.minimum_change(CLIENT_MTU_STEP);
         config
             .initial_rtt(CLIENT_INITIAL_RTT)

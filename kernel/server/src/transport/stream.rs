@@ -41,7 +41,7 @@ pub(crate) enum ReadError {
     Unfinished { bytes: usize },
     /// The stream or its connection was lost; the sender is not at fault.
     #[error("the stream was lost: {0}")]
-    Lost(#[from] quinn::ReadError),
+    Lost(#[from] folkmoot_quic::ReadError),
     /// The same over TCP.
     #[error("the stream was lost: {0}")]
     LostOverTcp(#[from] h2::Error),
@@ -75,13 +75,13 @@ impl From<ReadError> for Close {
 /// The receiving half of a stream.
 #[derive(Debug)]
 pub(crate) enum Source {
-    Quic(quinn::RecvStream),
+    Quic(folkmoot_quic::RecvStream),
     Tcp(tcp::Reader),
     Pipe(pipes::Reader),
 }
 
-impl From<quinn::RecvStream> for Source {
-    fn from(stream: quinn::RecvStream) -> Self {
+impl From<folkmoot_quic::RecvStream> for Source {
+    fn from(stream: folkmoot_quic::RecvStream) -> Self {
         Self::Quic(stream)
     }
 }
@@ -89,7 +89,7 @@ impl From<quinn::RecvStream> for Source {
 /// The sending half of a client's stream.
 #[derive(Debug)]
 pub(crate) enum Sink {
-    Quic(quinn::SendStream),
+    Quic(folkmoot_quic::SendStream),
     Tcp(tcp::Writer),
     Pipe(pipes::Writer),
 }
@@ -175,7 +175,8 @@ impl FrameReader {
         let has_more = match &mut self.stream {
             Source::Quic(stream) => {
                 let chunk = stream.read_chunk(READ_BYTES, true).await?;
-                let append = |chunk: quinn::Chunk| self.buffer.extend_from_slice(&chunk.bytes);
+                let append =
+                    |chunk: folkmoot_quic::Chunk| self.buffer.extend_from_slice(&chunk.bytes);
                 chunk.map(append).is_some()
             }
             Source::Tcp(stream) => match stream.read(&mut self.buffer).await {
@@ -337,9 +338,9 @@ impl Outgoing {
     /// empty, so that the caller's estimates do not drift.
     pub(crate) async fn write(
         &self,
-        stream: &mut quinn::SendStream,
+        stream: &mut folkmoot_quic::SendStream,
         mut written: impl FnMut(usize),
-    ) -> Result<(), quinn::WriteError> {
+    ) -> Result<(), folkmoot_quic::WriteError> {
         while let Some(bytes) = self.take().await {
             let length = bytes.len();
             let result = stream.write_chunk(Bytes::from(bytes)).await;

@@ -18,7 +18,7 @@ const REASON_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub(super) enum Handle {
-    Quic(quinn::Connection),
+    Quic(folkmoot_quic::Connection),
     Tcp(Arc<tcp::Connection>),
     /// With the address of the client for which this process acts.
     Pipes(pipes::Connection, SocketAddr),
@@ -128,7 +128,7 @@ impl Handle {
         match self {
             Self::Quic(connection) => matches!(
                 connection.close_reason(),
-                Some(quinn::ConnectionError::ApplicationClosed(_))
+                Some(folkmoot_quic::ConnectionError::ApplicationClosed(_))
             ),
             Self::Tcp(connection) => connection.is_closed_by_client(),
             Self::Pipes(..) => false,

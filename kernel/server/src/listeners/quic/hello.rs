@@ -105,7 +105,7 @@ mod tests {
         "shop": {"members": ["shop"], "read": ["/shop"]}}}"#;
 
     /// Returns the endpoints of a server, and of a client that trusts it.
-    fn endpoints() -> (quinn::Endpoint, quinn::Endpoint) {
+    fn endpoints(stage: &folkmoot_stages::Stage) -> (folkmoot_quic::Endpoint, quinn::Endpoint) {
         let key = rcgen::KeyPair::generate().unwrap();
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let own = params.self_signed(&key).unwrap().der().clone();
@@ -131,7 +131,9 @@ mod tests {
         let dialling = QuicClientConfig::try_from(dialling).unwrap();
         client.set_default_client_config(quinn::ClientConfig::new(Arc::new(dialling)));
         let serving = crate::transport::serving(serving, Protocol::Client).unwrap();
-        (quinn::Endpoint::server(serving, any).unwrap(), client)
+        let socket = std::net::UdpSocket::bind(any).unwrap();
+        let server = folkmoot_quic::Endpoint::new(stage, socket, Default::default(), Some(serving));
+        (server.unwrap(), client)
     }
 
     #[tokio::test]
@@ -139,7 +141,8 @@ mod tests {
         let (context, _events) = super::super::tests::context();
         context.services.publish_document(TEAMS);
         context.services.buffers.set_connections_max(16);
-        let (server, client) = endpoints();
+        let stage = crate::fatal::tests::stage();
+        let (server, client) = endpoints(&stage);
         let address = server.local_addr().unwrap();
         let (mut hello, mut kept) = (Vec::new(), Vec::new());
         let request = ControlRequest::Hello { cluster: None };

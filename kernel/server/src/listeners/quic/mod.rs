@@ -229,7 +229,7 @@ async fn announce_servers(context: ClientsContext) {
 }
 
 /// Accepts clients until the endpoint is closed.
-async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
+async fn accept(endpoint: folkmoot_quic::Endpoint, context: ClientsContext) {
     // Each unfinished handshake has a clone.
     let handshakes = Arc::new(());
     while let Some(incoming) = endpoint.accept().await {
@@ -558,8 +558,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_that_cannot_accept_clients_stops() {
-        let any = "127.0.0.1:0".parse().expect("an address");
-        let endpoint = quinn::Endpoint::client(any).expect("a loopback port");
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a loopback port");
+        let stage = crate::fatal::tests::stage();
+        let endpoint =
+            folkmoot_quic::Endpoint::new(&stage, socket, Default::default(), None).unwrap();
         let context = context().0;
         let services = context.services.clone();
         endpoint.close(0_u32.into(), b"as when its socket fails");

@@ -57,12 +57,12 @@ pub(crate) struct ClientsLink {
     pub(crate) greeting: Arc<Greeting>,
     pub(crate) pulse: Arc<Notify>,
     /// These get renewed certificates.
-    pub(crate) endpoint: quinn::Endpoint,
+    pub(crate) endpoint: folkmoot_quic::Endpoint,
     pub(crate) tcp: tcp::Settings,
 }
 
 pub(crate) struct ClientsThread {
-    endpoint: quinn::Endpoint,
+    endpoint: folkmoot_quic::Endpoint,
     arrivals: tcp::Arrivals,
     context: ClientsContext,
     events: mpsc::Receiver<ClientsEvent>,
