@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
-use super::files::SystemFiles;
+use super::files;
 
 /// The memory that is kept free for everything but the state, unless an eighth of all is more, or
 /// half of it less. It holds buffers, recent entries, checkpoints and compilations.
@@ -28,17 +28,17 @@ pub(super) struct Memory {
 impl Memory {
     /// Reads the limits. `reusable` bytes were freed: the allocator keeps their addresses, which
     /// resource limits count as used.
-    pub(super) fn read(files: &mut SystemFiles, reusable: u64) -> Option<Self> {
-        let machine = files.read("/proc/meminfo")?;
-        let groups = files.read("/proc/self/cgroup").unwrap_or_default();
+    pub(super) fn read(reusable: u64) -> Option<Self> {
+        let machine = files::read("/proc/meminfo")?;
+        let groups = files::read("/proc/self/cgroup").unwrap_or_default();
         let kib = |text: &str, name: &str| Some(field(text, name)? * 1024);
-        let of_cgroup = free_in_cgroups(files, Path::new("/sys/fs/cgroup"), &groups);
-        let mut under_limit = |resource, name| {
+        let under_limit = |resource, name| {
             let free = getrlimit(resource)
                 .current?
-                .saturating_sub(kib(&files.read("/proc/self/status")?, name)?);
+                .saturating_sub(kib(&files::read("/proc/self/status")?, name)?);
             Some(free.saturating_add(reusable))
         };
+        let of_cgroup = free_in_cgroups(Path::new("/sys/fs/cgroup"), &groups);
         let limits = [
             (kib(&machine, "MemAvailable:"), "the memory of the machine"),
             (of_cgroup, "the memory limit of the cgroup or container"),
@@ -93,8 +93,8 @@ impl Memory {
     }
 }
 
-pub(super) fn resident_bytes(files: &mut SystemFiles) -> Option<u64> {
-    Some(field(&files.read("/proc/self/status")?, "VmRSS:")? * 1024)
+pub(super) fn resident_bytes() -> Option<u64> {
+    Some(field(&files::read("/proc/self/status")?, "VmRSS:")? * 1024)
 }
 
 /// The files of a version of cgroups.
@@ -120,7 +120,7 @@ const NO_LIMIT: u64 = 1 << 60;
 
 /// Returns the least free memory of the process's cgroups and their ancestors. In a container, only
 /// some of their directories exist.
-fn free_in_cgroups(files: &mut SystemFiles, root: &Path, groups: &str) -> Option<u64> {
+fn free_in_cgroups(root: &Path, groups: &str) -> Option<u64> {
     let in_group = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let (root, version) = match controllers {
@@ -129,16 +129,16 @@ fn free_in_cgroups(files: &mut SystemFiles, root: &Path, groups: &str) -> Option
             _ => return None,
         };
         let levels = Path::new(path.trim_start_matches('/')).ancestors();
-        let free = levels.filter_map(|level| free_in_cgroup(files, &root.join(level), &version));
+        let free = levels.filter_map(|level| free_in_cgroup(&root.join(level), &version));
         free.min()
     };
     groups.lines().filter_map(in_group).min()
 }
 
-fn free_in_cgroup(files: &mut SystemFiles, directory: &Path, version: &Version) -> Option<u64> {
-    let mut read = |name: &str| files.read(directory.join(name));
-    let mut number = |name: &&str| read(name)?.trim().parse::<u64>().ok();
-    let limit = version.limits.iter().filter_map(&mut number).min();
+fn free_in_cgroup(directory: &Path, version: &Version) -> Option<u64> {
+    let read = |name: &str| files::read(directory.join(name));
+    let number = |name: &&str| read(name)?.trim().parse::<u64>().ok();
+    let limit = version.limits.iter().filter_map(number).min();
     let limit = limit.filter(|limit| *limit < NO_LIMIT)?;
     let (usage, stat) = (number(&version.usage)?, read("memory.stat")?);
     let reclaimable = version.reclaimable.iter();
@@ -213,8 +213,7 @@ mod tests {
                 std::fs::write(directory.join(name), content).unwrap();
             }
         };
-        let mut files = SystemFiles::default();
-        let mut free = |groups| free_in_cgroups(&mut files, root.path(), groups);
+        let free = |groups| free_in_cgroups(root.path(), groups);
         let stat = (
             "memory.stat",
             "anon 300\nactive_file 100\ninactive_file 500\n",

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use self::files::SystemFiles;
 use self::memory::{CONNECTION_BYTES, Memory};
 use crate::config;
 use crate::metrics::{Metrics, Process};
@@ -45,16 +44,14 @@ pub(crate) fn raise_files_max() {
 /// Returns the limit that is nearly reached, if there is one. A compilation or a snapshot must then end.
 pub(crate) fn exhausted_memory() -> Option<&'static str> {
     // Resource limits also count freed memory, and a child process has its own.
-    let memory = Memory::read(&mut SystemFiles::default(), u64::MAX)
-        .filter(|memory| memory.is_exhausted())?;
+    let memory = Memory::read(u64::MAX).filter(|memory| memory.is_exhausted())?;
     Some(memory.limited_by)
 }
 
 /// Returns the budget for the buffers of all clients.
 pub(crate) fn buffer_bytes_max(config: &config::Memory, state_bytes: u64) -> usize {
     let default = || {
-        let free =
-            Memory::read(&mut SystemFiles::default(), 0).map_or(u64::MAX, |memory| memory.free);
+        let free = Memory::read(0).map_or(u64::MAX, |memory| memory.free);
         (free.saturating_add(state_bytes) / 16).min(BUFFER_BYTES.1)
     };
     let bytes = config.buffer_bytes_max.unwrap_or_else(default);
@@ -66,7 +63,6 @@ pub(crate) struct HostThread {
     configured: Option<u64>,
     limit: StateLimit,
     services: Services,
-    files: SystemFiles,
     /// The most that the state and the connections have taken together in this process.
     used_bytes_most: u64,
     /// The looks for which the problem of a full memory remains.
@@ -81,7 +77,6 @@ impl HostThread {
             configured,
             limit: limit.clone(),
             services: services.clone(),
-            files: SystemFiles::default(),
             used_bytes_most: 0,
             full_looks: 0,
         };
@@ -139,7 +134,7 @@ impl HostThread {
         let used = size + connections as u64 * CONNECTION_BYTES / 2;
         self.used_bytes_most = self.used_bytes_most.max(used);
         // Without a reading, the last limit stays.
-        let Some(memory) = Memory::read(&mut self.files, self.used_bytes_most - used) else {
+        let Some(memory) = Memory::read(self.used_bytes_most - used) else {
             return;
         };
         let buffers = &self.services.buffers;
@@ -180,18 +175,18 @@ impl HostThread {
         }
     }
 
-    fn count_files(&mut self) {
+    fn count_files(&self) {
         let Some(limit) = getrlimit(Resource::Nofile).current else {
             return;
         };
-        let open = match self.files.count_descriptors() {
+        let open = match files::count_descriptors() {
             Ok(open) => open,
             Err(error) if folkmoot_storage::lacks_files(&error) => limit,
             Err(_) => return,
         };
         if let Some(metrics) = &self.services.metrics {
             let process = Process {
-                resident_bytes: memory::resident_bytes(&mut self.files),
+                resident_bytes: memory::resident_bytes(),
                 open_files: open,
                 files_max: limit,
             };
