@@ -19,7 +19,7 @@ use crate::options::CheckpointPolicy;
 use crate::services::Services;
 use crate::snapshots::incoming::{IncomingId, Receiving, SnapshotRefused};
 
-/// The interval at which the conditions for a checkpoint are checked.
+/// The longest interval at which the conditions for a checkpoint are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The same while no entry is applied. Other programs can still fill the disk.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -208,14 +208,14 @@ impl CheckpointThread {
             }
         }
         let _ = applied.try_recv();
-        jobs.recv_timeout(CHECK_INTERVAL)
+        // The same entry wakes all servers, and fast writes pass all of their limits in one interval.
+        jobs.recv_timeout(CHECK_INTERVAL / 512 * (512 - u32::from(dice())))
     }
 
     /// Returns the conditions for one checkpoint. All servers apply the same entries, so equal ones
     /// would occupy the disks of a majority at the same time.
     fn next_policy(&self) -> CheckpointPolicy {
-        let [dice, ..] = RandomState::new().hash_one(0_u8).to_le_bytes();
-        self.policy.lowered(dice)
+        self.policy.lowered(dice())
     }
 
     /// This thread waits for the disk anyway, and a scrape must not.
@@ -403,6 +403,11 @@ enum Snapshot {
 fn answer(done: Done, result: Result<(), SnapshotRefused>, next: Snapshot) -> Snapshot {
     let _ = done.send(result);
     next
+}
+
+fn dice() -> u8 {
+    let [dice, ..] = RandomState::new().hash_one(0_u8).to_le_bytes();
+    dice
 }
 
 fn disk(error: CheckpointError) -> RunError {
