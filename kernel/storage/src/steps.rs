@@ -9,6 +9,9 @@ const STEP_BYTES: usize = 1024 * 1024;
 /// The time that syncs may take for each [`STEP_BYTES`]. A slower sync lengthens the next step in
 /// proportion, or a disk with slow syncs would take many times longer for a file.
 const STEP_TIME: Duration = Duration::from_millis(10);
+/// The longest step, in [`STEP_BYTES`]. On a disk with little bandwidth, a longer step makes the next
+/// sync slower, so steps would grow without end.
+const STEPS_MAX: usize = 8;
 
 /// The schedule of a file's early syncs. The writer still syncs the file at its end.
 pub(crate) struct SyncSteps {
@@ -40,7 +43,7 @@ impl SyncSteps {
 
 fn step_after(sync: Duration) -> usize {
     let steps = usize::try_from(sync.as_millis() / STEP_TIME.as_millis()).unwrap_or(usize::MAX);
-    STEP_BYTES.saturating_mul(steps.max(1))
+    STEP_BYTES * steps.clamp(1, STEPS_MAX)
 }
 
 #[cfg(test)]
@@ -59,6 +62,7 @@ mod tests {
     #[test]
     fn a_slow_disk_gets_fewer_syncs() {
         assert_eq!(step_after(Duration::ZERO), STEP_BYTES);
+        assert_eq!(step_after(Duration::MAX), STEPS_MAX * STEP_BYTES);
         let (mut steps, mut syncs) = (SyncSteps::new(), 0);
         for _ in 0..5 {
             let sync = || {
