@@ -52,7 +52,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   soak [--hours H]       Run the simulator on new seeds, and print the result
   mutants                Remove each rule of the kernel once, find a check that fails, and write
                          `docs/internals/mutants.md`
-  compare [ARGUMENTS]    Measure all figures of the page on performance, in about 40 minutes
+  compare [ARGUMENTS]    Measure all figures of the page on performance, in about 45 minutes
   bench [ARGUMENTS]      Measure Folkmoot alone, like `compare --alone`
   manual                 Build the manual as a site with search in `target/manual`, and check its links.
                          Without `mdbook` in PATH, install it in `target/mdbook` first

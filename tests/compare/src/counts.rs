@@ -23,7 +23,7 @@ const FIGURES: [&str; 4] = [
     "packets per operation",
     "sleeps of server threads per operation",
     "system calls of servers per operation",
-    "server CPU per operation, µs",
+    "server CPU per operation while counting, µs",
 ];
 /// The tracepoints for a sent packet and for a system call. The counters of the network interface would
 /// include the other clusters.

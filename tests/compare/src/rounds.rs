@@ -151,9 +151,16 @@ fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
         let loads = LOADS.into_iter().filter(|load| arguments.measures(*load));
         tasks.extend(loads.map(|load| (round, Task::Load(load))));
     }
-    // Counts vary little, so one round is enough. The loads have warmed up the JVM, and a failover restarts it.
+    // Counts vary little, so one round is enough. They need a warm JVM, and a failover restarts it.
     if arguments.only.iter().any(|name| name == COUNTS) {
-        tasks.extend(CASES.map(|case| (1, Task::Count(case))));
+        let warm_ups = if tasks.is_empty() {
+            arguments.warm_ups
+        } else {
+            0
+        };
+        for round in std::iter::repeat_n(0, warm_ups).chain([1]) {
+            tasks.extend(CASES.map(|case| (round, Task::Count(case))));
+        }
     }
     for &situation in Situation::value_variants() {
         let rounds = 1..=arguments.repeats_of(situation);
