@@ -33,7 +33,7 @@ use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
 use crate::tls;
-use crate::transport::close::{Close, close, close_revoked};
+use crate::transport::close::{Close, close_revoked};
 use crate::transport::stream::{FrameReader, ReadError};
 use crate::transport::{self, DialConfig};
 use crate::views::ServerKeys;
@@ -170,7 +170,7 @@ impl PeersContext {
         let incoming = lock(&self.incoming);
         for ((server, ..), (_, connection)) in &*incoming {
             let server = *server;
-            if is_removed(servers, server) && connection.close_reason().is_none() {
+            if is_removed(servers, server) {
                 close(connection, Close::Removed { server });
             }
         }
@@ -181,7 +181,7 @@ impl PeersContext {
         let mut incoming = lock(&self.incoming);
         for (_, (task, connection)) in incoming.extract_if(.., |(server, ..), _| *server == peer) {
             task.abort();
-            if connection.side().is_server() && connection.close_reason().is_none() {
+            if connection.side().is_server() {
                 close(&connection, reason.clone());
             }
         }
@@ -260,6 +260,14 @@ impl PeersContext {
             true => Err(Close::Removed { server }),
             false => Ok(()),
         }
+    }
+}
+
+/// Closes a connection unless it has ended. That would erase its reason, which can be a verdict that
+/// `dial` has yet to read.
+fn close(connection: &folkmoot_quic::Connection, reason: Close) {
+    if connection.close_reason().is_none() {
+        transport::close::close(connection, reason);
     }
 }
 
@@ -412,7 +420,7 @@ async fn serve_stream(
                 task.abort();
                 // If the streams have overtaken each other, the peer still answers on that one. The
                 // end of the connection shows it the loss (rule R2).
-                if former.side().is_client() && former.close_reason().is_none() {
+                if former.side().is_client() {
                     close(former, Close::Gone);
                 }
             }
