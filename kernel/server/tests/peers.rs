@@ -66,8 +66,12 @@ async fn send(stream: &mut quinn::SendStream, value: &impl Frame) -> Option<()> 
     stream.write_all(&bytes).await.ok()
 }
 
-/// Asks for a report, and waits for it on the same connection. Returns none if that is lost.
-async fn ask(connecting: quinn::Connecting, hello: &PeerHello) -> Option<quinn::Connection> {
+/// Asks for a report, and waits for it on the same connection. Returns none if that is lost, and
+/// otherwise also the server's streams: dropping them would make it choose a connection again.
+async fn ask(
+    connecting: quinn::Connecting,
+    hello: &PeerHello,
+) -> Option<(quinn::Connection, [Reader; 2])> {
     let connection = connecting.await.ok()?;
     let mut stream = connection.open_uni().await.ok()?;
     send(&mut stream, hello).await?;
@@ -81,7 +85,7 @@ async fn ask(connecting: quinn::Connecting, hello: &PeerHello) -> Option<quinn::
             message = priority.next::<PeerMessage>() => message?,
         };
         if matches!(message, PeerMessage::Report(_)) {
-            return Some(connection);
+            return Some((connection, [ordered, priority]));
         }
     }
 }
@@ -114,6 +118,8 @@ async fn a_server_answers_on_the_newest_connection_of_a_peer_with_a_lower_id() {
             let connecting = endpoint.connect(cluster.peer_address(1), &server_name(ServerId(2)));
             answered.extend(ask(connecting.unwrap(), &hello).await);
         }
+        let (first, _) = &answered[0];
+        first.closed().await;
     })
     .await;
 }

@@ -9,10 +9,10 @@ use folkmoot_proto::{ServerId, frame};
 use tokio::sync::mpsc;
 
 use super::route::{self, Route};
-use super::{PeerEvent, PeersContext, peer_version};
+use super::{PeerEvent, PeersContext, close, peer_version};
 use crate::fatal::Task;
 use crate::transport;
-use crate::transport::close::{Close, close};
+use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
 
 /// The priority of the priority stream. The ordered stream has 0.
@@ -71,7 +71,11 @@ impl Sender<'_> {
                 result = self.write(&connection) => if !is_shared {
                     return result;
                 },
-                _ = self.next_choice(Some(connection.stable_id())) => {}
+                // A delayed stream on this connection can displace its successor at the peer, which
+                // only the next write would show. The peer's new connection shows it (rule R2).
+                _ = self.next_choice(Some(connection.stable_id())) => if is_shared {
+                    close(&connection, Close::Gone);
+                },
             }
             self.context.send_event(PeerEvent::StreamLost(peer)).await;
         }
