@@ -10,6 +10,7 @@ use folkmoot_quic::{
 use folkmoot_stages::{Kind, OwnedStage, Pool};
 use quinn::rustls::RootCertStore;
 use quinn::rustls::pki_types::PrivateKeyDer;
+use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid, RandomConnectionIdGenerator};
 
 pub(crate) const ANY: &str = "127.0.0.1:0";
 pub(crate) const NAME: &str = "localhost";
@@ -20,6 +21,29 @@ pub(crate) struct Pair {
     pub(crate) address: SocketAddr,
     pub(crate) theirs: quinn::Endpoint,
     pub(crate) dialling: ClientConfig,
+}
+
+/// Ignores the packets of ended connections. If quinn answers a close late, a stateless reset would
+/// replace the reason that it reports.
+#[derive(Default)]
+struct NoResets(RandomConnectionIdGenerator);
+
+impl ConnectionIdGenerator for NoResets {
+    fn generate_cid(&mut self) -> ConnectionId {
+        self.0.generate_cid()
+    }
+
+    fn validate(&self, _: &ConnectionId) -> Result<(), InvalidCid> {
+        Err(InvalidCid)
+    }
+
+    fn cid_len(&self) -> usize {
+        self.0.cid_len()
+    }
+
+    fn cid_lifetime(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// Runs a test on a narrow and on a wide stage.
@@ -43,6 +67,9 @@ pub(crate) fn run_with(configure: impl Fn(&mut TransportConfig), test: impl Asyn
     let mut dialling = ClientConfig::with_root_certificates(Arc::new(roots)).unwrap();
     dialling.transport_config(transport);
 
+    let mut config = EndpointConfig::default();
+    config.cid_generator(|| Box::<NoResets>::default());
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -58,13 +85,7 @@ pub(crate) fn run_with(configure: impl Fn(&mut TransportConfig), test: impl Asyn
             let socket = UdpSocket::bind(ANY).unwrap();
             let pair = Pair {
                 address: socket.local_addr().unwrap(),
-                ours: Endpoint::new(
-                    &stage,
-                    socket,
-                    EndpointConfig::default(),
-                    Some(serving.clone()),
-                )
-                .unwrap(),
+                ours: Endpoint::new(&stage, socket, config.clone(), Some(serving.clone())).unwrap(),
                 stage,
                 theirs: quinn::Endpoint::server(serving.clone(), ANY.parse().unwrap()).unwrap(),
                 dialling: dialling.clone(),
