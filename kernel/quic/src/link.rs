@@ -156,7 +156,10 @@ impl Link {
                 }
                 Event::ConnectionLost { reason } => {
                     state.owes_close = true;
-                    self.fail(state, reason);
+                    // A late answer to a close provokes a stateless reset, which must not hide the reason.
+                    if state.error.is_none() {
+                        self.fail(state, reason);
+                    }
                 }
                 Event::HandshakeDataReady | Event::DatagramReceived | Event::DatagramsUnblocked => {
                 }

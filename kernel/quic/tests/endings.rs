@@ -127,3 +127,20 @@ fn the_last_connection_of_a_dropped_endpoint_frees_the_port() {
         }
     });
 }
+
+#[test]
+fn a_reset_does_not_replace_the_reason() {
+    run(async |pair| {
+        let (ours, theirs) = pair.connect().await;
+        let pause = pair.pause();
+        theirs.close(7_u32.into(), b"enough");
+        pair.theirs.wait_idle().await;
+        // The answer to the close is late, but its own timeout has not yet begun.
+        drop(pause);
+        pair.ours.wait_idle().await;
+        assert_eq!(
+            ours.closed().await.to_string(),
+            "closed by peer: enough (code 7)"
+        );
+    });
+}

@@ -1,7 +1,7 @@
 //! An endpoint on a stage, and one of quinn.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use folkmoot_quic::{
@@ -97,6 +97,18 @@ pub(crate) fn run_with(configure: impl Fn(&mut TransportConfig), test: impl Asyn
 }
 
 impl Pair {
+    /// Occupies all threads of the stage, until the result is dropped.
+    pub(crate) fn pause(&self) -> Vec<mpsc::SyncSender<()>> {
+        let occupy = |_| {
+            let (guard, held) = mpsc::sync_channel(0);
+            self.stage
+                .spawn(async move { while held.recv().is_ok() {} });
+            guard.send(()).unwrap();
+            guard
+        };
+        (0..self.stage.width()).map(occupy).collect()
+    }
+
     pub(crate) fn dial(&self) -> quinn::Connecting {
         self.theirs
             .connect_with(self.dialling.clone(), self.address, NAME)
