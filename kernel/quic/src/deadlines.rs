@@ -49,6 +49,10 @@ impl Deadlines {
         has_moved
     }
 
+    pub(crate) fn remove(&mut self, link: &Arc<Link>, state: &mut State) {
+        self.set(link, state, None);
+    }
+
     fn due(&self, state: &mut State) -> Option<u64> {
         // The timeout of a closed connection would discard the packet with the reason.
         if state.is_released || state.owes_close {

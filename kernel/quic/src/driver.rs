@@ -105,7 +105,7 @@ impl Driver {
         link.wake_tasks(state);
         let has_new_ids = self.router.update(link, state);
         if state.is_released {
-            self.deadlines.correct(link, state);
+            self.deadlines.remove(link, state);
         } else if (can_send || has_new_ids || state.owes_close)
             && !replace(&mut state.is_dirty, true)
         {
@@ -182,6 +182,9 @@ impl Driver {
                 return true;
             }
             state.quic.handle_timeout(Instant::now());
+            // Its turn sets the next deadline. Until the probes are sent, a late timeout would repeat,
+            // and double the wait each time.
+            self.deadlines.remove(&link, &mut state);
             self.settle(&link, &mut state, true);
         }
         false

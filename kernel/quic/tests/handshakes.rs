@@ -1,6 +1,7 @@
 //! Connections begin, or are refused.
 
 use std::net::UdpSocket;
+use std::time::{Duration, Instant};
 
 use folkmoot_quic::{
     Connecting, Connection, ConnectionError, Endpoint, Incoming, RecvStream, SendStream, Side,
@@ -106,5 +107,28 @@ fn refusals_are_reported_and_disturb_no_connection() {
         assert_eq!(pair.ours.refused().await, Some(address));
         (0..200).for_each(|_| pair.ours.probe(address));
         pair.connect().await;
+    });
+}
+
+#[test]
+fn a_pause_counts_as_one_timeout() {
+    run(async |pair| {
+        let silent = tokio::net::UdpSocket::bind(ANY).await.unwrap();
+        let (address, mut packet) = (silent.local_addr().unwrap(), [0; 2000]);
+        let _dialling = pair
+            .ours
+            .connect_with(pair.dialling.clone(), address, NAME)
+            .unwrap();
+        silent.recv(&mut packet).await.unwrap();
+        let pause = pair.pause();
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        while silent.try_recv(&mut packet).is_ok() {}
+        let resumed = Instant::now();
+        drop(pause);
+        // A timeout sends two probes, and the second timeout takes 60 ms.
+        for _ in 0..4 {
+            silent.recv(&mut packet).await.unwrap();
+        }
+        assert!(resumed.elapsed() >= Duration::from_millis(50));
     });
 }
