@@ -166,7 +166,10 @@ impl Connection {
     }
 
     async fn accept(&self, direction: Dir) -> Result<StreamId, ConnectionError> {
-        self.0.budget.pay_for_opening().await;
+        // In a `select!`, a yield would let the close overtake the streams that arrived before it.
+        if self.close_reason().is_none() {
+            self.0.budget.pay_for_opening().await;
+        }
         let next = || {
             let mut state = self.link().lock();
             let stream = state.quic.streams().accept(direction).map(Ok);

@@ -144,3 +144,25 @@ fn a_reset_does_not_replace_the_reason() {
         );
     });
 }
+
+#[test]
+fn a_close_overtakes_no_stream() {
+    run(async |pair| {
+        let (ours, theirs) = pair.connect().await;
+        for _ in 0..20 {
+            theirs.open_uni().await.unwrap();
+        }
+        let mut last = theirs.open_uni().await.unwrap();
+        last.finish().unwrap();
+        last.stopped().await.unwrap();
+        theirs.close(0_u32.into(), b"");
+        ours.closed().await;
+        for _ in 0..20 {
+            tokio::select! {
+                biased;
+                stream = ours.accept_uni() => drop(stream.unwrap()),
+                _ = ours.accept_bi() => panic!("a stream is lost"),
+            }
+        }
+    });
+}
