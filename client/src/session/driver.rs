@@ -128,6 +128,8 @@ pub(crate) struct Driver {
     /// The number of attachments that have failed in a row.
     failures: u32,
     began: Instant,
+    /// Both clocks after the last event. One reading serves until the task waits again.
+    now: (Tick, Instant),
     /// The deadline for sending the remaining requests. It is set when the last handle is dropped.
     deadline: Option<Instant>,
 }
@@ -165,6 +167,7 @@ impl Driver {
             avoid: None,
             failures: 0,
             began: Instant::now(),
+            now: (clock::now(), Instant::now()),
             deadline: None,
         }
     }
@@ -172,7 +175,7 @@ impl Driver {
     /// Runs until the session has ended or every handle was dropped.
     pub(crate) async fn run(mut self) {
         loop {
-            self.carry_out(clock::now());
+            self.carry_out(self.now.0);
             if self.core.is_over() || self.is_done() {
                 break;
             }
@@ -188,13 +191,13 @@ impl Driver {
 
     /// Waits for the next event, and passes it to [`SessionCore`].
     async fn turn(&mut self) {
-        let now = clock::now();
+        let (now, instant) = self.now;
         let due = [self.core.poll_timeout(now), self.grants.poll_timeout()];
         let wake = due
             .into_iter()
             .flatten()
             .min()
-            .map(|tick| Instant::now() + Duration::from_micros(tick.0.saturating_sub(now.0)));
+            .map(|tick| instant + Duration::from_micros(tick.0.saturating_sub(now.0)));
         let later = self.later.iter().map(|(at, _)| *at).min();
         let wake = [wake, self.deadline, later, self.reads.deadline()];
         let wake = wake.into_iter().flatten().min();
@@ -213,12 +216,12 @@ impl Driver {
             }
             () = self.alarm.by(wake) => {}
         }
-        let now = clock::now();
+        self.now = (clock::now(), Instant::now());
+        let (now, instant) = self.now;
         self.core.handle_timeout(now);
         self.grants.handle_timeout(now, &mut self.core);
-        let now = Instant::now();
-        self.reads.expire(now);
-        for (_, due) in self.later.extract_if(.., |(at, _)| *at <= now) {
+        self.reads.expire(instant);
+        for (_, due) in self.later.extract_if(.., |(at, _)| *at <= instant) {
             let id = self.core.submit(due.operation, Vec::new());
             self.pending
                 .insert(id, PendingRequest::detached(due.on_abandoned));
@@ -267,7 +270,7 @@ impl Driver {
         let Some(attachment) = &mut self.attachment else {
             return Ok(());
         };
-        let now = clock::now();
+        let (now, _) = self.now;
         while attachment.stream.queued() < WRITE_BUFFER_BYTES {
             match self.core.poll_frame(now) {
                 Some(mut frame) => {
