@@ -236,7 +236,8 @@ impl Connector {
         let (is_away, server) = (endpoint != self.home, greeted.welcome.server);
         let link = Arc::new(Link::start(state.generation, endpoint, greeted));
         self.shared.send_replace(Arc::downgrade(&link));
-        let silence = link.silence(self.patience.clone(), self.config.session_timeout);
+        let (patience, refusals) = (self.patience.clone(), self.sockets.refusals.clone());
+        let silence = link.silence(patience, refusals, self.config.session_timeout);
         let unfit = link.unfit.clone();
         let (connector, generation) = (Arc::downgrade(self), state.generation);
         tokio::spawn(async move {

@@ -14,8 +14,10 @@ use tokio::time::{Instant, timeout};
 
 use crate::error::LinkError;
 use crate::transport::fallback::{Answer, Dial, TURNS};
+use crate::transport::handshakes::Ticket;
 use crate::transport::link::Greeted;
-use crate::transport::patience::{Patience, lapse, limit};
+use crate::transport::patience::{Patience, lapse};
+use crate::transport::progress::{self, Progress, after_queue, limit_after_queue};
 use crate::transport::renewal::Renewal;
 use crate::transport::sockets::Sockets;
 use crate::transport::wire::{CLOSED, failed};
@@ -75,12 +77,12 @@ impl Dialler {
         }
         self.renewal.renew().await;
         let attempt = async { then(self.connect_any(addresses).await?).await };
-        let result = limit(within, TURNS + 4, attempt).await;
+        let result = limit_after_queue(within, TURNS + 4, attempt).await;
         result.unwrap_or(Err(LinkError::NoAnswer { after: within }))
     }
 
     async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Answer {
-        let until = Instant::now() + ADDRESSES_TIMEOUT;
+        let until = watch::Sender::new(Instant::now() + ADDRESSES_TIMEOUT);
         let attempts = addresses.into_iter().map(|address| {
             // `close` may have missed a new socket.
             let socket = self.sockets.towards(address);
@@ -94,7 +96,18 @@ impl Dialler {
                 cluster: self.cluster,
                 closing: self.closing.subscribe(),
             };
-            dial.run(until, ADDRESSES_TIMEOUT)
+            let until = until.clone();
+            async move {
+                let ticket = Ticket::new(address, dial.urgency);
+                if ticket.wait().await {
+                    until.send_replace(Instant::now() + ADDRESSES_TIMEOUT);
+                }
+                let until = *until.borrow();
+                // In a box, because an attempt that waits does not need its memory.
+                ticket
+                    .run(Box::pin(dial.run(until, ADDRESSES_TIMEOUT)))
+                    .await
+            }
         });
         let mut failed = Vec::new();
         // Unless a server is busy, the attempts that have begun end by themselves, with their errors.
@@ -104,7 +117,7 @@ impl Dialler {
             LinkError::is_busy,
             &mut failed,
         );
-        let first = limit(ADDRESSES_TIMEOUT + STAGGER / 2, TURNS + 2, first).await;
+        let first = limit_after_queue(ADDRESSES_TIMEOUT + STAGGER / 2, TURNS + 2, first).await;
         first.flatten().unwrap_or_else(|| {
             let after = ADDRESSES_TIMEOUT;
             let silence = LinkError::NoAnswer { after };
@@ -119,7 +132,8 @@ impl Dialler {
 }
 
 /// Returns the result of the first attempt that succeeds. Attempts start at intervals of [`STAGGER`],
-/// or of more while servers are slow. The errors of attempts that fail before are added to `failed`.
+/// or of more while servers are slow, and at once after a doubtful one. The errors of attempts that fail
+/// before are added to `failed`. The progress of the latest attempt is also that of the caller.
 ///
 /// If a server `is_busy`, this does not wait long for silent ones: the next round is the better chance.
 pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(
@@ -129,15 +143,22 @@ pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(
     failed: &mut Vec<E>,
 ) -> Option<T> {
     let (mut attempts, mut running) = (attempts.into_iter(), JoinSet::new());
+    let mut latest = progress::untracked();
     loop {
-        let has_begun = attempts.next().map(|next| running.spawn(next)).is_some();
-        let mut pause = pin!(async {
+        let has_begun = attempts.len() > 0;
+        if let Some((next, reports)) = attempts.next().map(progress::track) {
+            running.spawn(next);
+            latest = reports;
+            progress::report(Progress::Running);
+        }
+        let pause = move || async move {
             match has_begun {
                 true => patience.wait(STAGGER).await,
                 // The last attempt gets the turns for the rest of its handshake.
                 false => lapse(2 * STAGGER, TURNS).await,
             }
-        });
+        };
+        let mut pause = pin!(after_queue(latest.clone(), pause));
         loop {
             tokio::select! {
                 biased;
@@ -147,6 +168,13 @@ pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(
                         Ok(first) => return Some(first),
                         Err(error) => failed.push(error),
                     }
+                }
+                Ok(()) = latest.changed() => {
+                    let reported = *latest.borrow_and_update();
+                    if reported == Progress::Doubtful && attempts.len() > 0 {
+                        break;
+                    }
+                    progress::report(reported);
                 }
                 () = &mut pause => break,
             }
@@ -182,6 +210,80 @@ mod tests {
         let first = first_of(attempts, &patience, LinkError::is_busy, &mut failed);
         assert_eq!(timeout(Duration::from_secs(60), first).await, Ok(None));
         assert_eq!(failed, [LinkError::Busy]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_attempt_begins_at_once_after_a_doubtful_one_and_not_beside_a_queued_one() {
+        for (first, winner, is_quick) in
+            [(Progress::Doubtful, 1, true), (Progress::Queued, 0, false)]
+        {
+            let attempt = |number: u32| async move {
+                if number == 0 {
+                    progress::report(first);
+                    lapse(10 * STAGGER, 1).await;
+                }
+                Ok::<_, LinkError>(number)
+            };
+            let (attempts, mut failed) = (vec![attempt(0), attempt(1)], Vec::new());
+            let (patience, began) = (Patience::new(Duration::from_secs(10)), Instant::now());
+            let found = first_of(attempts, &patience, LinkError::is_busy, &mut failed).await;
+            assert_eq!((found, began.elapsed() < STAGGER), (Some(winner), is_quick));
+        }
+    }
+
+    /// Makes the host refuse packets for this port, which no other test can take meanwhile.
+    #[cfg(target_os = "linux")]
+    fn refuse(socket: &UdpSocket) {
+        socket.connect(socket.local_addr().unwrap()).unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn an_attempt_at_a_port_that_refuses_both_transports_is_doubtful() {
+        let both = || {
+            let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+            let tcp = tokio::net::TcpSocket::new_v4().unwrap();
+            tcp.bind(udp.local_addr().unwrap()).ok()?;
+            Some((udp, tcp))
+        };
+        let (udp, _tcp) = (0..100).find_map(|_| both()).unwrap();
+        refuse(&udp);
+        let dialler = Connector::new(credentials()).unwrap().dialler(Urgency::New);
+        let addresses = vec![udp.local_addr().unwrap()];
+        let (attempt, reports) = progress::track(dialler.connect_any(addresses));
+        tokio::select! {
+            biased;
+            () = progress::reaches(reports, Progress::Doubtful) => {}
+            _ = attempt => panic!("the attempt has used all its time"),
+        }
+    }
+
+    /// Without a session, nothing else makes the client suspect its server.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_refused_packet_begins_the_search_and_leaves_the_connection_open() {
+        let config = credentials().session_timeout(Duration::from_secs(300));
+        let (server, port) = (
+            bind(&config),
+            UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(),
+        );
+        server.rebind(port.try_clone().unwrap()).unwrap();
+        let dialler = Connector::new(config).unwrap().dialler(Urgency::New);
+        let answer = async {
+            let connection = server.accept().await.unwrap().await.unwrap();
+            let mut control = connection.accept_bi().await.unwrap();
+            control.0.write_all(&welcome()).await.unwrap();
+            (connection, control)
+        };
+        let connecting = dialler.connect_any(vec![port.local_addr().unwrap()]);
+        let (greeted, _server) = tokio::join!(connecting, answer);
+        let link = crate::transport::link::Link::start(1, String::new(), greeted.unwrap());
+        let (refusals, long) = (dialler.sockets.refusals.clone(), Duration::from_secs(60));
+        let silence = link.silence(dialler.patience.clone(), refusals, long);
+        refuse(&port);
+        silence.expectations.probe.notify_one();
+        assert!(timeout(long, silence.begins()).await.is_ok());
+        assert!(!link.is_closed());
     }
 
     fn bind(credentials: &ClientConfig) -> quinn::Endpoint {

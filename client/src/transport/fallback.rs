@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 use crate::error::LinkError;
 use crate::transport::link::{self, Greeted};
 use crate::transport::patience::{Patience, jitter, limit};
+use crate::transport::progress::{self, Progress};
+use crate::transport::sockets::Socket;
 use crate::transport::tcp::{self, Obstacle};
 use crate::transport::tls::Settings;
 use crate::transport::wire::{Wire, failed};
@@ -46,7 +48,7 @@ pub(super) type Answer = Result<Greeted, LinkError>;
 pub(super) struct Dial {
     pub(super) address: SocketAddr,
     /// `None` if this machine has no UDP for the address's family.
-    pub(super) socket: Option<quinn::Endpoint>,
+    pub(super) socket: Option<Socket>,
     pub(super) settings: Settings,
     pub(super) urgency: Urgency,
     pub(super) patience: Arc<Patience>,
@@ -68,7 +70,7 @@ impl Dial {
             if !is_refused && has_handshake.load(Ordering::Relaxed) {
                 self.patience.wait(HELLO_HEAD_START).await;
             }
-            self.fall_back(&mut obstacle).await
+            self.fall_back(is_refused, &mut obstacle).await
         };
         let first = async {
             tokio::select! {
@@ -100,7 +102,9 @@ impl Dial {
             return std::future::pending().await;
         };
         let (began, config) = (Instant::now(), self.settings.quic(self.urgency));
-        let connecting = socket.connect_with(config, self.address, SERVER_NAME);
+        let connecting = socket
+            .endpoint
+            .connect_with(config, self.address, SERVER_NAME);
         let connection = match connecting.map_err(|error| failed(error.to_string()))?.await {
             Err(quinn::ConnectionError::TimedOut) => return std::future::pending().await,
             connected => connected.map_err(link::connection_error)?,
@@ -112,7 +116,11 @@ impl Dial {
     }
 
     /// Tries TCP until a server answers. Records the last failure in `obstacle`.
-    async fn fall_back(&self, obstacle: &mut Obstacle) -> Result<Answer, LinkError> {
+    async fn fall_back(
+        &self,
+        refuses_udp: bool,
+        obstacle: &mut Obstacle,
+    ) -> Result<Answer, LinkError> {
         let mut pause = RETRY_AFTER;
         loop {
             let (began, settings) = (Instant::now(), (&self.settings, self.urgency));
@@ -131,6 +139,10 @@ impl Dial {
                     return std::future::pending().await;
                 }
                 Err(error) => *obstacle = error,
+            }
+            // A forwarded port refuses only UDP, and keeps its head start.
+            if refuses_udp && matches!(obstacle, Obstacle::Silence) {
+                progress::report(Progress::Doubtful);
             }
             sleep(jitter(pause)).await;
             pause += pause / 2;
@@ -156,9 +168,19 @@ impl Dial {
         Greeted::new(wire, self.settings.token.clone(), self.cluster).await
     }
 
-    /// Returns if this machine or the network refuses UDP for the address. Only a connected socket
-    /// gets such errors on all systems, and QUIC's is shared.
+    /// Returns if this machine or the network refuses UDP for the address.
     async fn refused(&self) {
+        let Some(socket) = &self.socket else {
+            return self.probe_is_refused().await;
+        };
+        tokio::select! {
+            () = socket.refusals.next(self.address) => {}
+            () = self.probe_is_refused() => {}
+        }
+    }
+
+    /// Only a connected socket gets all errors on all systems, and QUIC's is shared.
+    async fn probe_is_refused(&self) {
         self.patience.wait(PROBE_AFTER).await;
         let any: IpAddr = match self.address {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),

@@ -21,6 +21,7 @@ use crate::error::{BackupError, LinkError};
 use crate::session::clock;
 use crate::transport::patience::Patience;
 use crate::transport::silence::{Awaited, Expectations, Silence, Waiting};
+use crate::transport::sockets::Refusals;
 use crate::transport::stream::{FrameStream, StreamLost};
 use crate::transport::wire::{CLOSED, NOT_FOR_CLIENTS, Transport, Wire, failed};
 
@@ -179,11 +180,17 @@ impl Link {
     }
 
     /// Returns the means to notice the silence of this link's connection.
-    pub(crate) fn silence(&self, patience: Arc<Patience>, session_timeout: Duration) -> Silence {
+    pub(super) fn silence(
+        &self,
+        patience: Arc<Patience>,
+        refusals: Refusals,
+        session_timeout: Duration,
+    ) -> Silence {
         Silence {
             wire: self.wire.clone(),
             expectations: self.expectations.clone(),
             patience,
+            refusals,
             session_timeout,
         }
     }

@@ -3,9 +3,11 @@
 pub(crate) mod connector;
 mod dialler;
 mod fallback;
+mod handshakes;
 pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod patience;
+mod progress;
 pub(crate) mod renewal;
 pub(crate) mod silence;
 mod sockets;

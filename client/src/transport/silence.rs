@@ -5,6 +5,8 @@
 //! QUIC acknowledges within milliseconds, however busy its execution is. Over TCP, the probe is a ping
 //! of HTTP/2, and each read counts as a packet.
 //!
+//! A refusal that does arrive counts as a probe without an answer.
+//!
 //! An idle client waits only for the replies to its heartbeats, and gives them much more time. If these
 //! are rare, a client that waits for an event sends probes between them.
 
@@ -16,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::transport::patience::Patience;
+use crate::transport::sockets::Refusals;
 use crate::transport::wire::Wire;
 
 /// The time without a packet after which a client that waits for a reply sends a probe. It doubles with
@@ -100,14 +103,16 @@ pub(crate) struct Silence {
     pub(super) wire: Wire,
     pub(super) expectations: Arc<Expectations>,
     pub(super) patience: Arc<Patience>,
+    pub(super) refusals: Refusals,
     pub(super) session_timeout: Duration,
 }
 
 impl Silence {
-    /// Waits until the server has not answered a probe.
+    /// Waits until the server has not answered a probe, or its host has refused a packet.
     pub(crate) async fn begins(&self) -> Unanswered {
         tokio::select! {
             probe = self.after_request() => probe,
+            Some(probe) = self.after_refusal() => probe,
             Some(probe) = self.after_heartbeat() => probe,
             probe = self.before_event(), if self.session_timeout > SHORT_TIMEOUT_MAX => probe,
         }
@@ -140,6 +145,17 @@ impl Silence {
                 quiet = (2 * quiet).min(QUIET_MAX);
             }
         }
+    }
+
+    async fn after_refusal(&self) -> Option<Unanswered> {
+        let Wire::Quic(connection) = &self.wire else {
+            return None;
+        };
+        self.refusals.next(connection.remote_address()).await;
+        let (packets, sent) = (self.wire.packets(), Instant::now());
+        // Nothing proves a refusal. A server that still runs ends the search with its answer.
+        self.send_probe();
+        Some(Unanswered { packets, sent })
     }
 
     async fn after_heartbeat(&self) -> Option<Unanswered> {

@@ -1,0 +1,175 @@
+//! A socket for QUIC that reports refused packets, and needs fewer system calls than quinn's own.
+//!
+//! A host sends few refusals, and QUIC's packets use them up. So the errors for exactly these packets
+//! must be read (`IP_RECVERR`).
+
+use std::io::{self, IoSliceMut};
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::libc::{sock_extended_err, sockaddr_in6};
+use nix::sys::socket::{
+    ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt,
+};
+use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::task::AbortHandle;
+use tokio::time::{Sleep, sleep};
+
+use super::Refusals;
+
+/// Attempts to send a packet. An error for an earlier packet fails the next one, whatever its
+/// destination.
+const SEND_ATTEMPTS: usize = 3;
+const FULL_PAUSE: Duration = Duration::from_millis(1);
+
+#[derive(Debug)]
+struct Socket {
+    io: Arc<AsyncFd<UdpSocket>>,
+    state: UdpSocketState,
+    /// The last packet did not fit. Its connection asks for [`Writable`] next.
+    was_full: AtomicBool,
+    errors: AbortHandle,
+}
+
+pub(super) fn wrap(socket: UdpSocket, refusals: Refusals) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    // Without these options, the client waits for the server's silence.
+    let _ = setsockopt(&socket, sockopt::Ipv4RecvErr, &true);
+    let _ = setsockopt(&socket, sockopt::Ipv6RecvErr, &true);
+    let state = UdpSocketState::new((&socket).into())?;
+    // With an interest in writing, each packet that leaves would wake the runtime.
+    let interest = Interest::READABLE | Interest::ERROR;
+    // This is sound, because the socket owns its descriptor and nothing can replace it.
+    #[expect(deprecated, reason = "its successor is unsafe")]
+    let io = Arc::new(AsyncFd::with_interest(socket, interest)?);
+    Ok(Arc::new(Socket {
+        errors: tokio::spawn(read_errors(io.clone(), refusals)).abort_handle(),
+        io,
+        state,
+        was_full: AtomicBool::new(false),
+    }))
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.errors.abort();
+    }
+}
+
+/// Reads errors even while nothing waits for one, because they take the room of received packets.
+async fn read_errors(io: Arc<AsyncFd<UdpSocket>>, refusals: Refusals) {
+    while let Ok(refused) = io.async_io(Interest::ERROR, take_error).await {
+        if let Some(address) = refused {
+            let _ = refusals.0.send(address);
+        }
+    }
+}
+
+/// Takes the next error. Returns the packet's destination if it is a refusal.
+fn take_error(socket: &UdpSocket) -> io::Result<Option<SocketAddr>> {
+    // The options of QUIC add control messages of their own.
+    let mut control = nix::cmsg_space!(sock_extended_err, sockaddr_in6, [u8; 256]);
+    let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
+    let socket = socket.as_raw_fd();
+    let error = recvmsg::<SockaddrStorage>(socket, &mut [], Some(&mut control), flags)?;
+    let is_refusal = |message| {
+        matches!(message, ControlMessageOwned::Ipv4RecvErr(error, _)
+                | ControlMessageOwned::Ipv6RecvErr(error, _)
+                if error.ee_errno == Errno::ECONNREFUSED as u32)
+    };
+    let is_refused = error.cmsgs().is_ok_and(|mut all| all.any(is_refusal));
+    let address = error.address.filter(|_| is_refused).and_then(|address| {
+        let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::from(*v4));
+        v4.or(address.as_sockaddr_in6().map(|v6| SocketAddr::from(*v6)))
+    });
+    Ok(address)
+}
+
+impl AsyncUdpSocket for Socket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Writable {
+            socket: self,
+            pause: None,
+        })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        for _ in 0..SEND_ATTEMPTS {
+            match self.state.try_send(self.io.get_ref().into(), transmit) {
+                Ok(()) => break,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.was_full.store(true, Ordering::Relaxed);
+                    return Err(error);
+                }
+                Err(_) => {}
+            }
+        }
+        // QUIC treats a packet that was not sent as lost. An error would end the connection's task.
+        Ok(())
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let mut ready = ready!(self.io.poll_read_ready(cx))?;
+            let received = ready.try_io(|io| self.state.recv(io.get_ref().into(), buffers, meta));
+            // Other errors concern packets that were sent, and wait for `read_errors`.
+            if let Ok(Ok(count)) = received {
+                // A further call would find nothing, and the next packet causes a new event.
+                if count < buffers.len().min(BATCH_SIZE) {
+                    ready.clear_ready();
+                }
+                return Poll::Ready(Ok(count));
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.io.get_ref().local_addr()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+}
+
+/// Lets a connection pause after it has found the socket's buffer full. tokio cannot say when there
+/// is room again: after an error, it reports a socket as writable for ever.
+#[derive(Debug)]
+struct Writable {
+    socket: Arc<Socket>,
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl UdpPoller for Writable {
+    fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.socket.was_full.swap(false, Ordering::Relaxed) {
+            self.pause = Some(Box::pin(sleep(FULL_PAUSE)));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+            self.pause = None;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
