@@ -47,9 +47,9 @@ pub(super) fn wrap(socket: UdpSocket, refusals: Refusals) -> io::Result<Arc<dyn 
     let state = UdpSocketState::new((&socket).into())?;
     // With an interest in writing, each packet that leaves would wake the runtime.
     let interest = Interest::READABLE | Interest::ERROR;
-    // This is sound, because the socket owns its descriptor and nothing can replace it.
-    #[expect(deprecated, reason = "its successor is unsafe")]
-    let io = Arc::new(AsyncFd::with_interest(socket, interest)?);
+    #[expect(unsafe_code, reason = "tokio's own socket has no choice of interest")]
+    // SAFETY: The socket owns its descriptor, and nothing closes or replaces it behind the `Arc`.
+    let io = Arc::new(unsafe { AsyncFd::register_with_interest(socket, interest) }?);
     Ok(Arc::new(Socket {
         errors: tokio::spawn(read_errors(io.clone(), refusals)).abort_handle(),
         io,
