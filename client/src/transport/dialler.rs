@@ -165,7 +165,11 @@ pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(
                 joined = running.join_next(), if !running.is_empty() || attempts.len() == 0 => {
                     // A task fails only while the runtime is being shut down.
                     match joined?.ok()? {
-                        Ok(first) => return Some(first),
+                        Ok(first) => {
+                            // A later attempt can still be queued, which stops the caller's timers.
+                            progress::report(Progress::Running);
+                            return Some(first);
+                        }
                         Err(error) => failed.push(error),
                     }
                 }
@@ -229,6 +233,23 @@ mod tests {
             let found = first_of(attempts, &patience, LinkError::is_busy, &mut failed).await;
             assert_eq!((found, began.elapsed() < STAGGER), (Some(winner), is_quick));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_limit_applies_again_after_an_answer_beside_a_queued_attempt() {
+        let attempt = |reported: Progress| async move {
+            progress::report(reported);
+            lapse(3 * STAGGER, 1).await;
+            Ok::<_, LinkError>(())
+        };
+        let attempts = vec![attempt(Progress::Running), attempt(Progress::Queued)];
+        let (patience, mut failed) = (Patience::new(Duration::from_secs(10)), Vec::new());
+        let hanging = async {
+            first_of(attempts, &patience, LinkError::is_busy, &mut failed).await;
+            std::future::pending::<()>().await;
+        };
+        let (limited, _) = progress::track(limit_after_queue(ATTEMPT_TIMEOUT, 1, hanging));
+        assert_eq!(timeout(2 * ATTEMPT_TIMEOUT, limited).await, Ok(None));
     }
 
     /// Makes the host refuse packets for this port, which no other test can take meanwhile.

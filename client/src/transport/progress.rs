@@ -66,7 +66,7 @@ pub(super) async fn after_queue<Timer: Future<Output = ()>>(
         }
         let left = progress.wait_for(|now| *now != Progress::Queued);
         if left.await.is_err() {
-            return;
+            return timer().await;
         }
     }
 }
