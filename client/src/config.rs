@@ -44,6 +44,9 @@ pub struct ClientConfig {
     /// The time limit for opening a session, including a reconnect if one is necessary. The default
     /// is 10 s. An attempt to connect to a server ends 2 s after its name is resolved. A server also
     /// has this long to answer a change of servers or certificates.
+    ///
+    /// If many clients of a process connect at once, an attempt first waits for its turn. That wait
+    /// ends about 4 s before this limit.
     pub connect_timeout: Duration,
     /// The time limit for the reply to a request. The default is 30 s. A write that exceeds it
     /// fails with an unknown outcome, because it may still take effect.

@@ -31,6 +31,8 @@ const HOME_PROVED: Duration = Duration::from_secs(10);
 const RETURN_FACTOR_MAX: u32 = 64;
 /// The time after which a failed round no longer lengthens the pauses.
 const FAILURE_LASTS: Duration = Duration::from_secs(5);
+/// The longest wait behind other handshakes of this process.
+const QUEUE_MAX: Duration = Duration::from_secs(60);
 
 /// Creates the connection that the sessions of a client share.
 pub(crate) struct Connector {
@@ -464,8 +466,14 @@ impl Connector {
     }
 
     pub(super) fn dialler(&self, urgency: Urgency) -> Dialler {
+        // The rest of the time is for the attempts, which begin one after the other.
+        let spare = self
+            .config
+            .connect_timeout
+            .saturating_sub(2 * ATTEMPT_TIMEOUT);
         Dialler {
             urgency,
+            queue_until: Instant::now() + spare.min(QUEUE_MAX),
             skipped: 0,
             patience: self.patience.clone(),
             renewal: self.renewal.clone(),

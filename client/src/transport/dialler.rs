@@ -39,6 +39,8 @@ pub(super) struct Dialler {
     pub(super) names: Names,
     /// The time limit for a name. The second of two name servers is asked only after five seconds.
     pub(super) resolve_timeout: Duration,
+    /// The time from which handshakes no longer wait for others of this process.
+    pub(super) queue_until: Instant,
     /// The cluster to which the server must belong.
     pub(super) cluster: Option<ClusterId>,
     pub(super) closing: watch::Sender<bool>,
@@ -96,10 +98,15 @@ impl Dialler {
                 cluster: self.cluster,
                 closing: self.closing.subscribe(),
             };
-            let until = until.clone();
+            let (until, queue_until) = (until.clone(), self.queue_until);
+            // Sessions that resume can be waiting for a round that a new one has begun.
+            let urgency = match self.cluster {
+                Some(_) => self.urgency.min(Urgency::Resuming),
+                None => self.urgency,
+            };
             async move {
-                let ticket = Ticket::new(address, dial.urgency);
-                if ticket.wait().await {
+                let ticket = Ticket::new(address, urgency);
+                if ticket.wait(queue_until).await {
                     until.send_replace(Instant::now() + ADDRESSES_TIMEOUT);
                 }
                 let until = *until.borrow();

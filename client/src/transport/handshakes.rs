@@ -95,10 +95,10 @@ impl Ticket {
         }
     }
 
-    /// Waits for a place. Returns whether none was free at first.
-    pub(super) async fn wait(&self) -> bool {
+    /// Waits for a place, but not beyond the first check after `until`. Returns whether it has waited.
+    pub(super) async fn wait(&self, until: Instant) -> bool {
         let (wake, mut checked) = (Arc::new(Notify::new()), None);
-        while !self.ask(&wake) {
+        while !self.ask(&wake) && Instant::now() < until {
             let answered = self.with_queue(|queue, _| queue.answered).flatten();
             progress::report(match answered >= checked {
                 true => Progress::Queued,
@@ -178,6 +178,10 @@ mod tests {
         Ticket::new(([127, 0, 0, 1], port).into(), urgency)
     }
 
+    fn far() -> Instant {
+        Instant::now() + Duration::from_secs(3600)
+    }
+
     fn may_begin(ticket: &Ticket) -> bool {
         ticket.ask(&Arc::default())
     }
@@ -204,7 +208,7 @@ mod tests {
     async fn handshakes_that_stand_still_send_others_elsewhere_and_lose_their_places() {
         let (_stopped, began) = (crowd(13, 10 * PLACES), Instant::now());
         let last = ticket(13, Urgency::New);
-        let (waiting, reports) = progress::track(last.wait());
+        let (waiting, reports) = progress::track(last.wait(far()));
         let doubt = progress::reaches(reports, Progress::Doubtful);
         let (has_waited, doubt) = tokio::join!(waiting, timeout(2 * CHECK_EVERY, doubt));
         assert!(has_waited && doubt.is_ok());
@@ -217,13 +221,20 @@ mod tests {
         for _ in 0..20 * PLACES {
             let attempt = async {
                 let ticket = ticket(14, Urgency::New);
-                ticket.wait().await;
+                ticket.wait(far()).await;
                 ticket.run(timeout(HOLD, lapse(HOLD / 2, 1))).await
             };
             all.spawn(progress::track(progress::limit_after_queue(HOLD, 1, attempt)).0);
         }
         assert!(all.join_all().await.iter().all(|one| *one == Some(Ok(()))));
         assert!(began.elapsed() >= 10 * HOLD);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handshake_whose_time_runs_out_begins_without_a_place() {
+        let (_others, last) = (crowd(15, PLACES), ticket(15, Urgency::New));
+        assert!(last.wait(Instant::now() + CHECK_EVERY).await);
+        assert!(!may_begin(&last));
     }
 
     #[test]
