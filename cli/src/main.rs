@@ -27,14 +27,15 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Returns unused memory to the system after a second. By default, an idle server would keep it.
 ///
-/// All threads take large buffers from one arena. Otherwise each arena keeps the addresses of its own peak,
-/// which resource limits count as used, and which other threads cannot use.
+/// All threads share one arena, and another for large buffers. Otherwise each arena keeps the addresses of its
+/// own peak, which resource limits count as used. The state could not reuse them, because any thread can run
+/// execution.
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 69] = match cfg!(target_arch = "aarch64") {
+static ALLOCATOR_OPTIONS: &[u8; 79] = match cfg!(target_arch = "aarch64") {
     // With pages of 64 KiB, jemalloc ignores a lower threshold.
-    true => b"background_thread:true,dirty_decay_ms:1000,oversize_threshold:262144\0",
-    false => b"background_thread:true,dirty_decay_ms:1000,oversize_threshold:65536\0\0",
+    true => b"narenas:1,background_thread:true,dirty_decay_ms:1000,oversize_threshold:262144\0",
+    false => b"narenas:1,background_thread:true,dirty_decay_ms:1000,oversize_threshold:65536\0\0",
 };
 
 fn main() -> ExitCode {

@@ -109,11 +109,19 @@ pub(crate) fn start(
     let (output, outputs) = mpsc::channel(OUTPUT_TURNS_MAX);
     let first_keys = transport::first_reset_keys(&parts.identity, parts.config.id);
     let keys = parts.data.directory.reset_keys(first_keys);
-    let ([network_stage, log_stage, clients_stage, execution_stage], for_tcp) =
+    let [network_stage, log_stage, clients_stage, execution_stage] =
         start_stages(&parts, &services, &mut handles)?;
+    let for_tcp = runtime_with("clients", clients_stage.width())?;
     let ports = (sockets.client, sockets.tcp, &keys);
-    let (serving, clients, entrance) =
-        ClientsThread::new((&clients_stage, &for_tcp), &parts, ports, turns, &services)?;
+    let (serving, clients, entrance) = ClientsThread::new(
+        (&clients_stage, for_tcp.handle()),
+        &parts,
+        ports,
+        turns,
+        &services,
+    )?;
+    let (serves, has_served) = oneshot::channel::<()>();
+    threads.push(as_task("clients", for_tcp, async { _ = has_served.await }));
     let links = Links {
         outputs,
         inputs,
@@ -166,7 +174,10 @@ pub(crate) fn start(
     );
     fatal.start_stage(log_stage, logging);
     fatal.start_stage(execution_stage, executing.run());
-    fatal.start_stage(clients_stage, serving.run());
+    fatal.start_stage(clients_stage, async {
+        serving.run().await;
+        drop(serves);
+    });
     fatal.start_stage(network_stage, network.run());
     Ok(Threads {
         handles,
@@ -175,12 +186,12 @@ pub(crate) fn start(
     })
 }
 
-/// Starts the threads of the stages. Also returns the runtime for clients over TCP and pipes.
+/// Starts the threads of the stages.
 fn start_stages(
     parts: &Parts,
     services: &Services,
     handles: &mut Vec<JoinHandle<()>>,
-) -> Result<([OwnedStage; 4], tokio::runtime::Handle), StartError> {
+) -> Result<[OwnedStage; 4], StartError> {
     let width = quic::threads(&parts.config);
     let (pool, stages) = Pool::new([
         ("network", Kind::Brief(NonZeroUsize::MIN)),
@@ -196,9 +207,9 @@ fn start_stages(
         source,
     })?;
     // The stages use tokio for rare timeouts and for blocking calls. Clients must not delay these.
-    let (timers, for_tcp) = (runtime("timers")?, runtime_with("clients", width)?);
-    // The runtimes end with the last thread of the pool.
-    let (running, ended) = tokio::sync::watch::channel(());
+    let timers = runtime("timers")?;
+    // That runtime ends with the last thread of the pool.
+    let (running, mut ended) = mpsc::channel::<()>(1);
     for _ in 0..pool.threads() {
         let (pool, timers) = (pool.clone(), timers.handle().clone());
         let (view, running) = (services.view.clone(), running.clone());
@@ -208,13 +219,9 @@ fn start_stages(
             pool.run();
         })?);
     }
-    let handle = for_tcp.handle().clone();
-    for (name, runtime) in [("timers", timers), ("clients", for_tcp)] {
-        let mut ended = ended.clone();
-        let (name, body) = as_task(name, runtime, async move { _ = ended.changed().await });
-        handles.push(parts.fatal.start_thread(name, body)?);
-    }
-    Ok((stages, handle))
+    let (name, body) = as_task("timers", timers, async move { _ = ended.recv().await });
+    handles.push(parts.fatal.start_thread(name, body)?);
+    Ok(stages)
 }
 
 /// Creates the listeners, and adds their threads. Also returns the queue and the ids for QUIC, whose

@@ -58,6 +58,24 @@ pub struct FileDisk {
     waiter: Arc<Mutex<Waker>>,
 }
 
+/// Wakes the log for each result of the worker thread, and at that thread's end.
+struct Waiter(Arc<Mutex<Waker>>);
+
+impl Waiter {
+    fn wake(&self) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .wake_by_ref();
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.wake();
+    }
+}
+
 impl FileDisk {
     /// Opens a directory, or creates it, and checks whether its file system supports `O_DIRECT`.
     ///
@@ -77,17 +95,16 @@ impl FileDisk {
             direct,
         };
         let waiter = Arc::new(Mutex::new(Waker::noop().clone()));
-        let waiting = waiter.clone();
+        let waiting = Waiter(waiter.clone());
         let worker = thread::Builder::new()
             .name("log-files".to_owned())
             .spawn(move || {
+                // After a panic, the channel must close before the waiter looks at it.
+                let (waiting, done) = (waiting, done);
                 for op in ops {
                     // This fails only if the disk was dropped, and the result is not needed.
                     let _ = done.send((op.id, worker.carry_out(&op.kind)));
-                    waiting
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .wake_by_ref();
+                    waiting.wake();
                 }
             })
             .map_err(|error| io_error(LogFile::Copy, &error))?;

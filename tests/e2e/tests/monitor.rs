@@ -4,7 +4,6 @@ use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
-use std::sync::mpsc;
 
 use folkmoot_e2e::monitor::{get, value};
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, free_ports, wait_until};
@@ -71,34 +70,6 @@ fn lint(metrics: &str) {
     assert_eq!(ran.code, Some(0), "{ran}\n{metrics}");
 }
 
-/// Stops one thread of a child process, as a debugger would, until the result is dropped.
-#[expect(unsafe_code, reason = "only ptrace stops a single thread")]
-fn stop_thread(process: &Process, name: &str) -> mpsc::Sender<()> {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap();
-    let thread = threads.flatten().find(|thread| {
-        std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|comm| comm.trim() == name)
-    });
-    let id: libc::pid_t = thread
-        .unwrap()
-        .file_name()
-        .to_str()
-        .unwrap()
-        .parse()
-        .unwrap();
-    let ((hold, held), (report, result)) = (mpsc::channel(), mpsc::channel());
-    // The end of the tracing thread lets the traced one continue.
-    std::thread::spawn(move || {
-        // SAFETY: these requests use no memory of this process.
-        let fails = |request| unsafe { libc::ptrace(request, id, 0_usize, 0_usize) } != 0;
-        let has_failed = fails(libc::PTRACE_SEIZE) || fails(libc::PTRACE_INTERRUPT);
-        let _ = report.send(has_failed.then(std::io::Error::last_os_error));
-        let _ = held.recv();
-    });
-    let error = result.recv().unwrap();
-    assert!(error.is_none(), "this test needs ptrace: {error:?}");
-    hold
-}
-
 #[test]
 fn a_server_answers_while_it_loads_and_without_a_leader() {
     let (mut cluster, monitors) = monitored(3);
@@ -142,10 +113,11 @@ fn a_server_answers_while_it_loads_and_without_a_leader() {
 
 #[test]
 fn a_follower_becomes_stale_while_it_hangs_or_is_cut_off() {
-    if !available(Need::Ptrace) {
-        return;
+    let (mut cluster, monitors) = monitored(3);
+    for server in 1..=3 {
+        let hold = cluster.server_folder(server).join("hold");
+        cluster.set_environment(server, vec![("TEST_FOLKMOOT_HOLD_EXECUTION", hold)]);
     }
-    let (cluster, monitors) = monitored(3);
     let mut cluster = cluster.start_all();
     let of = |server: u64| &monitors[server as usize - 1];
     for monitor in &monitors {
@@ -156,7 +128,8 @@ fn a_follower_becomes_stale_while_it_hangs_or_is_cut_off() {
     let last_index = of(leader).value("folkmoot_last_index", &[]).unwrap();
     let term = of(leader).value("folkmoot_term", &[]).unwrap();
 
-    let stopped = stop_thread(cluster.process(hanging), "execution");
+    let stopped = std::fs::File::create(cluster.server_folder(hanging).join("hold")).unwrap();
+    stopped.lock().unwrap();
     let checks = of(hanging).wait_for_failures(&["current", "serving"]);
     // Nothing is written, so only the turn that is overdue shows the stall.
     assert!(checks.contains("its execution has stalled"), "{checks}");

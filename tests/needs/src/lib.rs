@@ -28,7 +28,7 @@ pub enum Need {
     Mounts,
     /// A user namespace with its own network and packet filter. See [`path_with_sbin`].
     Firewall,
-    /// The permission to stop the threads of a child process, and to change its memory.
+    /// The permission to change the memory of a child process.
     Ptrace,
 }
 

@@ -4,6 +4,8 @@
 //! Its files can be handed out twice, and each start from them needs a new incarnation (rule R21).
 
 use std::path::{Path, PathBuf};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use std::{fs, io};
 
 use bytes::Bytes;
@@ -56,7 +58,7 @@ pub(crate) fn import(
             _ => {}
         }
     }
-    let (mut store, log) = open(directory)?;
+    let (mut store, mut log) = open(directory)?;
     prepare(&mut store, &mut state).map_err(|error| match error {
         CheckpointError::Full => StartError::DiskFull {
             path: config.data.clone(),
@@ -70,16 +72,21 @@ pub(crate) fn import(
         vote: None,
     };
     let records = vec![hard_state, LogRecord::SnapshotInstalled { meta }];
-    let (commands, inbox) = crossbeam_channel::unbounded();
     let id = PersistId(1);
-    // The log takes the command, writes it and ends, because there is no sender any more.
-    let _ = commands.send(LogCommand::Append { id, records });
-    drop(commands);
-    let mut is_durable = false;
-    log.run(&inbox, |done| {
-        is_durable |= matches!(done, LogDone::Durable(_));
-    })
-    .map_err(|error| unusable(error.to_string()))?;
+    let (mut command, mut is_durable) = (Some(LogCommand::Append { id, records }), false);
+    // No stage runs yet, so nothing wakes this thread while the log creates a file.
+    while log
+        .poll(
+            &mut Context::from_waker(Waker::noop()),
+            |_| Poll::Ready(command.take()),
+            |done| is_durable |= matches!(done, LogDone::Durable(_)),
+        )
+        .map_err(|error| unusable(error.to_string()))?
+        .is_pending()
+    {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    log.end();
     if !is_durable {
         let path = config.data.clone();
         return Err(StartError::DiskFull { path });

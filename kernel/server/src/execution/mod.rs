@@ -10,6 +10,7 @@ pub(crate) mod plugins;
 mod policies;
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -41,6 +42,9 @@ pub(crate) const OUTPUT_TURNS_MAX: usize = 64;
 const REPORT_DELAY: Duration = Duration::from_millis(10);
 /// The maximum time between two turns, if the pulse of the network stage fails.
 const IDLE: Duration = Duration::from_millis(250);
+/// The variable that names a file, whose lock blocks execution in a debug build. A test cannot stop a
+/// stage from outside, because it has no thread of its own.
+const HOLD_VARIABLE: &str = "TEST_FOLKMOOT_HOLD_EXECUTION";
 
 /// The output of one turn for the network thread.
 #[derive(Debug, Default)]
@@ -83,10 +87,14 @@ impl ExecutionThread {
         let (mut reviewed, mut reported) = (None::<Instant>, Instant::now());
         let (mut allowed, mut needed_checkpoint) = (usize::MAX, false);
         let view = self.services.view.clone();
+        let hold = std::env::var_os(HOLD_VARIABLE).filter(|_| cfg!(debug_assertions));
         loop {
             self.wait(progress, conditions.is_busy()).await;
-            // The recipients of the last turn must not wait for the plugins of this one (rule R7).
+            // The recipients of the last turn must not wait for this one (rule R7).
             hand_off();
+            if let Some(file) = &hold {
+                let _ = File::open(file).and_then(|file| file.lock_shared());
+            }
             let items = self.input.take();
             let began = clock::now().tick;
             view.begin_turn(began);
@@ -113,6 +121,8 @@ impl ExecutionThread {
                     ToExecution::Stop => return,
                 }
             }
+            // Nor must those who have just got a part of the state.
+            hand_off();
             self.execution.observe_log_write(self.log_pace.millis());
             let service = *self.services.service.borrow();
             self.execution

@@ -306,6 +306,8 @@ pub(crate) async fn accept(endpoint: folkmoot_quic::Endpoint, context: PeersCont
                 serve(connection, began, context).await;
             }
         });
+        // Consensus gets a turn between two handshakes, however many arrive.
+        folkmoot_stages::yield_now().await;
     }
     // A leader that its peers cannot reach would be worse than no leader.
     context.fatal.ended(RunError::Socket { what: "peers" });
