@@ -7,6 +7,8 @@ pub mod escape;
 pub mod names;
 pub mod pem;
 pub mod pipes;
+#[cfg(target_os = "linux")]
+pub mod refusals;
 pub mod tcp;
 pub mod text;
 pub mod units;

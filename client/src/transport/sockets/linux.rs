@@ -1,22 +1,14 @@
 //! A socket for QUIC that reports refused packets, and needs fewer system calls than quinn's own.
-//!
-//! A host sends few refusals, and QUIC's packets use them up. So the errors for exactly these packets
-//! must be read (`IP_RECVERR`).
 
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use nix::errno::Errno;
-use nix::libc::{sock_extended_err, sockaddr_in6};
-use nix::sys::socket::{
-    ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt,
-};
+use folkmoot_io::refusals;
 use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
@@ -26,9 +18,6 @@ use tokio::time::{Sleep, sleep};
 
 use super::Refusals;
 
-/// Attempts to send a packet. An error for an earlier packet fails the next one, whatever its
-/// destination.
-const SEND_ATTEMPTS: usize = 3;
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
@@ -41,9 +30,7 @@ struct Socket {
 }
 
 pub(super) fn wrap(socket: UdpSocket, refusals: Refusals) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-    // Without these options, the client waits for the server's silence.
-    let _ = setsockopt(&socket, sockopt::Ipv4RecvErr, &true);
-    let _ = setsockopt(&socket, sockopt::Ipv6RecvErr, &true);
+    refusals::report(&socket);
     let state = UdpSocketState::new((&socket).into())?;
     // With an interest in writing, each packet that leaves would wake the runtime.
     let interest = Interest::READABLE | Interest::ERROR;
@@ -66,31 +53,11 @@ impl Drop for Socket {
 
 /// Reads errors even while nothing waits for one, because they take the room of received packets.
 async fn read_errors(io: Arc<AsyncFd<UdpSocket>>, refusals: Refusals) {
-    while let Ok(refused) = io.async_io(Interest::ERROR, take_error).await {
+    while let Ok(refused) = io.async_io(Interest::ERROR, refusals::take).await {
         if let Some(address) = refused {
             let _ = refusals.0.send(address);
         }
     }
-}
-
-/// Takes the next error. Returns the packet's destination if it is a refusal.
-fn take_error(socket: &UdpSocket) -> io::Result<Option<SocketAddr>> {
-    // The options of QUIC add control messages of their own.
-    let mut control = nix::cmsg_space!(sock_extended_err, sockaddr_in6, [u8; 256]);
-    let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
-    let socket = socket.as_raw_fd();
-    let error = recvmsg::<SockaddrStorage>(socket, &mut [], Some(&mut control), flags)?;
-    let is_refusal = |message| {
-        matches!(message, ControlMessageOwned::Ipv4RecvErr(error, _)
-                | ControlMessageOwned::Ipv6RecvErr(error, _)
-                if error.ee_errno == Errno::ECONNREFUSED as u32)
-    };
-    let is_refused = error.cmsgs().is_ok_and(|mut all| all.any(is_refusal));
-    let address = error.address.filter(|_| is_refused).and_then(|address| {
-        let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::from(*v4));
-        v4.or(address.as_sockaddr_in6().map(|v6| SocketAddr::from(*v6)))
-    });
-    Ok(address)
 }
 
 impl AsyncUdpSocket for Socket {
@@ -102,18 +69,8 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        for _ in 0..SEND_ATTEMPTS {
-            match self.state.try_send(self.io.get_ref().into(), transmit) {
-                Ok(()) => break,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.was_full.store(true, Ordering::Relaxed);
-                    return Err(error);
-                }
-                Err(_) => {}
-            }
-        }
-        // QUIC treats a packet that was not sent as lost. An error would end the connection's task.
-        Ok(())
+        refusals::send(|| self.state.try_send(self.io.get_ref().into(), transmit))
+            .inspect_err(|_| self.was_full.store(true, Ordering::Relaxed))
     }
 
     fn poll_recv(
