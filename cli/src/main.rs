@@ -20,7 +20,7 @@ use crate::failure::{Code, Failure};
 use crate::ui::log;
 
 /// A server often frees memory on another thread than the one that allocated it. With the system's
-/// allocator, this took a third of the execution thread's time. jemalloc also reuses the memory that
+/// allocator, this took a third of the execution stage's time. jemalloc also reuses the memory that
 /// was freed last, which is still in the cache.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

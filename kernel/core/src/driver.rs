@@ -1,4 +1,4 @@
-//! The turns of a server's network thread and execution thread, without I/O. The server and the
+//! The turns of a server's network stage and execution stage, without I/O. The server and the
 //! simulator call the same functions, and only carry out the actions, in order. The simulator thus
 //! tests the order of steps that runs.
 

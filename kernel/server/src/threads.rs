@@ -21,13 +21,13 @@ use crate::data::directory::{self, DataDir};
 use crate::data::log::{self, LogLink};
 use crate::error::StartError;
 use crate::execution::plugins::Plugins;
-use crate::execution::{ExecutionThread, OUTPUT_TURNS_MAX};
+use crate::execution::{ExecutionStage, OUTPUT_TURNS_MAX};
 use crate::host::{self, HostThread};
-use crate::listeners::quic::{ClientsThread, TurnReceiver};
+use crate::listeners::quic::{ClientsStage, TurnReceiver};
 use crate::listeners::zookeeper::{self, ZooKeeperThread};
 use crate::listeners::{Ids, Listeners, quic};
 use crate::metrics::Observer;
-use crate::network::{Links, NetworkThread, Replica};
+use crate::network::{Links, NetworkStage, Replica};
 use crate::parts::Parts;
 use crate::services::{ExecutionQueue, Services};
 use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
@@ -113,7 +113,7 @@ pub(crate) fn start(
         start_stages(&parts, &services, &mut handles)?;
     let for_tcp = runtime_with("clients", clients_stage.width())?;
     let ports = (sockets.client, sockets.tcp, &keys);
-    let (serving, clients, entrance) = ClientsThread::new(
+    let (serving, clients, entrance) = ClientsStage::new(
         (&clients_stage, for_tcp.handle()),
         &parts,
         ports,
@@ -133,10 +133,10 @@ pub(crate) fn start(
         stop,
     };
     let own = (sockets.peer, &keys);
-    let network = NetworkThread::new(&network_stage, &parts, own, replica, links, &services)?;
+    let network = NetworkStage::new(&network_stage, &parts, own, replica, links, &services)?;
 
     let Parts { data, fatal, .. } = parts;
-    let executing = ExecutionThread {
+    let executing = ExecutionStage {
         execution,
         plugins,
         checkpoints,
@@ -225,7 +225,7 @@ fn start_stages(
 }
 
 /// Creates the listeners, and adds their threads. Also returns the queue and the ids for QUIC, whose
-/// listener needs the network thread.
+/// listener needs the network stage.
 fn listen(
     parts: &Parts,
     zookeeper: Option<zookeeper::Bound>,

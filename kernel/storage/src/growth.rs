@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes of the log that no checkpoint covers. The next start must read them, and their segments
 /// cannot be recycled. Bytes are counted as on disk, where a small write uses a whole block. The
-/// log thread increases the value, and the checkpoint thread reduces it.
+/// log stage increases the value, and the checkpoint thread reduces it.
 #[derive(Debug)]
 pub struct LogGrowth(AtomicU64);
 

@@ -23,7 +23,7 @@ use crate::growth::LogGrowth;
 use crate::space::LogSpace;
 
 /// Maximum number of commands that are taken before the next write, so that a write does not wait
-/// for a queue that fills as fast as it is emptied. One turn of the network thread sends fewer.
+/// for a queue that fills as fast as it is emptied. One turn of the network stage sends fewer.
 const COMMANDS_PER_TURN_MAX: usize = 1024;
 /// The pause between two attempts to get space on a full disk.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ pub enum LogOpenError {
     Checkpoint(#[from] CheckpointError),
 }
 
-/// A command for the log thread.
+/// A command for the log stage.
 #[derive(Debug)]
 pub enum LogCommand {
     /// Write records, in order.
@@ -92,7 +92,7 @@ pub enum LogCommand {
     },
 }
 
-/// A result of the log thread.
+/// A result of the log stage.
 #[derive(Debug)]
 pub enum LogDone {
     /// The records with this id, and all earlier ones, are durable.
@@ -102,7 +102,7 @@ pub enum LogDone {
     Removed(LogIndex),
 }
 
-/// The reason the log thread stopped by itself. The process must end (rule R22).
+/// The reason the log stage stopped by itself. The process must end (rule R22).
 #[derive(Debug, thiserror::Error)]
 pub enum LogStopped {
     #[error(transparent)]

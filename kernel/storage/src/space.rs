@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use folkmoot_core::log::Log;
 
-/// The state of the disk space, shared by the log thread, the checkpoint thread and the network
+/// The state of the disk space, shared by the log stage, the checkpoint thread and the network
 /// thread.
 #[derive(Debug, Default)]
 pub struct LogSpace {

@@ -1,4 +1,4 @@
-//! The log thread on real files.
+//! The log stage on real files.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -222,7 +222,7 @@ pub enum ExecutionAction {
     /// Make the prepared snapshot current in the checkpoint store, and pass its state to
     /// `replace_state`. Until then, execution takes no input.
     InstallSnapshot { meta: StateMeta },
-    /// Examine an uploaded component outside the execution thread: first its digest, then its
+    /// Examine an uploaded component outside the execution stage: first its digest, then its
     /// contents. Pass the result to `handle_examined`, with the digest and the ticket.
     /// Only on the leader.
     ExamineComponent {
@@ -232,7 +232,7 @@ pub enum ExecutionAction {
         /// Whether to refuse machine code that is far larger than the bytes that a team is charged for.
         limits_code: bool,
     },
-    /// Call a policy outside the execution thread, and pass the result to `handle_policy`. Only on
+    /// Call a policy outside the execution stage, and pass the result to `handle_policy`. Only on
     /// the leader.
     AskPolicy {
         id: PolicyCallId,

@@ -1,4 +1,4 @@
-//! The queue of the log thread, and the handling of its results.
+//! The queue of the log stage, and the handling of its results.
 
 use std::future::poll_fn;
 
@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::error::RunError;
 use crate::services::Services;
 
-/// The queue of the log thread. Cheap to clone. Commands are dropped after the stage has ended,
+/// The queue of the log stage. Cheap to clone. Commands are dropped after the stage has ended,
 /// because the server then stops.
 #[derive(Clone, Debug)]
 pub(crate) struct LogLink {
@@ -18,7 +18,7 @@ pub(crate) struct LogLink {
 }
 
 impl LogLink {
-    /// Returns the queue, and its receiver for the log thread.
+    /// Returns the queue, and its receiver for the log stage.
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<LogCommand>) {
         let (commands, inbox) = mpsc::unbounded_channel();
         (Self { commands }, inbox)

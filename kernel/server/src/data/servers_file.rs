@@ -25,7 +25,7 @@ pub(crate) fn read(bootstrap: &Path) -> Option<Servers> {
     Servers::from_bytes(&folkmoot_io::text::exact_json(bytes).ok()?).ok()
 }
 
-/// Writes the file in the background: a slow disk must not delay the network thread.
+/// Writes the file in the background: a slow disk must not delay the network stage.
 #[derive(Debug)]
 pub(crate) struct ServersFile(mpsc::Sender<Servers>);
 

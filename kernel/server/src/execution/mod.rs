@@ -1,4 +1,4 @@
-//! The execution thread: it runs execution and plugins, and encodes their output.
+//! The execution stage: it runs execution and plugins, and encodes their output.
 //!
 //! All inputs arrive in one queue. They keep their order, except that execution can defer streams that read.
 
@@ -34,10 +34,10 @@ use crate::services::{ExecutionInbox, Services, ToExecution};
 use crate::snapshots::checkpoint::CheckpointQueue;
 use crate::views::Service;
 
-/// Maximum number of turns whose output waits for the network thread.
+/// Maximum number of turns whose output waits for the network stage.
 pub(crate) const OUTPUT_TURNS_MAX: usize = 64;
-/// The minimum time between two reports to the network thread that contain only the last applied
-/// entry. While writes follow each other, a follower's network thread thus does not wake up once
+/// The minimum time between two reports to the network stage that contain only the last applied
+/// entry. While writes follow each other, a follower's network stage thus does not wake up once
 /// more for each of them.
 const REPORT_DELAY: Duration = Duration::from_millis(10);
 /// The maximum time between two turns, if the pulse of the network stage fails.
@@ -46,7 +46,7 @@ const IDLE: Duration = Duration::from_millis(250);
 /// stage from outside, because it has no thread of its own.
 const HOLD_VARIABLE: &str = "TEST_FOLKMOOT_HOLD_EXECUTION";
 
-/// The output of one turn for the network thread.
+/// The output of one turn for the network stage.
 #[derive(Debug, Default)]
 pub(crate) struct TurnOutput {
     /// Messages to peers, in order.
@@ -61,7 +61,7 @@ impl TurnOutput {
     }
 }
 
-pub(crate) struct ExecutionThread {
+pub(crate) struct ExecutionStage {
     pub(crate) execution: Execution,
     pub(crate) plugins: Plugins,
     pub(crate) checkpoints: CheckpointQueue,
@@ -71,12 +71,12 @@ pub(crate) struct ExecutionThread {
     pub(crate) listeners: Listeners,
     pub(crate) log_pace: Arc<LogPace>,
     pub(crate) services: Services,
-    /// The last applied entry, if the network thread has not received it yet.
+    /// The last applied entry, if the network stage has not received it yet.
     pub(crate) applied: Option<LogIndex>,
     pub(crate) observer: Option<Observer>,
 }
 
-impl ExecutionThread {
+impl ExecutionStage {
     /// Runs until the server stops or the state is wrong.
     pub(crate) async fn run(mut self) {
         let started = clock::now().wall;

@@ -1,4 +1,4 @@
-//! The plugin host of a server: recipes run on the execution thread, policies on threads of their
+//! The plugin host of a server: recipes run on the execution stage, policies on threads of their
 //! own, and a service examines and compiles components.
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use crate::views::ExecutionView;
 /// installed those that the checkpoint lacks. A later one is compiled again.
 const SWEEP_AFTER: Duration = Duration::from_mins(5);
 
-/// The parts of the plugin host that the execution thread uses.
+/// The parts of the plugin host that the execution stage uses.
 #[derive(Debug)]
 pub(crate) struct Plugins {
     pub(crate) runtime: WasmRuntime,

@@ -92,7 +92,7 @@ impl HostThread {
             if self.services.fatal.stops_within(LOOK_EVERY) {
                 return;
             }
-            // A network thread that hangs cannot send its clients away itself.
+            // A network stage that hangs cannot send its clients away itself.
             if self.services.watchdog.look() {
                 tracing::warn!(
                     "this server sends its clients away, because {}",

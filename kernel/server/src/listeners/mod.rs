@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use folkmoot_core::execution::{Execution, ExecutionAction, ListenerId, Recipient};
 
-/// The queue from execution to a listener. The execution thread calls it, and serves no client
+/// The queue from execution to a listener. The execution stage calls it, and serves no client
 /// while a call waits.
 pub(crate) trait Listener: Send {
     /// Returns the subtree whose changes the listener subscribes to.

@@ -19,7 +19,7 @@ const BOUNDS: [u64; 16] = [
 /// All figures, grouped by their writers. An option is `None` until its first value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
-    // The network thread.
+    // The network stage.
     pub(crate) network_turned: Option<Tick>,
     pub(crate) replication: Option<Replication>,
     pub(crate) leader_changes: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Figures {
     pub(crate) handshakes: [u64; 4],
     pub(crate) refused_handshakes: [u64; 4],
 
-    // The execution thread.
+    // The execution stage.
     pub(super) execution_turned: Option<Tick>,
     /// The state contains every write that was acknowledged before this time.
     pub(super) current_at: Option<Tick>,

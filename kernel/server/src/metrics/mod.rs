@@ -2,7 +2,7 @@
 //! only reads them. It therefore succeeds while the data loads, and while any of these threads hangs.
 //!
 //! - `figures`: the shared memory. `sample`: one reading of it.
-//! - `execution` observes the execution thread, with `staleness` and `plugins`. `owners` counts partitions.
+//! - `execution` observes the execution stage, with `staleness` and `plugins`. `owners` counts partitions.
 //! - `series`: the names and meanings. `family`: their encoding. `probes`: the checks.
 //! - `trends`: the problems that follow from the figures.
 

@@ -1,4 +1,4 @@
-//! The state of the other servers, which the network thread publishes for ZooKeeper's monitors, and the
+//! The state of the other servers, which the network stage publishes for ZooKeeper's monitors, and the
 //! last elections.
 
 use folkmoot_core::consensus::Consensus;

@@ -70,11 +70,11 @@ enum Founder {
     OnlyAndNew,
 }
 
-/// The links of the network thread to the other threads.
+/// The links of the network stage to the other threads.
 pub(crate) struct Links {
-    /// From the execution thread.
+    /// From the execution stage.
     pub(crate) outputs: mpsc::Receiver<TurnOutput>,
-    /// From the log thread.
+    /// From the log stage.
     pub(crate) inputs: mpsc::UnboundedReceiver<ConsensusInput>,
     pub(crate) log: LogLink,
     pub(crate) checkpoints: CheckpointQueue,
@@ -85,7 +85,7 @@ pub(crate) struct Links {
     pub(crate) stop: oneshot::Receiver<()>,
 }
 
-pub(crate) struct NetworkThread {
+pub(crate) struct NetworkStage {
     own: LocalServer,
     /// The payload of the bootstrap entry.
     bootstrap: Bytes,
@@ -109,7 +109,7 @@ pub(crate) struct NetworkThread {
     services: Services,
 }
 
-impl NetworkThread {
+impl NetworkStage {
     /// Serves until the server stops, then closes the connections.
     pub(crate) async fn run(mut self) {
         let mut peers = dial::Peers::new(self.peer_endpoint.clone(), self.peers_context.clone());

@@ -10,11 +10,11 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, ServerRecord};
 
-use super::NetworkThread;
+use super::NetworkStage;
 use crate::clock;
 use crate::peers::dial::Peers;
 
-impl NetworkThread {
+impl NetworkStage {
     pub(super) fn answer(
         &mut self,
         identity: &str,

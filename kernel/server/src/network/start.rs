@@ -1,4 +1,4 @@
-//! Creates consensus, the endpoint for peers and the network thread.
+//! Creates consensus, the endpoint for peers and the network stage.
 
 use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use folkmoot_proto::peer::PeerProcess;
 use folkmoot_stages::{Stage, Timer};
 use tokio::sync::mpsc;
 
-use super::{EVENTS_MAX, Founder, Links, NetworkThread, for_clients};
+use super::{EVENTS_MAX, Founder, Links, NetworkStage, for_clients};
 use crate::clock;
 use crate::data::servers_file::ServersFile;
 use crate::error::StartError;
@@ -62,7 +62,7 @@ impl Replica {
     }
 }
 
-impl NetworkThread {
+impl NetworkStage {
     /// Creates the loop, which must run in `stage`.
     pub(crate) fn new(
         stage: &Stage,

@@ -41,7 +41,7 @@ use crate::views::ServerKeys;
 /// The time in which a peer must send its hello on a new stream.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An event of the connections between servers, for the network thread's loop.
+/// An event of the connections between servers, for the network stage's loop.
 #[derive(Debug)]
 pub(crate) enum PeerEvent {
     Messages(ServerId, Incarnation, Vec<PeerMessage>),

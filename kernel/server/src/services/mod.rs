@@ -38,7 +38,7 @@ pub(crate) struct Services {
     pub(crate) queue: ExecutionQueue,
     pub(crate) view: Arc<ExecutionView>,
     pub(crate) ensemble: EnsembleView,
-    /// What the network thread has decided about the clients of all listeners.
+    /// What the network stage has decided about the clients of all listeners.
     pub(crate) service: watch::Sender<Service>,
     pub(crate) watchdog: Arc<Watchdog>,
     /// The directories of the checkpoint and of the log.

@@ -1,4 +1,4 @@
-//! The queue of the execution thread. [`ExecutionQueue::admit`] limits the input from clients, which
+//! The queue of the execution stage. [`ExecutionQueue::admit`] limits the input from clients, which
 //! therefore never delays that from consensus (rule R7).
 
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) struct QueueShare {
     heartbeats: Arc<Semaphore>,
 }
 
-/// An item in the queue of the execution thread.
+/// An item in the queue of the execution stage.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
@@ -61,7 +61,7 @@ impl From<ExecutionInput> for ToExecution {
     }
 }
 
-/// A request to the execution thread to log a control request.
+/// A request to the execution stage to log a control request.
 #[derive(Debug)]
 pub(crate) struct Announce {
     pub(crate) credential: Credential,
@@ -70,7 +70,7 @@ pub(crate) struct Announce {
     pub(crate) logged: oneshot::Sender<()>,
 }
 
-/// The queue of the execution thread. Cheap to clone.
+/// The queue of the execution stage. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct ExecutionQueue {
     sender: Sender<Vec<ToExecution>>,
@@ -105,7 +105,7 @@ impl ExecutionInbox {
 }
 
 impl ExecutionQueue {
-    /// Returns the queue, and its receiver for the execution thread.
+    /// Returns the queue, and its receiver for the execution stage.
     pub(crate) fn new() -> (Self, ExecutionInbox) {
         let (sender, receiver) = crossbeam_channel::unbounded();
         let receives = Arc::new(AtomicWaker::new());
@@ -152,7 +152,7 @@ impl ExecutionQueue {
         }
     }
 
-    /// Sends items, in order. Drops them if the execution thread has ended, which reports the reason
+    /// Sends items, in order. Drops them if the execution stage has ended, which reports the reason
     /// itself.
     pub(crate) fn send(&self, items: Vec<ToExecution>) {
         if !items.is_empty() {

@@ -1,4 +1,4 @@
-//! Access to the state for other threads. They send requests to the execution thread, which answers
+//! Access to the state for other threads. They send requests to the execution stage, which answers
 //! between two turns. Views are read in chunks, so that turns are not delayed for long. No other
 //! thread accesses the tree.
 
@@ -27,7 +27,7 @@ pub(crate) const BACKUP_PAUSE: Duration = Duration::from_millis(3);
 /// The time limit of [`StateAccess::list`].
 const LIST_WITHIN: Duration = Duration::from_secs(5);
 
-/// A request to the execution thread. If the sender has stopped waiting, the answer is dropped.
+/// A request to the execution stage. If the sender has stopped waiting, the answer is dropped.
 #[derive(Debug)]
 pub(crate) enum StateRequest {
     /// Copy some of the changes since the last delta. The answer is none until all are copied.
@@ -59,7 +59,7 @@ pub(crate) struct OpenViewId {
 }
 
 impl StateRequest {
-    /// Answers the request. Runs on the execution thread.
+    /// Answers the request. Runs on the execution stage.
     pub(crate) fn serve(self, execution: &mut Execution) {
         let state = execution.state_mut();
         match self {

@@ -1,4 +1,4 @@
-//! The bounded queue of committed entries, from the network thread to a thread that writes to a store.
+//! The bounded queue of committed entries, from the network stage to a thread that writes to a store.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The values that the execution thread publishes after each turn.
+//! The values that the execution stage publishes after each turn.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -17,7 +17,7 @@ pub(crate) use self::watchdog::Watchdog;
 use crate::lock::lock;
 pub(crate) use folkmoot_core::health::{Fault, Service};
 
-/// The state of the other servers, as the network thread has published it. Cheap to clone.
+/// The state of the other servers, as the network stage has published it. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EnsembleView(Arc<Mutex<Ensemble>>);
 

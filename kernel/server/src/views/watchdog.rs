@@ -1,12 +1,12 @@
-//! The watch over the network thread, which judges the health of all other parts.
+//! The watch over the network stage, which judges the health of all other parts.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-/// Lets the host's thread notice that the network thread hangs. It counts its looks in place of time, so
+/// Lets the host's thread notice that the network stage hangs. It counts its looks in place of time, so
 /// that a pause of the whole process is no fault.
 #[derive(Debug, Default)]
 pub(crate) struct Watchdog {
-    /// The looks since the last review of the network thread.
+    /// The looks since the last review of the network stage.
     looks: AtomicU32,
     has_serving_peer: AtomicBool,
 }
@@ -18,7 +18,7 @@ impl Watchdog {
             && self.has_serving_peer.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the process has run for a while without the network thread. A pause of the whole
+    /// Returns whether the process has run for a while without the network stage. A pause of the whole
     /// process can have one look before it, and one after it.
     pub(crate) fn review(&self, has_serving_peer: bool) -> bool {
         let has_hung = self.looks.swap(0, Ordering::Relaxed) > 2;

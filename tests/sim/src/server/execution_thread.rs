@@ -1,4 +1,4 @@
-//! The execution thread: it applies entries, serves clients, and makes at most one plugin call in a
+//! The execution stage: it applies entries, serves clients, and makes at most one plugin call in a
 //! turn (rule R7).
 
 use folkmoot_core::checkpoint::CheckpointStore as _;

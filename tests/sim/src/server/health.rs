@@ -1,4 +1,4 @@
-//! The judgement of a server's health, on its network thread (rule R69).
+//! The judgement of a server's health, on its network stage (rule R69).
 
 use folkmoot_core::consensus::Action;
 use folkmoot_core::driver::drain;

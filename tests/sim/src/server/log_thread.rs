@@ -1,4 +1,4 @@
-//! The log thread: one sync covers everything that waits, and consensus learns what is durable.
+//! The log stage: one sync covers everything that waits, and consensus learns what is durable.
 
 use bytes::Bytes;
 use folkmoot_core::consensus::LogRead;

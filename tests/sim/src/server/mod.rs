@@ -62,7 +62,7 @@ impl Thread {
     const COUNT: usize = 5;
 }
 
-/// Input of the execution thread.
+/// Input of the execution stage.
 #[derive(Debug)]
 pub(crate) enum ToExecution {
     Input(ExecutionInput),
@@ -79,7 +79,7 @@ pub(crate) enum ToExecution {
     Heal,
 }
 
-/// Input of the log thread.
+/// Input of the log stage.
 #[derive(Debug)]
 pub(crate) enum ToLog {
     Append(PersistId, Vec<LogRecord>),
@@ -183,7 +183,7 @@ pub(crate) struct Server {
     /// The number of read barriers that it has requested for the checks alone.
     probes: u64,
     paused: bool,
-    /// In this time, only the execution thread stands still, as during a slow plugin call.
+    /// In this time, only the execution stage stands still, as during a slow plugin call.
     stalled: Range<Moment>,
     wakes: [Option<Moment>; Thread::COUNT],
     /// The size of the state for which its machine has memory.
@@ -476,7 +476,7 @@ impl Server {
         }
     }
 
-    /// Stops the execution thread for a while, like a plugin that uses its whole time budget.
+    /// Stops the execution stage for a while, like a plugin that uses its whole time budget.
     pub(crate) fn stall_execution(&mut self, time: Range<Moment>) {
         self.stalled = time;
     }

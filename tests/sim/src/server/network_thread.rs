@@ -1,4 +1,4 @@
-//! The network thread: it runs the turns of consensus, carries out the actions, and checks them.
+//! The network stage: it runs the turns of consensus, carries out the actions, and checks them.
 
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::consensus::{Action, ConsensusEvent, PersistId, ProposeRefused, Role};

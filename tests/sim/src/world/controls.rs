@@ -213,7 +213,7 @@ impl World {
         self.carry_out(id, credential, &control)
     }
 
-    /// Does what the listener and the network thread of a server do with a permitted request.
+    /// Does what the listener and the network stage of a server do with a permitted request.
     fn carry_out(&mut self, id: ServerId, credential: Credential, control: &Control) -> Checked {
         let Self { ctx, servers, .. } = self;
         let server = &mut servers[place(id)];

@@ -55,7 +55,7 @@ pub(super) fn r16_a_session_expires_and_its_mount_is_notified_under_saturating_w
     assert!(writers.iter().all(|writer| writer.acked > RequestId(1000)));
 }
 
-/// Heartbeats may be waiting in the socket of a stalled network thread.
+/// Heartbeats may be waiting in the socket of a stalled network stage.
 #[test]
 pub(super) fn r16_no_session_expires_before_a_round_that_began_after_its_deadline() {
     let (mut cluster, client) = Cluster::with_client(3, server(1));

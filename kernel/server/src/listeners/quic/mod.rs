@@ -48,7 +48,7 @@ use handle::Handle;
 pub(crate) use output::{TurnReceiver, mailbox};
 use registry::{Clients, Connection, Heartbeat, SessionStream};
 pub(crate) use reports::Answers;
-pub(crate) use thread::{ClientsLink, ClientsThread, threads};
+pub(crate) use thread::{ClientsLink, ClientsStage, threads};
 
 /// The number of unfinished handshakes beyond which a client must first prove its address. Packets
 /// with forged addresses could otherwise take the place of all connections.
@@ -63,7 +63,7 @@ const STREAMS_PER_CONNECTION: usize = 8;
 /// The streams that a connection can open whatever its team holds, so that its session can resume.
 const OWN_STREAMS: usize = 2;
 
-/// A question that only the network thread can answer.
+/// A question that only the network stage can answer.
 #[derive(Debug)]
 pub(crate) enum OperatorEvent {
     Request {

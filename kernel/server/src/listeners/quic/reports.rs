@@ -15,7 +15,7 @@ use super::{ClientsContext, OperatorEvent, Report, audit};
 use crate::transport::close::Close;
 
 /// The time for which the reports of all servers are used again. It bounds the work that clients
-/// can cause on the network threads.
+/// can cause on the network stages.
 const REPORTS_KEPT: Duration = Duration::from_millis(200);
 /// The time in which a server must answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

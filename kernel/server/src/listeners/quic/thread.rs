@@ -31,7 +31,7 @@ use crate::transport::{self, ResetKeys, tcp};
 /// Maximum number of events that wait for the loop, and that it handles in one turn. Beyond it,
 /// readers wait.
 const EVENTS_MAX: usize = 4096;
-/// Maximum number of operators' requests that wait for the network thread.
+/// Maximum number of operators' requests that wait for the network stage.
 const OPERATOR_EVENTS_MAX: usize = 16;
 /// The most threads that the default has.
 const THREADS_MAX: usize = 8;
@@ -50,7 +50,7 @@ pub(crate) fn threads(config: &ServerConfig) -> usize {
     (config.client.threads).map_or(default, |threads| threads.get().into())
 }
 
-/// The parts of the listener that the network thread uses.
+/// The parts of the listener that the network stage uses.
 pub(crate) struct ClientsLink {
     /// Closing it stops the listener.
     pub(crate) events: mpsc::Receiver<OperatorEvent>,
@@ -61,7 +61,7 @@ pub(crate) struct ClientsLink {
     pub(crate) tcp: tcp::Settings,
 }
 
-pub(crate) struct ClientsThread {
+pub(crate) struct ClientsStage {
     endpoint: folkmoot_quic::Endpoint,
     arrivals: tcp::Arrivals,
     context: ClientsContext,
@@ -72,7 +72,7 @@ pub(crate) struct ClientsThread {
     runtime: Handle,
 }
 
-impl ClientsThread {
+impl ClientsStage {
     /// Creates the listener, which must run in `stage`. The `runtime` serves TCP and pipes.
     pub(crate) fn new(
         (stage, runtime): (&Stage, &Handle),
@@ -124,7 +124,7 @@ impl ClientsThread {
         Ok((thread, link, entrance))
     }
 
-    /// Serves until the network thread stops, then closes the connections.
+    /// Serves until the network stage stops, then closes the connections.
     pub(crate) async fn run(mut self) {
         let (context, services) = (&self.context, &self.context.services);
         let handshakes = context.handshakes.clone();
