@@ -12,9 +12,10 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use crate::pool::Shared;
 use crate::{Stage, lock};
 
-/// The times that the alarm is set to a later time before it rings again. That saves an idle server its
-/// needless wake-ups. Without a limit, it would cost a busy one a system call for each request.
+/// The times that the alarm is set to a later time, after the pool has been [`IDLE`]. That saves an idle
+/// server its needless wake-ups. Without a limit, it would cost a busy one a system call for each request.
 const POSTPONEMENTS: u8 = 3;
+const IDLE: Duration = Duration::from_millis(5);
 
 /// A deadline, and a number that distinguishes equal ones.
 type Key = (Instant, u64);
@@ -32,6 +33,8 @@ struct State {
     /// The time of the alarm. No deadline is earlier.
     rings_at: Option<Instant>,
     postponed: u8,
+    /// The last time at which a thread went to sleep.
+    slept_at: Option<Instant>,
 }
 
 impl State {
@@ -53,7 +56,6 @@ impl Timers {
         let mut state = lock(&self.state);
         let later = state.waiting.split_off(&(Instant::now(), u64::MAX));
         let due = std::mem::replace(&mut state.waiting, later);
-        state.postponed = 0;
         self.set_alarm(&mut state);
         drop(state);
         due.into_values().for_each(Waker::wake);
@@ -61,7 +63,14 @@ impl Timers {
 
     /// Moves the alarm, if the deadline for which it was set has gone.
     pub(crate) fn postpone(&self) {
-        let mut state = lock(&self.state);
+        let (now, mut state) = (Instant::now(), lock(&self.state));
+        if state
+            .slept_at
+            .replace(now)
+            .is_some_and(|last| now >= last + IDLE)
+        {
+            state.postponed = 0;
+        }
         if state.postponed < POSTPONEMENTS && state.first() > state.rings_at {
             state.postponed += 1;
             self.set_alarm(&mut state);

@@ -51,6 +51,7 @@ pub(super) struct Deposits {
     file: PathBuf,
     /// Locked while the file is written.
     kept: Mutex<Vec<Kept>>,
+    added: tokio::sync::Notify,
 }
 
 impl Deposits {
@@ -66,7 +67,11 @@ impl Deposits {
             }
             Vec::new()
         }));
-        Self { file, kept }
+        Self {
+            file,
+            kept,
+            ..Self::default()
+        }
     }
 
     /// Answers a request, on the applied state. Blocks.
@@ -89,6 +94,7 @@ impl Deposits {
                 });
                 self.store(&next).map_err(failed)?;
                 *kept = next;
+                self.added.notify_one();
                 Ok(JoinReply::Deposited)
             }
             JoinRequest::Certify(request) => {
@@ -103,6 +109,9 @@ impl Deposits {
     /// Erases each deposit once its token is used or has expired, or its server was removed.
     pub(super) async fn erase_spent(self: Arc<Self>, view: Arc<ExecutionView>) {
         loop {
+            if self.kept.try_lock().is_ok_and(|kept| kept.is_empty()) {
+                self.added.notified().await;
+            }
             if self.kept.try_lock().is_ok_and(|kept| !kept.is_empty()) {
                 let (deposits, view) = (self.clone(), view.clone());
                 if let Ok(Err(error)) =
