@@ -14,8 +14,11 @@ use crate::inbox::Inbox;
 use crate::link::{Input, Link, State, Work};
 use crate::router::{CatchUp, Running};
 
-/// The time after which a poll begins no further packet or connection.
-const SLICE: Duration = Duration::from_micros(150);
+/// The packets or connections of one poll. Each poll can cause a turn of every stage, so a slow machine
+/// needs batches as large as those of a fast one.
+const BATCH: usize = 32;
+/// The time after which a poll ends anyway, because handshakes and large packets take longer.
+const SLICE: Duration = Duration::from_millis(1);
 /// The deadlines of one poll.
 const DEADLINES_MAX: usize = 64;
 /// The packets of one system call.
@@ -83,7 +86,10 @@ impl Driver {
 
     fn receive(&mut self) {
         let began = (self.work.inputs.len() > 1).then(Instant::now);
-        while let Some(input) = self.work.inputs.pop_front() {
+        for _ in 0..BATCH {
+            let Some(input) = self.work.inputs.pop_front() else {
+                return;
+            };
             match input {
                 Input::Packet(link, packet) => {
                     let mut state = link.lock();
@@ -118,8 +124,9 @@ impl Driver {
         if let Some((transmit, _)) = self.held.take_if(|(_, due)| *due <= began) {
             self.send_or_hold(transmit, began);
         }
-        let mut now = began;
+        let (mut now, mut batch) = (began, 0..BATCH);
         while self.held.is_none()
+            && batch.next().is_some()
             && let Some(link) = self.work.dirty.pop_front()
         {
             self.take_turn(&link, now);
