@@ -46,7 +46,7 @@ pub struct ClientConfig {
     /// has this long to answer a change of servers or certificates.
     ///
     /// If many clients of a process connect at once, an attempt first waits for its turn. That wait
-    /// ends about 4 s before this limit.
+    /// is at least 4 s shorter than this limit.
     pub connect_timeout: Duration,
     /// The time limit for the reply to a request. The default is 30 s. A write that exceeds it
     /// fails with an unknown outcome, because it may still take effect.

@@ -451,6 +451,10 @@ impl Connector {
             if cluster.is_some() {
                 // Sessions wait, and known addresses must get their next attempt. The look-up goes on.
                 dialler.resolve_timeout = ATTEMPT_TIMEOUT;
+                // They can be waiting for a round that a new session has begun.
+                dialler.rank = dialler.urgency.min(Urgency::Resuming);
+                let half_lease = QUEUE_MAX.min(self.config.session_timeout / 2);
+                dialler.queue_until = dialler.queue_until.min(Instant::now() + half_lease);
             }
             async move {
                 match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check).await {
@@ -473,6 +477,7 @@ impl Connector {
             .saturating_sub(2 * ATTEMPT_TIMEOUT);
         Dialler {
             urgency,
+            rank: urgency,
             queue_until: Instant::now() + spare.min(QUEUE_MAX),
             skipped: 0,
             patience: self.patience.clone(),

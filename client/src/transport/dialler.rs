@@ -46,6 +46,8 @@ pub(super) struct Dialler {
     pub(super) closing: watch::Sender<bool>,
     pub(super) sockets: Arc<Sockets>,
     pub(super) urgency: Urgency,
+    /// The urgency among the handshakes of this process.
+    pub(super) rank: Urgency,
     /// The number of a name's addresses that come last, because their servers may be unfit.
     pub(super) skipped: usize,
     pub(super) patience: Arc<Patience>,
@@ -99,13 +101,9 @@ impl Dialler {
                 closing: self.closing.subscribe(),
             };
             let (until, queue_until) = (until.clone(), self.queue_until);
-            // Sessions that resume can be waiting for a round that a new one has begun.
-            let urgency = match self.cluster {
-                Some(_) => self.urgency.min(Urgency::Resuming),
-                None => self.urgency,
-            };
+            let rank = self.rank;
             async move {
-                let ticket = Ticket::new(address, urgency);
+                let ticket = Ticket::new(address, rank);
                 if ticket.wait(queue_until).await {
                     until.send_replace(Instant::now() + ADDRESSES_TIMEOUT);
                 }
