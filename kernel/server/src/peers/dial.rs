@@ -20,13 +20,15 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::Notify;
 
 use super::sender::Sender;
-use super::{PeersContext, accept_streams, is_removed, peer_certificate, peer_version, route};
+use super::{
+    PeersContext, accept_streams, close, is_removed, peer_certificate, peer_version, route,
+};
 use crate::fatal::Task;
 use crate::lock::lock;
 use crate::peers::PeerEvent;
 use crate::problems::ProblemKind;
 use crate::transport;
-use crate::transport::close::{Close, close, revoked_key, verdict};
+use crate::transport::close::{Close, revoked_key, verdict};
 use crate::transport::stream::Outgoing;
 
 /// The time for which an attempt waits for a name, and for one address. It is short, because QUIC waits
