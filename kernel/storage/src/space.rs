@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use folkmoot_core::log::Log;
 
 /// The state of the disk space, shared by the log stage, the checkpoint thread and the network
-/// thread.
+/// stage.
 #[derive(Debug, Default)]
 pub struct LogSpace {
     is_unreserved: AtomicBool,
