@@ -3,7 +3,6 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select, Sender};
@@ -12,7 +11,7 @@ use folkmoot_core::state::{Delta, State};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_storage::{LogGrowth, LogSpace, Reserve};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 
 use crate::error::RunError;
 use crate::options::CheckpointPolicy;
@@ -47,8 +46,8 @@ enum Job {
 #[derive(Clone, Debug)]
 pub(crate) struct CheckpointQueue {
     jobs: Sender<Job>,
-    /// The number of snapshots that were begun, used as their ids.
-    begun: Arc<AtomicU64>,
+    /// The number of snapshots that were begun, used as their ids. Locked while one is being received.
+    begun: Arc<Mutex<u64>>,
 }
 
 impl CheckpointQueue {
@@ -61,18 +60,21 @@ impl CheckpointQueue {
         (queue, CheckpointJobs(receiver))
     }
 
-    /// Begins to receive a snapshot. Another one is refused until this one is installed or
-    /// discarded.
+    /// Begins to receive a snapshot. Waits for the end of another transfer, because its sender can be a
+    /// leader that has crashed. Fails while a complete snapshot is neither installed nor discarded.
     pub(crate) async fn begin_snapshot(
         &self,
         meta: StateMeta,
     ) -> Result<IncomingSnapshot, SnapshotRefused> {
-        let id = IncomingId(self.begun.fetch_add(1, Ordering::Relaxed));
+        let mut turn = self.begun.clone().lock_owned().await;
+        *turn += 1;
+        let id = IncomingId(*turn);
         self.ask(|done| Job::Begin(id, meta, done)).await?;
         Ok(IncomingSnapshot {
             queue: self.clone(),
             id,
             finished: false,
+            _turn: turn,
         })
     }
 
@@ -111,6 +113,7 @@ pub(crate) struct IncomingSnapshot {
     queue: CheckpointQueue,
     id: IncomingId,
     finished: bool,
+    _turn: OwnedMutexGuard<u64>,
 }
 
 impl IncomingSnapshot {

@@ -248,3 +248,23 @@ fn the_limits_of_checkpoints_vary_below_those_of_the_policy() {
     );
     assert!(limits.iter().any(|limit| *limit != limits[0]));
 }
+
+/// After a refusal, a new leader would pause for seconds, perhaps without a quorum that can commit.
+#[test]
+fn a_snapshot_waits_for_the_end_of_a_broken_transfer() {
+    use futures_util::FutureExt as _;
+    let (queue, CheckpointJobs(jobs)) = CheckpointQueue::new();
+    let [mut first, mut second] =
+        [10, 20].map(|index| Box::pin(queue.begin_snapshot(snapshot(index).0)));
+    assert!(first.as_mut().now_or_never().is_none());
+    let Ok(Job::Begin(_, _, done)) = jobs.try_recv() else {
+        panic!("the first snapshot has not begun");
+    };
+    done.send(Ok(())).unwrap();
+    let broken = first.now_or_never().unwrap();
+    assert!(second.as_mut().now_or_never().is_none() && jobs.is_empty());
+    drop(broken);
+    assert!(second.as_mut().now_or_never().is_none());
+    let jobs = Vec::from_iter(jobs.try_iter());
+    assert!(matches!(jobs[..], [Job::Abandon(_), Job::Begin(..)]));
+}
