@@ -24,6 +24,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause between two attempts to get space on a full disk.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
+/// The wait for another transfer. The connection of a crashed sender ends earlier. Without a limit, the
+/// waiting leader could send no snapshot to its other peers.
+const TURN_WAIT: Duration = Duration::from_secs(5);
 
 type Done = oneshot::Sender<Result<(), SnapshotRefused>>;
 
@@ -66,7 +69,8 @@ impl CheckpointQueue {
         &self,
         meta: StateMeta,
     ) -> Result<IncomingSnapshot, SnapshotRefused> {
-        let mut turn = self.begun.clone().lock_owned().await;
+        let turn = tokio::time::timeout(TURN_WAIT, self.begun.clone().lock_owned()).await;
+        let mut turn = turn.map_err(|_| SnapshotRefused::Busy)?;
         *turn += 1;
         let id = IncomingId(*turn);
         self.ask(|done| Job::Begin(id, meta, done)).await?;

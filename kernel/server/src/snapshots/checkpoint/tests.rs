@@ -250,8 +250,8 @@ fn the_limits_of_checkpoints_vary_below_those_of_the_policy() {
 }
 
 /// After a refusal, a new leader would pause for seconds, perhaps without a quorum that can commit.
-#[test]
-fn a_snapshot_waits_for_the_end_of_a_broken_transfer() {
+#[tokio::test]
+async fn a_snapshot_waits_for_the_end_of_a_broken_transfer() {
     use futures_util::FutureExt as _;
     let (queue, CheckpointJobs(jobs)) = CheckpointQueue::new();
     let [mut first, mut second] =
