@@ -374,6 +374,8 @@ mutations! {
     StayWithoutQuorum = "R19",
     /// Followers learn a new commit index only with the next append.
     SilentCommit = "R19",
+    /// Two servers whose requests for pre-votes cross both become candidates.
+    RivalsBothStand = "R19",
     /// The reply to a deposed leader repeats the round of its heartbeat.
     DeposedAnsweredInRound = "R19",
     /// A read barrier is confirmed by a quorum round that began before it.

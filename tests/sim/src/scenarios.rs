@@ -73,6 +73,7 @@ pub const LONG: &[Scenario] = scenarios! {
 
 pub const SHORT: &[Scenario] = scenarios! {
     "R19" => consensus::a_new_commit_index_is_sent_immediately,
+    "R19" => consensus::a_server_gives_way_to_a_rival_once,
     "R19" => consensus::a_leader_without_a_quorum_steps_down,
     "R8" => consensus::contact_counts_from_sending,
     "R17" => consensus::a_vote_waits_for_the_disk,

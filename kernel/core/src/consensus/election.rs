@@ -173,6 +173,9 @@ impl Consensus {
         if in_time && !has_our_log && is_follower && self.has_lost_leader() {
             self.hasten_election();
         }
+        if granted && from > self.config.server {
+            self.yield_to_rival();
+        }
         let term = if granted { term } else { self.term };
         self.out.send(
             from,
@@ -182,6 +185,18 @@ impl Consensus {
                 granted,
             },
         );
+    }
+
+    /// Stops asking for pre-votes. Two servers whose requests cross would both become candidates, split
+    /// the votes, and wait for another timeout (rule R19). A server does this only once for each election,
+    /// because its rival may be unable to win.
+    fn yield_to_rival(&mut self) {
+        if matches!(self.role, RoleState::PreCandidate(_))
+            && !mutation::is_on(Mutation::RivalsBothStand)
+            && !std::mem::replace(&mut self.following.has_given_way, true)
+        {
+            self.role = RoleState::Follower;
+        }
     }
 
     /// Returns whether this server has followed a leader in this term, and no longer has contact.

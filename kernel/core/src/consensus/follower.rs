@@ -24,6 +24,8 @@ pub(super) struct FollowerState {
     /// The last entry that the leader has announced as durable (rule R48).
     leader_durable: LogIndex,
     pub(super) last_contact: Option<Tick>,
+    /// This server has left the election of the next leader to a rival.
+    pub(super) has_given_way: bool,
 }
 
 /// The damage of a log that lost data below its durable mark (rule R23).
@@ -89,6 +91,7 @@ impl Consensus {
             self.note(Change::Follows(from));
         }
         self.following.last_contact = Some(self.now);
+        self.following.has_given_way = false;
         self.following.round = self.following.round.max(round);
         self.postpone_election();
         true

@@ -31,6 +31,19 @@ fn a_lost_pre_vote_costs_no_election_timeout() {
 }
 
 #[test]
+fn requests_that_cross_cost_no_election_timeout() {
+    for order in [[2, 3], [3, 2]] {
+        let mut cluster = Cluster::new(3, 1, |_| {});
+        run(&mut cluster, "elect 1\n pass 100\n crash 1");
+        cluster.now = cluster.now.plus_millis(1000);
+        for id in order {
+            cluster.time_out(server(id));
+        }
+        run(&mut cluster, "settle\n leads 3 2");
+    }
+}
+
+#[test]
 fn pre_votes_are_repeated_to_the_voters_that_have_not_granted_them() {
     let mut machine = recover(1, log(5, 3, &[3]));
     assert_eq!(sent_at(&mut machine, 1000).len(), 4);

@@ -302,6 +302,31 @@ pub(super) fn a_new_commit_index_is_sent_immediately() -> Result<(), String> {
     }
 }
 
+/// Of two servers that ask each other for pre-votes, the one with the lower id does not stand, unless
+/// the other one has failed before (rule R19).
+pub(super) fn a_server_gives_way_to_a_rival_once() -> Result<(), String> {
+    let mut server = restarted(false)?;
+    let term = server.term();
+    let stands = [(); 2].map(|()| {
+        server.pass(2_000);
+        let request = ConsensusMessage::VoteRequest {
+            term: term.next(),
+            pre: true,
+            last_index: LogIndex(2),
+            last_term: term,
+            transfer: false,
+        };
+        server.receive(2, request);
+        server.grant(true);
+        server.term() > term
+    });
+    match stands {
+        [false, true] => Ok(()),
+        [true, _] => Err("both rivals become candidates".to_owned()),
+        [false, false] => Err("a rival that cannot win prevents the election".to_owned()),
+    }
+}
+
 /// A leader that receives no answers steps down (rule R19).
 pub(super) fn a_leader_without_a_quorum_steps_down() -> Result<(), String> {
     let mut leader = leader()?;
