@@ -314,7 +314,7 @@ impl Consensus {
                 is_committed,
             } => {
                 if self.observe_follower(from, term, round, is_voting) {
-                    self.handle_append_reply(from, result, is_voting, is_committed == Some(true));
+                    self.handle_append_reply(from, result, is_voting, is_committed);
                 }
             }
             ConsensusMessage::Heartbeat {

@@ -118,6 +118,7 @@ impl Progress {
         self.state = ProgressState::Probe { sent_at: None };
         self.in_flight.clear();
         self.in_flight_bytes = 0;
+        self.sent_durable = LogIndex::ZERO;
     }
 
     /// Like [`Progress::probe_from`] with the current `next_index`, but sends nothing yet. The

@@ -352,7 +352,7 @@ impl Consensus {
         from: ServerId,
         result: Result<LogIndex, AppendConflict>,
         is_voting: bool,
-        is_committed: bool,
+        is_committed: Option<bool>,
     ) {
         let RoleState::Leader(leader) = &mut self.role else {
             return;
@@ -363,7 +363,9 @@ impl Consensus {
         match result {
             Ok(index) if index <= self.log.last_index() => {
                 progress.matched(self.now, index, is_voting);
-                if is_committed {
+                // An announcement that has crossed this reply commits the entries (rule R48).
+                let is_announced = (leader.first_index..=progress.sent_durable).contains(&index);
+                if is_committed.is_some_and(|is_yet| is_yet || (is_voting && is_announced)) {
                     progress.sent_commit = progress.sent_commit.max(index);
                 }
                 self.leave_snapshot(from, index);

@@ -34,6 +34,13 @@ fn r48_a_follower_commits_before_its_leader() {
     assert_eq!(to_follower.count(), 0, "it needs no commit index");
 }
 
+#[test]
+fn r48_an_announcement_in_flight_replaces_the_commit_index() {
+    let mut cluster = proposed(3, "deliver 1 2\n sync 2\n sync 1\n deliver 2 1");
+    run(&mut cluster, "commit 2 2\n deliver 1 2\n commit 2 3");
+    assert!(cluster.flights.iter().all(|flight| flight.to != server(2)));
+}
+
 /// The leader never learns that the entry is committed, and the next one has it.
 #[test]
 fn r48_the_entry_survives_either_server() {
