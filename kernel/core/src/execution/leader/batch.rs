@@ -142,8 +142,8 @@ impl Batches {
     ///
     /// A batch costs the cluster as much as a dozen transactions. A small one therefore lingers
     /// while `more_follow` immediately, or while it only begins waits. The request that queues for
-    /// a lock thus shares its batch with the next release. A batch also lingers until it has two
-    /// thirds of the size of the one in flight: under load, further requests are about to arrive.
+    /// a lock thus shares its batch with the next release. A batch also lingers until it is as
+    /// large as the one in flight. Requests arrive one by one, so with less, batches would shrink.
     pub(super) fn cut(
         &mut self,
         cx: &mut Context,
@@ -153,7 +153,7 @@ impl Batches {
             return Ok(None);
         }
         let now = cx.tick();
-        let txns_min = self.in_flight.back().map_or(0, |last| last.txns * 2 / 3);
+        let txns_min = self.in_flight.back().map_or(0, |last| last.txns);
         let is_ready = |open: &mut OpenBatch| {
             let is_large = open.txns.len() >= LARGE_TXNS || open.bytes >= LARGE_BYTES;
             let lingers = !open.is_urgent || more_follow || open.txns.len() < txns_min;

@@ -78,7 +78,7 @@ fn a_small_batch_lingers_behind_a_large_one() {
         cluster.proposed.len()
     };
     assert_eq!(batches_after(9), 1);
-    assert_eq!(batches_after(5), 1);
+    assert_eq!(batches_after(8), 1);
     assert_eq!(batches_after(1), 2);
 }
 
