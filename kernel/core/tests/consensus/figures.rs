@@ -92,14 +92,16 @@ pub(crate) fn figure_8_an_earlier_terms_entry_on_a_majority_is_not_committed() {
          lose-all
          start 5
          elect 5
+         elect 5
+         leads 5 5
          pass 1000
-         log 2 1 3 6
-         log 3 1 3 6
-         log 4 1 3 6
+         log 2 1 3 5
+         log 3 1 3 5
+         log 4 1 3 5
          recover 1
          start 1
          pass 3000
-         log 1 1 3 6
+         log 1 1 3 5
          all 4",
     );
 }
