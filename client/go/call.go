@@ -86,6 +86,7 @@ func (s *Session) settle(wanted context.Context, mount, operation string, r rece
 	if err != nil {
 		return err
 	}
+	call.hasOutcome = more[outcomeKey] != nil
 	call.onReply, call.isOptional = onReply, r.endsByItself
 	return s.insist(wanted, call).err
 }

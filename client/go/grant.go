@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -243,11 +245,39 @@ func (g *Grant) Reply() json.RawMessage { return g.reply }
 //
 // [ErrGrantLost] means that the work may have overlapped with the next holder's, except for guarded writes.
 func (g *Grant) Release(ctx context.Context) error {
+	return g.finish(ctx, g.claim.releaseWith)
+}
+
+// ReleaseWith is [Grant.Release], and passes the outcome of the work to the recipe, as JSON in the argument
+// `outcome`. Only the first release of a Grant counts, and among nested Grants only the last one.
+//
+// If the outcome cannot be sent, or the recipe rejects it or keeps failing, the grant is released without
+// it, and the error has the reason. It is no error if a recipe of the SDK takes no outcome at all.
+func (g *Grant) ReleaseWith(ctx context.Context, outcome any) error {
+	// The release can outlast this call, and the caller can then change the value.
+	encoded, err := marshal(outcome)
+	if err != nil {
+		return cmp.Or(g.Release(ctx), ErrBadArguments.because("JSON cannot represent the outcome: %w", err).plain())
+	}
+	with := object{outcomeKey: json.RawMessage(encoded)}
+	maps.Copy(with, g.claim.releaseWith)
+	return g.finish(ctx, with)
+}
+
+const (
+	outcomeKey = "outcome"
+	// outcomeFaultsMax is the number of plugin faults after which the outcome counts as their cause.
+	outcomeFaultsMax = 5
+	// takesNoOutcome is how every release of the SDK rejects an outcome for a recipe that takes none.
+	takesNoOutcome = "unknown field `outcome`"
+)
+
+func (g *Grant) finish(ctx context.Context, with object) error {
 	s := g.session
 	defer s.chores.begin()()
 	ctx, cancel := g.outlast(ctx)
 	defer cancel()
-	return g.release.run(ctx, s, g.giveUp(s.ctx, g.claim.releaseWith)).plain()
+	return g.release.run(ctx, s, g.giveUp(s.ctx, with)).plain()
 }
 
 // outlast ends the grant's contexts. If ctx is derived from one of them, the result has only its deadline.
@@ -295,12 +325,19 @@ func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
 func (s *Session) releaseFully(wanted context.Context, c claim, r receipt, with object, onReply func(response)) *Error {
 	guard := r.guardAt(c.mount)
 	first := s.settle(wanted, c.mount, c.release, r, with, onReply)
+	var refusal *Error
+	if with[outcomeKey] != nil && first != nil && first.Code != ErrNotHolder && !first.OutcomeUnknown {
+		if !strings.Contains(first.Message, takesNoOutcome) {
+			refusal = first
+		}
+		first = s.settle(wanted, c.mount, c.release, r, c.releaseWith, onReply)
+	}
 	for err := first; ; err = s.settle(wanted, c.mount, c.release, r, c.releaseWith, nil) {
 		s.mu.Lock()
 		if err != nil || s.repeats[guard] == 0 {
 			delete(s.repeats, guard)
 			s.mu.Unlock()
-			return first
+			return cmp.Or(first, refusal)
 		}
 		s.repeats[guard]--
 		s.mu.Unlock()

@@ -48,6 +48,8 @@ type request struct {
 	mayBlock bool
 	// isOptional is true if the sender of an owed write handles a refusal, so that the session need not end.
 	isOptional bool
+	// hasOutcome is true for a release that can be sent again without the outcome of the work.
+	hasOutcome bool
 }
 
 type response struct {

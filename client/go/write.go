@@ -179,6 +179,9 @@ func (s *Session) exchange(w *write) response {
 			// A balancer can have tried another server first, as nginx does with PUT and DELETE.
 			isUncertain = true
 		case result.status == 0 || err.Code == ErrSessionEnded:
+		case w.hasOutcome && !isUncertain && result.status == http.StatusRequestEntityTooLarge:
+			// A proxy can still pass the release without the outcome.
+			return result
 		case w.isOwed && !w.isOptional && (result.isForeign || err.Code == ErrUnauthenticated):
 			// Heartbeats can still succeed, and would keep the grant for ever.
 		case !isUncertain || !result.isForeign && (err.Code == ErrBadRequest || err.Code == ErrTooLarge):
@@ -228,12 +231,18 @@ const bugPause = 5 * time.Second
 // cancels its wait.
 func (s *Session) insist(wanted context.Context, r request) (result response) {
 	var pause backoff
+	faults := 0
 	for {
 		s.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
 		// A bug of the leader may depend on the state, or be gone with the next leader.
 		isBug := result.isReply() && result.status == http.StatusInternalServerError
 		if isBug && s.sleep(s.ctx, jitter(bugPause)) {
 			continue
+		}
+		if r.hasOutcome && result.err != nil && result.err.Code == ErrPluginFault {
+			if faults++; faults == outcomeFaultsMax {
+				return result
+			}
 		}
 		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
 		if !isTemporary || !s.sleep(s.ctx, pause.next(retryPause)) {

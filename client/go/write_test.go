@@ -155,6 +155,37 @@ func TestAReleaseIsRepeatedAfterABugOfTheLeader(t *testing.T) {
 	Is(t, <-released, nil)
 }
 
+func TestAReleaseKeepsItsOutcomeUntilTheRecipeRefusesIt(t *testing.T) {
+	for code, attempts := range map[Code]int{ErrBadArguments: 1, ErrPluginFault: outcomeFaultsMax} {
+		m := newMock(t, 1)
+		grant := m.grant(granted)
+		released := make(chan error)
+		go func() { released <- grant.ReleaseWith(background, 7) }()
+		m.expect(2, `"outcome":7`).reply(429, refusal("mount-throttled", true, false))
+		for attempt := range attempts {
+			m.expect(3+attempt, `"outcome":7`).reply(409, refusal(code, false, false))
+		}
+		m.expect(3+attempts, `","token":9}`).reply(200, "{}")
+		Is(t, <-released, code)
+	}
+}
+
+func TestAnOutcomeThatCannotBeSentIsReportedAfterTheRelease(t *testing.T) {
+	for _, outcome := range []any{"large", make(chan int)} {
+		m := newMock(t, 1)
+		grant := m.grant(granted)
+		released := make(chan error)
+		go func() { released <- grant.ReleaseWith(background, outcome) }()
+		if outcome == "large" {
+			m.expect(2, "large").respond(413, "<html>")
+		}
+		plain := m.expect(2, "release")
+		Equal(t, strings.Contains(plain.body, outcomeKey), false)
+		plain.reply(200, "{}")
+		Equal(t, <-released != nil, true)
+	}
+}
+
 func TestAReleaseIsSentWithAnEndedContext(t *testing.T) {
 	m := newMock(t, 1)
 	grant := m.grant(granted)

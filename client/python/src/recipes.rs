@@ -3,7 +3,7 @@
 
 use folkmoot_client as client;
 use folkmoot_client::{
-    Barrier, Election, GrantGuard, GrantRequest, Guard, Lock, Queue, SessionState,
+    Barrier, CallError, Election, GrantGuard, GrantRequest, Guard, Lock, Queue, SessionState,
 };
 use pyo3::prelude::*;
 use serde_json::value::RawValue;
@@ -128,12 +128,17 @@ pub(crate) fn pair(guard: Guard) -> (String, u64) {
     (guard.path, guard.token.0)
 }
 
+/// A guard, and its reply, which outlasts the release.
 #[pyclass(frozen, module = "folkmoot._native")]
-pub(crate) struct Grant(Local<GrantGuard>);
+pub(crate) struct Grant(
+    Local<GrantGuard>,
+    std::result::Result<Box<RawValue>, CallError>,
+);
 
 impl Grant {
     fn new(guard: GrantGuard) -> Self {
-        Self(Local::new(guard))
+        let reply = guard.reply();
+        Self(Local::new(guard), reply)
     }
 }
 
@@ -141,6 +146,10 @@ impl Grant {
 impl Grant {
     fn guard(&self) -> Result<(String, u64)> {
         Ok(pair(self.0.get()?.guard()))
+    }
+
+    fn reply(&self) -> Result<String> {
+        Ok(self.1.clone()?.get().to_owned())
     }
 
     fn is_safe(&self) -> Result<bool> {
@@ -171,6 +180,14 @@ impl Grant {
     fn release(&self) -> Result<Operation> {
         self.0
             .finish(|guard| async { Ok(guard.release().await.map(|()| true)?) })
+    }
+
+    fn release_with(&self, outcome: &[u8]) -> Result<Operation> {
+        let outcome: Box<RawValue> = serde_json::from_slice(outcome)?;
+        self.0.finish(move |guard| async move {
+            guard.release_with(&outcome).await?;
+            Ok(true)
+        })
     }
 
     fn close(&self) -> Result<()> {

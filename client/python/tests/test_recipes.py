@@ -29,6 +29,18 @@ def test_a_lock_excludes_and_fences(session: Session, other: Session, name: str)
         second.release()
 
 
+def test_no_outcome_keeps_a_lock_held(session: Session, other: Session, name: str) -> None:
+    with session.lock(name) as grant:
+        grant.release(outcome={"ok": True})
+    assert grant.reply["token"] == grant.token
+    with pytest.raises(TypeError):
+        other.lock(name).acquire(PATIENCE).release(outcome=object())
+    with pytest.raises(folkmoot.FolkmootError) as refused:
+        session.lock(name).acquire(PATIENCE).release(outcome="x" * 6_000_000)
+    assert refused.value.code == "too-large"
+    assert other.lock(name).try_acquire()
+
+
 def test_a_grant_outlasts_its_variable(session: Session, other: Session, name: str) -> None:
     session.lock(name).acquire()
     gc.collect()

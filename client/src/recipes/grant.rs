@@ -3,6 +3,7 @@
 mod duration;
 mod guard;
 mod holders;
+mod outcome;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 pub(crate) use self::duration::TimedReplies;
 pub use self::guard::GrantGuard;
 pub(crate) use self::holders::Holders;
+use self::outcome::Release;
 use crate::error::{CallError, NoResponse, ReadError};
 use crate::plugins::call::{Call, CancelOutcome, json, parse};
 use crate::session::Session;
@@ -438,17 +440,18 @@ pub(crate) fn pause_before_repeat(error: &CallError) -> Option<Duration> {
 /// Returns the follow-up to a release whose caller has given up: another release, if the first one
 /// failed temporarily. The turn lasts until the grant is released. Otherwise, a late release could
 /// end the next grant, which can have the same token.
-pub(crate) fn release_again(operation: Operation, turn: impl Send + 'static) -> OnAbandoned {
+pub(crate) fn release_again(release: impl Into<Release>, turn: impl Send + 'static) -> OnAbandoned {
+    let mut release: Release = release.into();
     Box::new(move |result| {
         let error = result.map_err(CallError::from).err();
-        let Some(after) = error.as_ref().and_then(pause_before_repeat) else {
+        let Some(after) = error.and_then(|error| release.retry_after(&error)) else {
             drop(turn);
             return None;
         };
         Some(FollowUp {
             after,
-            on_abandoned: release_again(operation.clone(), turn),
-            operation,
+            operation: release.operation.clone(),
+            on_abandoned: release_again(release, turn),
         })
     })
 }
@@ -458,24 +461,25 @@ pub(crate) fn release_again(operation: Operation, turn: impl Send + 'static) -> 
 /// caller must still release.
 pub(crate) async fn release(
     session: &Session,
-    operation: Operation,
-    in_background: (Operation, impl Clone + Send + Sync + 'static),
+    release: impl Into<Release>,
+    in_background: (impl Into<Release>, impl Clone + Send + Sync + 'static),
     released: &mut bool,
 ) -> Result<(), CallError> {
     // Otherwise, the release would fail once another grant of this session has ended.
     let session = session.unguarded();
     let begun = Instant::now();
+    let (again, turn) = in_background;
+    let (mut release, again): (Release, Release) = (release.into(), again.into());
     loop {
-        let (again, turn) = in_background.clone();
-        let on_abandoned = release_again(again, turn);
+        let on_abandoned = release_again(again.clone(), turn.clone());
         let mut call = session
-            .submit_call(operation.clone(), Some(on_abandoned))
+            .submit_call(release.operation.clone(), Some(on_abandoned))
             .await?;
         *released = true;
         let Err(error) = call.reply().await else {
-            return Ok(());
+            return release.refusal.map_or(Ok(()), Err);
         };
-        let pause = pause_before_repeat(&error);
+        let pause = release.retry_after(&error);
         *released = pause.is_none();
         let bound = session.request_timeout();
         match pause.filter(|_| bound.is_none_or(|bound| begun.elapsed() < bound)) {

@@ -2,8 +2,10 @@
 //! has granted.
 
 pub(crate) mod args;
+mod outcome;
 pub(crate) mod revoke;
 
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use folkmoot_admin::inspect::mounts::MountedName;
@@ -23,6 +25,7 @@ use crate::failure::{Code, Failure};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
 use crate::ui::{Output, json, note};
 use args::{Grants, Hold, Lock, WhileHeld};
+use outcome::Outcome;
 use revoke::Revoke;
 
 /// The variable that lists the locks of the enclosing jobs.
@@ -73,7 +76,12 @@ async fn hold(supervisor: &mut Supervisor, arguments: Hold) -> Result<u8, Failur
         times_out: false,
     };
     let held = "nothing was granted by the end of --wait, and the request was cancelled";
-    let grant = acquire(supervisor, &call, held).await?;
+    // These reads come first, so that they take nothing from the time of the grant.
+    let session = supervisor.session().clone();
+    let is_wanted = outcome::is_wanted(&session, &call.mount);
+    let takes_outcome = supervisor.wait(is_wanted).await?;
+    let mut grant = acquire(supervisor, &call, held).await?;
+    grant.takes_outcome = takes_outcome;
     run_job(supervisor, grant, &arguments.run).await
 }
 
@@ -199,6 +207,7 @@ impl EnclosingLock {
 struct Grant {
     guard: GrantGuard,
     variables: Vec<(&'static str, String)>,
+    takes_outcome: bool,
 }
 
 fn is_early(error: &CallError) -> bool {
@@ -263,7 +272,11 @@ async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result
         ("FOLKMOOT_GUARD", format!("{path}={token}")),
         ("FOLKMOOT_REPLY", reply),
     ];
-    Ok(Grant { guard, variables })
+    Ok(Grant {
+        guard,
+        variables,
+        takes_outcome: false,
+    })
 }
 
 /// Runs the job, and releases the grant after it.
@@ -272,7 +285,11 @@ async fn run_job(
     grant: Grant,
     arguments: &WhileHeld,
 ) -> Result<u8, Failure> {
-    let Grant { guard, variables } = grant;
+    let Grant {
+        guard,
+        variables,
+        takes_outcome,
+    } = grant;
     let job = Job {
         command: &arguments.command,
         variables: &variables,
@@ -283,8 +300,9 @@ async fn run_job(
     let code = ended.and_then(|code| {
         code.ok_or_else(|| lost("the grant was lost, and the command was stopped"))
     });
+    let was_told_to_stop = supervisor.was_told_to_stop();
     // A shutdown can signal the job before this process.
-    if arguments.keep_on_signal && (code == Ok(TERMINATED) || supervisor.was_told_to_stop()) {
+    if arguments.keep_on_signal && (code == Ok(TERMINATED) || was_told_to_stop) {
         supervisor.leave_session_open();
     }
     if supervisor.leaves_session_open() {
@@ -293,9 +311,14 @@ async fn run_job(
         std::mem::forget(guard);
         return code;
     }
-    // After a failure, the guard releases in the background: the cluster may be unreachable.
+    let outcome = Outcome::new(code.as_ref().ok().copied(), was_told_to_stop);
+    let release: Pin<Box<dyn Future<Output = Result<(), GrantError>> + '_>> = match takes_outcome {
+        true => Box::pin(guard.release_with(&outcome)),
+        false => Box::pin(guard.release()),
+    };
+    // After a failure, the release continues in the background: the cluster may be unreachable.
     let code = code?;
-    match guard.release().await {
+    match release.await {
         Ok(()) => {}
         Err(GrantError::NotHeld { .. }) => {
             return Err(lost(&format!(
@@ -303,6 +326,10 @@ async fn run_job(
                  whether it ran beside another holder"
             )));
         }
+        Err(error) if takes_outcome => note(format!(
+            "the recipe has not confirmed the job's outcome, and the grant ends with the session at \
+             the latest: {error}"
+        )),
         Err(error) => note(format!(
             "the grant could not be released, and lasts until the session ends: {error}"
         )),

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use folkmoot_client_core::{LeaseView, SessionState, grant_lease};
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{Guard, Operation};
+use folkmoot_proto::client::Guard;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::holders::Releasing;
+use super::outcome::Release;
 use super::{Grant, GrantError, GrantMutexGuard, release, release_again, release_of};
 use crate::error::CallError;
 use crate::plugins::call::parse;
@@ -62,7 +65,11 @@ pub struct GrantGuard {
     key: Key,
     /// The lease of the grant, apart from that of the session.
     lease: watch::Receiver<LeaseView>,
-    release: Operation,
+    mount: String,
+    grant: Grant,
+    reply: Vec<u8>,
+    /// Boxed, because programs keep guards in their own enums and futures.
+    release: Box<Release>,
     released: bool,
     work: Work,
     /// Whether the session had this grant before, so that a release could end it for another holder.
@@ -117,7 +124,10 @@ impl GrantGuard {
         Ok(Self {
             work: session.closing().add(CallSite::current(), Some(changes)),
             is_repeat: session.holders().add(&guard),
-            release,
+            mount: mount.to_owned(),
+            grant,
+            reply: reply.to_vec(),
+            release: Box::new(release.into()),
             session: session.guarded_by(guard.clone()),
             key,
             lease,
@@ -134,6 +144,16 @@ impl GrantGuard {
     pub fn token(&self) -> Zxid {
         self.mark_used();
         self.guard.token
+    }
+
+    /// Parses the recipe's whole reply, which can have more than the token and the guard.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::BadReply`] if the reply is not a `T`. The grant is still held.
+    pub fn reply<T: DeserializeOwned>(&self) -> Result<T, CallError> {
+        self.mark_used();
+        parse(&self.reply)
     }
 
     /// Returns a guard for writes and for a [`Multi`](crate::Multi): they take effect only while
@@ -236,8 +256,25 @@ impl GrantGuard {
         Ok(())
     }
 
+    /// Releases the grant like [`release`](Self::release), and passes the outcome of the work to the
+    /// recipe, as the argument `outcome`. A release in the background keeps it, even if the future is
+    /// never polled. If guards [share](Self::new) the grant, only the last one's outcome is sent.
+    ///
+    /// # Errors
+    ///
+    /// Those of `release`. If the outcome cannot be sent, or the recipe rejects it or keeps failing,
+    /// the grant is released without it, and [`GrantError::Call`] has the reason. It is no error if a
+    /// recipe of the SDK takes no outcome at all.
+    pub fn release_with(
+        mut self,
+        outcome: &impl Serialize,
+    ) -> impl Future<Output = Result<(), GrantError>> {
+        *self.release = Release::with_outcome(&self.mount, &self.grant, outcome);
+        self.release()
+    }
+
     async fn send_release(&mut self) -> Result<(), GrantError> {
-        let operation = self.release.clone();
+        let operation = Release::clone(&self.release);
         let releasing = self.session.holders().releasing(&self.guard);
         let in_background = (operation.clone(), (self.turn.clone(), releasing));
         let released = &mut self.released;
@@ -250,12 +287,9 @@ impl GrantGuard {
         }
     }
 
-    fn release_in_background(&self, releasing: &Arc<Releasing>) {
-        let operation = self.release.clone();
-        let on_abandoned = release_again(
-            operation.clone(),
-            (self.turn.clone(), Arc::clone(releasing)),
-        );
+    fn release_in_background(&self, release: Release, releasing: &Arc<Releasing>) {
+        let operation = release.operation.clone();
+        let on_abandoned = release_again(release, (self.turn.clone(), Arc::clone(releasing)));
         let command = Command::Request {
             operation,
             guards: Vec::new(),
@@ -275,9 +309,13 @@ impl Drop for GrantGuard {
             if self.is_repeat {
                 holders.release_unused(&self.guard);
             } else if !holders.defer(&self.guard) {
-                self.release_in_background(&releasing);
+                self.release_in_background(Release::clone(&self.release), &releasing);
             }
         }
-        holders.remove(&self.guard, || self.release_in_background(&releasing));
+        holders.remove(&self.guard, || {
+            // The recipe gets an outcome only once.
+            let plain = release_of(&self.mount, &self.grant);
+            self.release_in_background(plain.into(), &releasing);
+        });
     }
 }

@@ -581,3 +581,60 @@ async fn a_close_does_not_wait_for_a_guard_of_its_own_task() {
     begin(&mut Box::pin(session.close())).await;
     assert_eq!(request(&mut inbox).await.0, "CloseSession");
 }
+
+const PLAIN: &str = r#"release {"token":9,"guard":"holders/l"}"#;
+const WITH_OUTCOME: &str = r#"release {"token":9,"guard":"holders/l","outcome":7}"#;
+
+fn rejected(message: &str) -> RequestResult {
+    Err(WriteError::Refused(Refusal::Rejected {
+        code: "bad-arguments".to_owned(),
+        message: message.to_owned(),
+        details: Vec::new(),
+    }))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_keeps_its_outcome_until_the_recipe_refuses_it() {
+    let fault = || -> RequestResult {
+        let (kind, message) = ("panic".to_owned(), String::new());
+        Err(Refusal::PluginFault { kind, message }.into())
+    };
+    for (results, is_ok) in [
+        (vec![throttled(), rejected("unknown field `outcome`")], true),
+        (vec![rejected("invalid type")], false),
+        (std::iter::repeat_with(fault).take(5).collect(), false),
+    ] {
+        let (session, mut inbox) = unattended(None);
+        let guard = acquired(&session, &mut inbox).await;
+        let (result, ()) = tokio::join!(guard.release_with(&7), async {
+            for result in results {
+                serve(&mut inbox, WITH_OUTCOME, result).await;
+            }
+            serve(&mut inbox, PLAIN, released()).await;
+        });
+        assert_eq!(result.is_ok(), is_ok, "{result:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_in_the_background_keeps_its_outcome() {
+    let (session, mut inbox) = unattended(None);
+    drop(acquired(&session, &mut inbox).await.release_with(&7));
+    let (asks, pending) = request(&mut inbox).await;
+    assert_eq!(asks, WITH_OUTCOME);
+    let second = pending.answer(throttled()).unwrap();
+    assert_eq!(text(&second.operation), WITH_OUTCOME);
+    let third = (second.on_abandoned)(rejected("no")).unwrap();
+    assert_eq!(text(&third.operation), PLAIN);
+    assert!((third.on_abandoned)(rejected("no")).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_that_is_not_json_is_reported_after_the_release() {
+    let (session, mut inbox) = unattended(None);
+    let guard = acquired(&session, &mut inbox).await;
+    let outcome = std::collections::BTreeMap::from([((1, 2), 3)]);
+    let served = serve(&mut inbox, PLAIN, released());
+    let (result, ()) = tokio::join!(guard.release_with(&outcome), served);
+    assert!(result.unwrap_err().to_string().contains("the outcome"));
+}

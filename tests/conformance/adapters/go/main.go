@@ -33,7 +33,7 @@ type command struct {
 	From                                *folkmoot.Zxid
 	Operations                          []command
 	Recipe, Mount, Name, Operation      string
-	Argument                            json.RawMessage
+	Argument, Outcome                   json.RawMessage
 	Candidate, Item                     string
 	Busy, Started                       bool
 	Amount, Failures                    int64
@@ -190,6 +190,9 @@ func run(ctx context.Context, c command) (fields, error) {
 	case "safe":
 		return fields{"safe": stored[*folkmoot.Grant](c.Of).Err() == nil}, nil
 	case "release":
+		if c.Outcome != nil {
+			return fields{}, stored[*folkmoot.Grant](c.Of).ReleaseWith(ctx, c.Outcome)
+		}
 		return fields{}, stored[*folkmoot.Grant](c.Of).Release(ctx)
 	case "observe":
 		return observe(ctx, s, c)
@@ -365,7 +368,7 @@ func acquire(ctx, limited context.Context, s *folkmoot.Session, c command) (fiel
 	}
 	objects.Store(c.ID, grant)
 	context.AfterFunc(grant, func() { c.event("stop", fields{}) })
-	return fields{"token": grant.Token()}, nil
+	return fields{"token": grant.Token(), "reply": grant.Reply()}, nil
 }
 
 func observe(ctx context.Context, s *folkmoot.Session, c command) (fields, error) {

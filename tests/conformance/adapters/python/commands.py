@@ -256,11 +256,11 @@ class Commands:
                     await entered.wait()
                 elif grant:
                     self.runtime.spawn(report_stop, c["id"], grant)
-                return {"token": grant and grant.token}
+                return {"token": grant and grant.token, "reply": grant and grant.reply}
             case "safe":
                 return {"safe": objects[c["of"]].is_safe()}
             case "release":
-                await objects[c["of"]].release()
+                await objects[c["of"]].release(outcome=c.get("outcome", ...))
             case "observe":
                 leaders = await session.election(name, mount=mount).observe()
                 self.runtime.spawn(report_leaders, c["id"], leaders)

@@ -202,7 +202,7 @@ impl Adapter {
                 let Some(guard) = self.acquire(acquire).await? else {
                     return Ok(json!({"token": null}));
                 };
-                let token = guard.token();
+                let (token, reply) = (guard.token(), guard.reply::<Value>()?);
                 self.store(id, guard);
                 let guard = self.object::<GrantGuard>(id);
                 let follower = spawn_local(async move {
@@ -210,16 +210,20 @@ impl Adapter {
                     emit(&json!({"event": "stop", "of": id}));
                 });
                 self.followers.borrow_mut().insert(id, follower);
-                return Ok(json!({"token": token}));
+                return Ok(json!({"token": token, "reply": reply}));
             }
             Command::Safe { of } => {
                 return Ok(json!({"safe": self.object::<GrantGuard>(of).is_safe()}));
             }
-            Command::Release { of } => {
+            Command::Release { of, outcome } => {
                 let follower = self.followers.borrow_mut().remove(&of).expect("a grant");
                 follower.abort();
                 let _ = follower.await;
-                self.take::<GrantGuard>(of).release().await?;
+                let guard = self.take::<GrantGuard>(of);
+                match outcome {
+                    Some(outcome) => guard.release_with(&outcome).await?,
+                    None => guard.release().await?,
+                }
             }
             Command::Observe { mount, name } => {
                 let mut leaders = Election::new(self.session(), &mount, &name)

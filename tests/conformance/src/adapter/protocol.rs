@@ -34,7 +34,7 @@ pub(super) enum Command {
     Call { mount: String, operation: String, argument: Value, wait_ms: Option<u64> },
     Acquire(Acquire),
     Safe { of: u64 },
-    Release { of: u64 },
+    Release { of: u64, outcome: Option<Value> },
     Observe { mount: String, name: String },
     Add { mount: String, amount: i64 },
     Put { mount: String, name: String, item: String },

@@ -112,6 +112,7 @@ pub const CASES: &[Case] = cases![
     One recipes::counter,
     One recipes::lock,
     One recipes::lock_within_a_session,
+    One recipes::reply_and_outcome,
     One recipes::semaphore,
     One recipes::election,
     One recipes::queue,

@@ -96,6 +96,20 @@ pub(super) fn lock_within_a_session(stage: &Stage) -> Verdict {
     same(RULE, stage.created(&holder(&mount, "a")), Some(Zxid(token)))
 }
 
+pub(super) fn reply_and_outcome(stage: &Stage) -> Verdict {
+    const RULE: &str = "a recipe that takes no outcome is released";
+    let mount = stage.mount("lock", "");
+    let mut client = stage.client()?;
+    let grant = client.begin(acquire(&mount, "a"));
+    let held = client.finish(grant)?;
+    let reply = json!({"token": held["token"], "guard": "holders/a"});
+    same("a grant has the recipe's reply", &held["reply"], &reply)?;
+    let command = client.begin(json!({"op": "release", "of": grant, "outcome": {"ok": true}}));
+    let result = client.reply(command)?;
+    ensure(RULE, result["error"].is_null(), result)?;
+    same(RULE, stage.created(&holder(&mount, "a")), None)
+}
+
 pub(super) fn semaphore(stage: &Stage) -> Verdict {
     const RULE: &str = "a semaphore counts permits";
     let mount = stage.mount("semaphore", r#"{"permits": 3}"#);

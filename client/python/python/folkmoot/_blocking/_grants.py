@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
+import json
 import warnings
 from collections.abc import Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from folkmoot import _native
 from folkmoot._values import Guard, Leader, to_json
@@ -50,6 +51,11 @@ class Grant(Scoped):
     def token(self) -> int:
         """The fencing token, for other systems. It is higher than those of earlier holders."""
         return self.guard.token
+
+    @property
+    def reply(self) -> Any:
+        """The recipe's whole reply, parsed from JSON."""
+        return json.loads(self._native.reply())
 
     def is_safe(self) -> bool:
         """Returns whether the work can continue: the grant is not in jeopardy, lost or released.
@@ -104,8 +110,11 @@ class Grant(Scoped):
         self._holder, self._has_block = caller(), True
         return self
 
-    def release(self) -> None:
-        """Releases the grant. A second call does nothing.
+    def release(self, outcome: object = ...) -> None:
+        """Releases the grant. A second call does nothing, nor does the end of its `with` block.
+
+        The recipe gets `outcome` as JSON, if it is given. If it cannot be sent, or the recipe
+        rejects its value, the grant is released without it, and that error is raised.
 
         Raises `GrantLost` if it had ended before. After any other error or a cancellation, the
         release continues in the background.
@@ -113,13 +122,16 @@ class Grant(Scoped):
         connection, release = self.session._connection, object()
         try:
             connection.releasing[release] = caller()
-            self._release()
+            self._release(outcome)
         finally:
             connection.releasing.pop(release, None)
 
-    def _release(self) -> None:
+    def _release(self, outcome: object = ...) -> None:
         try:
-            releasing = self._native.release()
+            if outcome is ...:
+                releasing = self._native.release()
+            else:
+                releasing = self._native.release_with(self._encode(outcome))
         except NotHeld:
             return
         self.session._connection.held.discard(self)
@@ -127,6 +139,13 @@ class Grant(Scoped):
             self.session._wait(releasing)
         except SessionEnded as error:
             raise GrantLost(f"{self.guard.path} was lost, because {error}") from error
+
+    def _encode(self, outcome: object) -> bytes:
+        try:
+            return to_json(outcome).encode()
+        except (TypeError, ValueError):
+            self._release()
+            raise
 
     def _end(self, failed: bool) -> None:
         self.release()
