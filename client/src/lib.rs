@@ -93,6 +93,7 @@ pub use folkmoot_proto::partition::{
     Layout, MapConfig, MovePhase, MoveReason, OnLoss, PartitionChange, PartitionId, PartitionKey,
     PolicyConfig, key_hash, owner_path,
 };
+pub use folkmoot_proto::plugin_history::{Installation, PluginUser, PreviousPlugin};
 pub use folkmoot_proto::released::{ReadRefusal, Refusal, WatchEnd};
 pub use folkmoot_proto::reply::{NodeChanges, TreeOutcome};
 pub use folkmoot_proto::servers::{ChangeRefused, ServerChange};

@@ -1,6 +1,7 @@
 //! Reads, finds, installs and mounts plugins, for all commands that need one.
 
 pub(crate) mod policy;
+pub(crate) mod previous;
 pub(crate) mod standard;
 
 use std::path::Path;
@@ -212,7 +213,8 @@ fn share_a_name(plugins: &[PluginInfo], one: Digest, other: Digest) -> bool {
     })
 }
 
-/// Finds a plugin by its name, by its name and version, or by the first digits of its digest.
+/// Finds a plugin by its name, by its name and version, or by the first digits of its digest. A version
+/// stands for its latest installation, which [`Session::plugins`] lists last.
 pub(crate) fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
     let matches: [fn(&PluginInfo, &str) -> bool; 4] = [
         |plugin, wanted| {
@@ -229,6 +231,12 @@ pub(crate) fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failu
     let matching = matching.into_iter().find(|found| !found.is_empty());
     match matching.unwrap_or_default().as_slice() {
         [one, names @ ..] if names.iter().all(|name| name.digest == one.digest) => Ok(one.digest),
+        [earlier @ .., latest]
+            if (latest.name == wanted || label(latest) == wanted)
+                && earlier.iter().all(|other| is_same_version(other, latest)) =>
+        {
+            Ok(latest.digest)
+        }
         [] => {
             let text = format!("no plugin {wanted:?} is installed: see `folkmoot plugin list`");
             Err(Code::UnknownComponent.because(text).and(Standard::listed()))
@@ -242,6 +250,16 @@ pub(crate) fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failu
             .and_all(choices))
         }
     }
+}
+
+/// Returns the installation for which the name and the version of `plugin` stand.
+pub(crate) fn latest(plugins: &[PluginInfo], plugin: &PluginInfo) -> Digest {
+    let found = plugins.iter().rfind(|other| is_same_version(other, plugin));
+    found.unwrap_or(plugin).digest
+}
+
+pub(crate) fn is_same_version(one: &PluginInfo, other: &PluginInfo) -> bool {
+    one.name == other.name && one.version() == other.version()
 }
 
 #[cfg(test)]
@@ -271,6 +289,7 @@ mod tests {
             ("counter", b"4"),
             ("counter@1", b"4"),
             ("lock@1", b"1"),
+            ("lock@2", b"3"),
             ("pay.lock", b"3"),
             (&digits[..12], b"3"),
         ] {
@@ -280,11 +299,10 @@ mod tests {
                 "{wanted}"
             );
         }
-        for (wanted, choices) in [("lock", 3), ("lock@2", 2)] {
-            let message = find(&plugins, wanted).unwrap_err().to_string();
-            assert_eq!(message.matches("  lock@").count(), choices, "{message}");
-            assert!(message.contains(&format!("{digits}  lock@2")), "{message}");
-        }
+        assert_eq!(find(&plugins[1..], "lock"), Ok(Digest::sha256(b"3")));
+        let message = find(&plugins, "lock").unwrap_err().to_string();
+        assert_eq!(message.matches("  lock@").count(), 3, "{message}");
+        assert!(message.contains(&format!("{digits}  lock@2")), "{message}");
         for unknown in ["barrier", "lock@3", ""] {
             let failure = find(&plugins, unknown).unwrap_err();
             assert_eq!(failure.code, Code::UnknownComponent);

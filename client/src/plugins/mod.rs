@@ -1,13 +1,14 @@
 //! Installs and mounts plugins.
 
 pub(crate) mod call;
+mod history;
 pub(crate) mod recording;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use folkmoot_proto::client::KernelOperation;
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{Operation, Stat};
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::reply::{NodeChanges, Outcome};
@@ -150,13 +151,24 @@ impl Session {
             Some(_) => {}
             None => self.upload(digest, size, component).await?,
         }
+        self.reinstall(digest, name).await?;
+        Ok(digest)
+    }
+
+    /// Installs a component that the cluster has. Unlike [`Session::install`], this makes it the latest
+    /// [installation](Session::installations) under a name that it has already.
+    ///
+    /// # Errors
+    ///
+    /// The cluster lacks the component, or this identity does not manage the name.
+    pub async fn reinstall(&self, digest: Digest, name: &str) -> Result<(), WriteError> {
         let install = Operation::Install {
             digest,
             name: name.to_owned(),
         };
         match self.request(install).await? {
-            (_, Outcome::Installed) => Ok(digest),
-            (_, other) => Err(WriteError::from(unexpected_reply(&other)).into()),
+            (_, Outcome::Installed) => Ok(()),
+            (_, other) => Err(unexpected_reply(&other).into()),
         }
     }
 
@@ -343,31 +355,15 @@ impl Session {
         }
     }
 
-    /// Returns the installed components, ordered by name. One with several names has an entry for
-    /// each.
+    /// Returns the installed components, ordered by name, and then from the earliest installation to the
+    /// latest. One with several names has an entry for each.
     ///
     /// # Errors
     ///
     /// No reply arrived.
     pub async fn plugins(&self) -> Result<Vec<PluginInfo>, ReadError> {
-        let mut plugins = Vec::new();
-        for (name, node) in self.kernel_nodes::<PluginNode>(PLUGINS).await? {
-            let digest = name.parse().map_err(|_| unexpected_reply(&name))?;
-            let PluginNode {
-                name,
-                size,
-                description,
-                aliases,
-            } = node;
-            plugins.extend(aliases.into_iter().chain([name]).map(|name| PluginInfo {
-                digest,
-                name,
-                size,
-                description: description.clone(),
-            }));
-        }
-        plugins.sort_by(|one, other| (&one.name, one.digest).cmp(&(&other.name, other.digest)));
-        Ok(plugins)
+        let installed = self.installations().await?.into_iter();
+        Ok(installed.map(|(plugin, _)| plugin).collect())
     }
 
     /// Returns the mounts, ordered by path.
@@ -377,7 +373,7 @@ impl Session {
     /// No reply arrived.
     pub async fn mounts(&self) -> Result<Vec<MountInfo>, ReadError> {
         let mut mounts = Vec::new();
-        for (name, node) in self.kernel_nodes::<MountNode>(MOUNTS).await? {
+        for (name, node, _) in self.kernel_nodes::<MountNode>(MOUNTS).await? {
             let id = name.parse().map_err(|_| unexpected_reply(&name))?;
             let MountNode {
                 path,
@@ -401,7 +397,7 @@ impl Session {
     async fn kernel_nodes<T: serde::de::DeserializeOwned>(
         &self,
         directory: &str,
-    ) -> Result<Vec<(String, T)>, ReadError> {
+    ) -> Result<Vec<(String, T, Stat)>, ReadError> {
         let mut nodes = Vec::new();
         for name in self.children(directory).await?.names {
             let node = match self.get(&format!("{directory}/{name}")).await {
@@ -412,7 +408,7 @@ impl Session {
             };
             let parsed =
                 serde_json::from_slice(&node.data).map_err(|error| unexpected_reply(&error))?;
-            nodes.push((name, parsed));
+            nodes.push((name, parsed, node.stat));
         }
         Ok(nodes)
     }

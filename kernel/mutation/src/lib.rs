@@ -488,6 +488,10 @@ mutations! {
     PoliciesInOrder = "R55",
     /// A team that removes its name of a component removes the names of other teams too.
     RemoveForeignNames = "R56",
+    /// A deployment that changes nothing records the present plugin as the previous one.
+    RepeatErasesPrevious = "R71",
+    /// A component without a name is removed although a rollback needs it.
+    RemovePrevious = "R71",
     /// A transaction whose effects do not show the request is logged without its intent.
     NoIntent = "R57",
     /// A server that continues its audit log within an entry repeats the lines that it has written.

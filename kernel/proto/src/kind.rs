@@ -328,7 +328,7 @@ kinds! {
     TreesDiffer "trees-differ"                        Never      [5]           []         []     TOOLS
         "The copy differs from ZooKeeper: import again."
     NoWayBack "no-way-back"                           Never      [1]           []         []     TOOLS
-        "The mount's upgrade cannot be undone: add `--no-way-back`."
+        "The mount's upgrade cannot be undone: add `--no-way-back`. Or `rollback` finds no previous plugin."
     NoPlan "no-plan"                                  Never      [1]           []         []     TOOLS
         "The policy produced no plan: see the message."
     BadPlan "bad-plan"                                Never      [1]           []         []     TOOLS

@@ -48,6 +48,7 @@ pub mod limits;
 pub mod partition;
 pub mod path;
 pub mod peer;
+pub mod plugin_history;
 pub mod record;
 pub mod released;
 pub mod renamed;

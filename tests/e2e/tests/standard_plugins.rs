@@ -59,6 +59,13 @@ fn a_new_user_takes_a_lock_and_creates_a_map() {
     assert_eq!(notes(&cli, create), note);
     let configure = "partition configure shards --policy sticky-balanced";
     assert_eq!(notes(&cli, configure), "");
+    let rollback = words("partition rollback shards");
+    cli.run(&rollback)
+        .failed(1, "no-way-back", "no previous plugin");
+    cli.run_ok(&words("partition configure shards --policy none"));
+    cli.run_ok(&rollback);
+    cli.run(&words("plugin remove sticky-balanced"))
+        .failed(1, "component-in-use", "shards");
     assert_eq!(names(&cli), ["lock", "sticky-balanced"]);
     assert_eq!(cli.children("/"), ["folkmoot", "locks"]);
 }
@@ -78,6 +85,13 @@ fn each_command_installs_the_plugin_that_it_names() {
         let note = format!("installing the standard plugin {name}\n");
         assert_eq!(notes(&cli, command), note);
         assert!(names(&cli).contains(&name.to_owned()), "{command}");
+    }
+    for count in [0, 1] {
+        cli.run_ok(&words("detector rollback --default"));
+        assert_eq!(
+            cli.ask(&["detector", "show"]).as_array().unwrap().len(),
+            count
+        );
     }
     // None of them has mounted a plugin at its standard path.
     assert_eq!(cli.children("/"), ["folkmoot", "tally"]);

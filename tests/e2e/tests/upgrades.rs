@@ -48,6 +48,37 @@ fn a_mount_is_upgraded_and_goes_back() {
         assert!(text.contains(&line), "{text}");
     }
     assert_eq!(add(), json!({"total": 4}));
+
+    let rollback = words("mount rollback /counter");
+    cli.run_ok(&upgrade(&before, &[]));
+    cli.run_ok(&rollback);
+    assert_eq!(add(), 5);
+    cli.run_ok(&rollback);
+    assert_eq!(add(), json!({"total": 6}));
+
+    let removed = cli.run(&words("plugin remove counter@99.0.0")).succeeded();
+    assert!(
+        removed.stderr.contains("mount rollback /counter"),
+        "{removed}"
+    );
+    cli.run(&rollback)
+        .failed(1, "unknown-component", "was removed");
+
+    // An empty custom section makes another build of the same version.
+    let rebuilt = cluster.folder().join("rebuilt.wasm");
+    let bytes = [std::fs::read(&*file).unwrap(), vec![0, 2, 1, b'x']].concat();
+    std::fs::write(&rebuilt, bytes).unwrap();
+    let rebuilt = rebuilt.to_string_lossy();
+    for build in [&*file, &*rebuilt, &*file] {
+        let installed = cli.ask(&["plugin", "install", build, "--name", "counter"]);
+        let mounted = cli.ask(&words("mount add /more counter@99.0.0"));
+        assert_eq!(mounted["digest"], installed["digest"]);
+    }
+    let listed = cli.ask(&["plugin", "list"]);
+    assert_eq!(listed[1]["superseded"], true);
+    assert_eq!(listed[2]["superseded"], false);
+    cli.run_ok(&rollback);
+    assert_eq!(add(), 7);
 }
 
 #[test]

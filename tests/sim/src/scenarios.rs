@@ -25,6 +25,7 @@ mod map_copies;
 mod maps;
 mod outages;
 mod plugins;
+mod previous;
 mod readers;
 mod relay;
 mod revocations;
@@ -257,6 +258,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R17" => followers::a_truncation_ends_the_durability_of_writes,
     "R22" => log::a_recovered_entry_survives_a_power_failure,
     "R31" => components::a_call_waits_for_the_compiler,
+    "R71" => previous::a_repeated_deployment_keeps_the_way_back,
+    "R71" => previous::a_previous_plugin_outlasts_its_last_name,
     "R37" => maps::a_plan_for_a_former_incarnation_moves_nothing,
     "R37" => sick_members::repairs_do_not_wait_for_balance,
     "R37" => sick_members::the_kernels_plan_exceeds_no_capacity,

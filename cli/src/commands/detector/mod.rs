@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
-use folkmoot_client::{DetectorInfo, DetectorStatus, PolicyConfig, Session};
+use folkmoot_client::{DetectorInfo, DetectorStatus, PluginUser, PolicyConfig, Session};
 use folkmoot_core::policy::PolicyWorld;
 use folkmoot_io::text;
 use folkmoot_sdk::detector::{Assessment, Verdict};
@@ -52,6 +52,15 @@ pub(crate) enum Detector {
         #[arg(required_unless_present = "default", conflicts_with = "default")]
         group: Option<String>,
         /// Unset the default.
+        #[arg(long)]
+        default: bool,
+    },
+    /// Return a group, or the default, to its previous failure detector and configuration.
+    Rollback {
+        /// Name of the group.
+        #[arg(required_unless_present = "default", conflicts_with = "default")]
+        group: Option<String>,
+        /// Roll the default back.
         #[arg(long)]
         default: bool,
     },
@@ -144,10 +153,26 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
             let text = format!("{}: failure detector unset", name(group));
             out.print_at(&text, zxid, Changed::Group { group })
         }
+        Detector::Rollback { group, default: _ } => {
+            roll_back(session, &group.unwrap_or_default(), out).await
+        }
         Detector::Show => show(session, global, out).await,
         Detector::Simulate(_) => unreachable!("it needs no session"),
     };
     with_session(global, Interrupts::End, body).await
+}
+
+async fn roll_back(session: &Session, group: &str, out: Output) -> Result<(), Failure> {
+    let subject = format!("the failure detector of {}", name(group));
+    let (choice, label) =
+        components::previous::find(session, PluginUser::Detector(group), &subject).await?;
+    let changed = match choice.as_ref().map(|it| it.digest) {
+        Some(digest) => Changed::Detector { group, digest },
+        None => Changed::Group { group },
+    };
+    let zxid = session.set_detector(group, choice).await?;
+    let text = format!("{}: failure detector rolled back to {label}", name(group));
+    out.print_at(&text, zxid, changed)
 }
 
 /// Returns the detector that is set for the group itself.

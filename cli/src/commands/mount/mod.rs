@@ -1,6 +1,7 @@
 //! `folkmoot mount`.
 
 pub(crate) mod operations;
+mod rollback;
 mod show;
 mod upgrade;
 
@@ -34,6 +35,10 @@ pub(crate) enum Mount {
     /// The nodes are migrated in the same transaction. If the migration fails, nothing changes. To
     /// go back, upgrade to the previous plugin.
     Upgrade(Upgrade),
+    /// Return a mount to its previous plugin and configuration.
+    ///
+    /// The nodes are migrated in the same transaction. A second rollback undoes the first.
+    Rollback(rollback::Rollback),
     /// Remove a mount, but keep its nodes.
     Remove {
         /// Path of the mount.
@@ -86,6 +91,7 @@ pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> 
             out.print_at(&text, zxid, Changed::Mount { path, digest })
         }
         Mount::Upgrade(arguments) => upgrade(session, arguments, out).await,
+        Mount::Rollback(arguments) => rollback::run(session, arguments, out).await,
         Mount::Remove { path } => {
             let zxid = session.unmount(&path).await?;
             let text = format!("removed the mount at {path}");

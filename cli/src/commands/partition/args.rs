@@ -125,6 +125,12 @@ pub(crate) enum Partition {
         #[command(flatten)]
         options: Options,
     },
+    /// Return a map to its previous policy and that policy's configuration. Other settings stay.
+    #[command(after_help = "Example: folkmoot partition rollback shards")]
+    Rollback {
+        /// Name of the group.
+        group: String,
+    },
     /// Remove a whole partition map. All members of the group must be gone.
     #[command(after_help = "Example: folkmoot partition remove shards")]
     Remove {
@@ -189,7 +195,7 @@ pub(crate) struct DropNames {
     pub(crate) no_wait: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct Options {
     /// Replicas of each partition, including the owner; 1 to 7. [new maps: 1]
     #[arg(long, value_name = "COUNT")]
@@ -289,7 +295,7 @@ pub(crate) struct Merge {
     pub(crate) no_wait: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct Policy {
     /// Standard or installed rebalancer: NAME, NAME@VERSION, or the first digits of its digest. With
     /// `none`, the kernel replaces missing owners and replicas and completes drains, but does not

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use folkmoot_admin::inspect::maps::{FullMap, Routed};
 use folkmoot_client::{
-    Group, Layout, MapConfig, MoveView, OnLoss, PartitionChange, PartitionMap, PolicyConfig,
-    Session, Zxid,
+    Group, Layout, MapConfig, MoveView, OnLoss, PartitionChange, PartitionMap, PluginUser,
+    PolicyConfig, Session, Zxid,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -101,7 +101,10 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
             print_change(&group, &text, zxid, out)
         }
         Partition::Set(arguments) => set(session, arguments, out).await,
-        Partition::Configure { group, options } => configure(session, &group, options, out).await,
+        Partition::Configure { group, options } => {
+            configure(session, &group, options, "changed the configuration", out).await
+        }
+        Partition::Rollback { group } => roll_back(session, &group, out).await,
         Partition::Remove { group } => {
             let zxid = map(&group).remove().await?;
             print_change(&group, "removed the partition map", zxid, out)
@@ -200,10 +203,31 @@ struct Configured<'a> {
     breaker: Option<String>,
 }
 
+async fn roll_back(session: &Session, group: &str, out: Output) -> Result<(), Failure> {
+    // A missing map has its own error.
+    PartitionMap::new(session, group).view().await?;
+    let subject = format!("the partition map of {group}");
+    let (choice, label) =
+        components::previous::find(session, PluginUser::Map(group), &subject).await?;
+    let (digest, policy_config) = choice
+        .map(|it| (it.digest.to_string(), it.configuration))
+        .unzip();
+    let options = Options {
+        policy: Policy {
+            policy: digest.or_else(|| Some("none".to_owned())),
+            policy_config,
+        },
+        ..Options::default()
+    };
+    let done = format!("rolled the policy back to {label}");
+    configure(session, group, options, &done, out).await
+}
+
 async fn configure(
     session: &Session,
     group: &str,
     options: Options,
+    done: &str,
     out: Output,
 ) -> Result<(), Failure> {
     let map = PartitionMap::new(session, group);
@@ -272,7 +296,7 @@ async fn configure(
              approval"
         ),
     };
-    let text = format!("{group}: changed the configuration{remark}");
+    let text = format!("{group}: {done}{remark}");
     let breaker = breaker.flatten().map(|breaker| breaker.reason);
     out.print_at(&text, zxid, Configured { group, breaker })
 }

@@ -35,6 +35,8 @@ pub(crate) enum Plugin {
         digest: Option<Digest>,
     },
     /// List the installed plugins.
+    ///
+    /// NAME@VERSION stands for the latest installation of that version. Earlier ones are `superseded`.
     List,
     /// Check whether a policy accepts a configuration, without applying it.
     Check {
@@ -74,7 +76,7 @@ pub(crate) enum Plugin {
     /// Remove a plugin that is not in use.
     ///
     /// If several teams have installed it, this removes only the given name. A digest removes all
-    /// names that you manage.
+    /// names that you manage. The command names each `rollback` that needs the removed plugin.
     Remove {
         /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,

@@ -9,12 +9,14 @@ mod top;
 use std::path::Path;
 
 use folkmoot_admin::inspect::plugins::Listed;
-use folkmoot_client::{Digest, PolicyConfig, Session};
+use folkmoot_client::{Digest, Installation, PluginInfo, PolicyConfig, Session};
+use folkmoot_proto::calendar::time_text;
 use serde::Serialize;
 
 use crate::args::{Format, Global};
 use crate::components::{
-    find, find_or_install, read, remove, standard, standard_instead_of, stem, with_digest,
+    find, find_or_install, is_same_version, label, latest, previous, read, remove, standard,
+    standard_instead_of, stem, with_digest,
 };
 use crate::connect::{self, Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
@@ -55,6 +57,8 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
             let plugins = session.plugins().await?;
             let digest = find(&plugins, &plugin)?;
             let zxid = remove(session, &plugins, digest, &plugin).await?;
+            // The removal has succeeded, so a failure to describe it is not the command's.
+            let _ = note_removal(session, &plugin, digest).await;
             let text = format!("removed the plugin {plugin}");
             out.print_at(&text, zxid, Changed::Plugin { digest })
         }
@@ -76,20 +80,62 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
     with_session_or_stale(global, interrupts, is_local_read, body).await
 }
 
+/// Reports what `wanted` stands for after the removal of a component, and the rollbacks that need that.
+async fn note_removal(session: &Session, wanted: &str, digest: Digest) -> Result<(), Failure> {
+    let plugins = session.plugins().await?;
+    if let Some(earlier) = find(&plugins, wanted).ok().filter(|it| *it != digest) {
+        note(format!(
+            "{wanted} now stands for the earlier installation {earlier}"
+        ));
+    }
+    if with_digest(&plugins, digest).is_none() {
+        for command in previous::rollbacks_to(session, digest).await? {
+            note(format!(
+                "`folkmoot {command}` fails until you install this component again"
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    #[serde(flatten)]
+    listed: Listed<'a>,
+    installed: Installation,
+    /// Whether NAME@VERSION stands for a later installation.
+    superseded: bool,
+}
+
 async fn list(session: &Session, out: Output) -> Result<(), Failure> {
-    let (plugins, mounts) = (session.plugins().await?, session.mounts().await?);
+    let (installations, mounts) = (session.installations().await?, session.mounts().await?);
+    let (plugins, times): (Vec<_>, Vec<_>) = installations.into_iter().unzip();
     if plugins.is_empty() && out.format == Format::Text {
         note("no plugin is installed yet: see `folkmoot plugin install --help`");
     }
-    let listed = plugins.iter().map(|plugin| Listed::new(plugin, &mounts));
-    let headings = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
-    out.list(headings, &listed.collect::<Vec<_>>(), |listed| {
-        let plugin = listed.plugin;
+    let rows = plugins.iter().zip(times).map(|(plugin, installed)| Row {
+        listed: Listed::new(plugin, &mounts),
+        installed,
+        superseded: latest(&plugins, plugin) != plugin.digest,
+    });
+    let headings = [
+        "NAME",
+        "WORLD",
+        "VERSION",
+        "BYTES",
+        "INSTALLED",
+        "MOUNTED AT",
+        "DIGEST",
+    ];
+    out.list(headings, &rows.collect::<Vec<_>>(), |row| {
+        let (listed, plugin) = (&row.listed, row.listed.plugin);
+        let remark = if row.superseded { " (superseded)" } else { "" };
         [
             plugin.name.clone(),
             listed.world.clone(),
             plugin.version().unwrap_or_else(|| "-".to_owned()),
             plugin.size.to_string(),
+            time_text(row.installed.time) + remark,
             listed.mounts.join(" "),
             plugin.digest.to_string(),
         ]
@@ -137,5 +183,37 @@ async fn install(
             false => format!("this component is already installed as {first}, and keeps that name"),
         });
     }
+    if let Some(plugin) = plugins
+        .iter()
+        .find(|it| it.digest == digest && it.name == name)
+    {
+        supersede(session, &plugins, plugin).await?;
+    }
     Ok((name, digest))
+}
+
+/// Lets NAME@VERSION stand for `plugin`, if that version has other builds.
+async fn supersede(
+    session: &Session,
+    plugins: &[PluginInfo],
+    plugin: &PluginInfo,
+) -> Result<(), Failure> {
+    if !plugins
+        .iter()
+        .any(|other| other != plugin && is_same_version(other, plugin))
+    {
+        return Ok(());
+    }
+    let mut chosen = latest(plugins, plugin);
+    if chosen != plugin.digest {
+        session.reinstall(plugin.digest, &plugin.name).await?;
+        chosen = latest(&session.plugins().await?, plugin);
+    }
+    let label = label(plugin);
+    note(match chosen == plugin.digest {
+        true => format!("{label} has several builds, and now stands for this one"),
+        // A cluster below feature level 4 records only the first installation.
+        false => format!("{label} still stands for {chosen}: name this build by its digest"),
+    });
+    Ok(())
 }

@@ -13,9 +13,10 @@ use folkmoot_proto::client::{
     ClientFrame, MapRefusal, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, TtlQuery, Watch,
     WatchEnd, WatchScope,
 };
-use folkmoot_proto::detector::DETECTORS;
-use folkmoot_proto::group::GROUPS;
+use folkmoot_proto::detector::{DETECTORS, detector_path};
+use folkmoot_proto::group::{GROUPS, group_path};
 use folkmoot_proto::import::IMPORTS;
+use folkmoot_proto::plugin_history::{PREVIOUS, PluginUser};
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
 use folkmoot_proto::session::{REVOCATIONS, Revocations, SessionQuery};
 use folkmoot_proto::zookeeper::{self, ReadKind};
@@ -28,7 +29,7 @@ use crate::state::kernel_nodes::{MOUNTS, ROOT};
 use crate::state::{PathKey, View, is_within};
 
 /// The kernel's nodes whose children belong to different teams.
-const SHARED_DIRECTORIES: [&str; 6] = ["/", ROOT, DETECTORS, GROUPS, MOUNTS, REVOCATIONS];
+const SHARED_DIRECTORIES: [&str; 7] = ["/", ROOT, DETECTORS, GROUPS, MOUNTS, PREVIOUS, REVOCATIONS];
 
 /// The part of its result that a permitted read shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +119,12 @@ impl<'a, V: View> Reader<'a, V> {
                     let mount = id.and_then(|id| self.view.mount(MountId(id)));
                     mount.is_some_and(|mount| has(&mount.path))
                 }
+                Some((PREVIOUS, name)) => match PluginUser::from_node(name) {
+                    Some(PluginUser::Mount(id)) => self.may_read(&format!("{MOUNTS}/{id}")),
+                    Some(PluginUser::Map(group)) => has(&group_path(group)),
+                    Some(PluginUser::Detector(group)) => has(&detector_path(group)),
+                    Some(_) | None => false,
+                },
                 Some((REVOCATIONS, _)) => path == Revocations::path(self.session),
                 _ if is_within(path, IMPORTS) => self
                     .rights

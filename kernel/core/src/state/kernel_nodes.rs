@@ -9,6 +9,7 @@ use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::GROUPS;
 use folkmoot_proto::import::IMPORTS;
+use folkmoot_proto::plugin_history::PREVIOUS;
 use folkmoot_proto::session::REVOCATIONS;
 use folkmoot_proto::{Digest, MountId, WallTime, Zxid, split_last};
 
@@ -54,16 +55,18 @@ pub fn is_reserved(path: &str) -> bool {
 
 /// Returns whether the node is derived from a record and therefore has no effects of its own. This
 /// holds for all of the kernel's nodes except those of servers, groups, failure detectors,
-/// imports, revocations and suspended work.
+/// imports, previous plugins, installations, revocations and suspended work.
 #[must_use]
 pub(super) fn mirrors_records(path: &str) -> bool {
     let is_of_groups = path != GROUPS && is_within(path, GROUPS);
     let is_below = |directory| path != directory && is_within(path, directory);
     let is_of_servers = is_below(SERVERS) || is_below(MEMBERS);
-    let is_of_operators = [DETECTORS, IMPORTS, REVOCATIONS, SUSPENDED]
+    let is_of_operators = [DETECTORS, IMPORTS, PREVIOUS, REVOCATIONS, SUSPENDED]
         .iter()
         .any(|top| is_within(path, top));
-    is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators
+    let is_below_component =
+        is_below(PLUGINS) && split_last(path).is_some_and(|(parent, _)| parent != PLUGINS);
+    is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators && !is_below_component
 }
 
 /// Creates the tree of a new cluster, as of zxid 0, with the servers in the directory `servers`.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use folkmoot_proto::access::{Access, Quota, Rights, Target};
 use folkmoot_proto::detector::{DETECTORS, group_of_node};
 use folkmoot_proto::group::GROUPS;
+use folkmoot_proto::plugin_history::{PREVIOUS, PluginUser};
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
 use folkmoot_proto::zookeeper::{CALL_RESULTS, GATEWAY_NODES};
 use folkmoot_proto::{MapId, MountId, SessionId};
@@ -114,7 +115,7 @@ impl UsageTally {
     }
 
     pub(super) fn add_node(&mut self, path: &str, data: &[u8]) {
-        let quotas = quotas_on(&self.access, target_of_node(path));
+        let quotas = quotas_on(&self.access, target_of_node(&*self, path));
         self.add(&quotas, node_space(path, Some(data)));
     }
 
@@ -201,7 +202,7 @@ pub fn recounted(view: &impl View) -> Used {
     let (mut items, mut paths) = (Vec::new(), vec!["/".to_owned()]);
     while let Some(path) = paths.pop() {
         let space = node_space(&path, view.node(&path).map(|node| node.data));
-        items.push((texts(target_of_node(&path)), space));
+        items.push((texts(target_of_node(view, &path)), space));
         let children = view.children(&path, None, usize::MAX).into_iter();
         paths.extend(children.map(|name| PathKey::child(&path, &name).as_str().to_owned()));
     }
@@ -235,10 +236,14 @@ fn texts<'a>(targets: impl IntoIterator<Item = Target<'a>>) -> Vec<String> {
 }
 
 /// Returns the target to which a node belongs, or `None` for a node outside all quotas.
-fn target_of_node(path: &str) -> Option<Target<'_>> {
+fn target_of_node<'a>(owners: &'a impl Owners, path: &'a str) -> Option<Target<'a>> {
     if kernel_nodes::is_reserved(path) {
         let below = |top: &str| path.strip_prefix(top)?.strip_prefix('/')?.split('/').next();
-        let group = below(GROUPS).or_else(|| below(DETECTORS).map(group_of_node));
+        let group = match below(PREVIOUS).and_then(PluginUser::from_node) {
+            Some(PluginUser::Mount(id)) => return owners.path_of(id).map(Target::Path),
+            Some(PluginUser::Map(group) | PluginUser::Detector(group)) => Some(group),
+            _ => below(GROUPS).or_else(|| below(DETECTORS).map(group_of_node)),
+        };
         return group.filter(|group| !group.is_empty()).map(Target::Group);
     }
     let is_of_gateway = GATEWAY_NODES.contains(&path) || is_within(path, CALL_RESULTS);
@@ -308,7 +313,7 @@ fn targets_of_record<'a>(
     let of_mount = |id| owners.path_of(id).map(Target::Path);
     let mut aliases: &[String] = &[];
     let first = match (key, value) {
-        (Key::Attributes(path), _) => target_of_node(path.as_str()),
+        (Key::Attributes(path), _) => target_of_node(owners, path.as_str()),
         (_, Value::Mount(mount)) => Some(Target::Path(&mount.path)),
         (_, Value::Wait(wait)) => of_mount(wait.mount),
         (Key::Timer(id, _) | Key::Event(id, _) | Key::Follow(_, id), _) => of_mount(*id),
@@ -354,7 +359,7 @@ pub(super) fn count_node<S: Store>(
     let before = node_space(path, store.node(path).map(|node| node.data));
     let after = node_space(path, data);
     if before != after {
-        let quotas = quotas_on(access, target_of_node(path));
+        let quotas = quotas_on(access, target_of_node(&*store, path));
         change(store, quotas, before, after);
     }
 }
@@ -521,7 +526,7 @@ pub(super) fn count_anew<S: Store>(store: &mut S, former: Option<&Access>) {
 fn subtrees_of(pattern: &str) -> Vec<&str> {
     match pattern {
         "*" => vec!["/"],
-        path if path.starts_with('/') => vec![path],
-        _ => vec![GROUPS, DETECTORS],
+        path if path.starts_with('/') => vec![path, PREVIOUS],
+        _ => vec![GROUPS, DETECTORS, PREVIOUS],
     }
 }

@@ -2,13 +2,12 @@
 //! belongs to those who manage that name. Without an access document, it keeps its first name.
 
 use folkmoot_proto::access::{Right, Target};
-use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::SHORT_NAME_BYTES_MAX;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, SessionId};
 
 use super::tree::{check_count, check_limit};
-use super::{TransactionBuilder, component_pool};
+use super::{TransactionBuilder, component_pool, installations};
 use crate::access::rights_of;
 use crate::mutation::{self, Mutation};
 use crate::state::{Component, View, kernel_nodes};
@@ -39,8 +38,18 @@ pub(super) fn check_node(
     check_limit("bytes of a component's node", bytes as u64, value_max)
 }
 
-/// Gives an installed component a further name.
+/// Installs a component once more, under one of its names or a further one.
 pub(super) fn add(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+    digest: Digest,
+    name: String,
+) -> Result<(), Refusal> {
+    add_if_new(draft, session, digest, name.clone())?;
+    installations::record(draft, digest, name)
+}
+
+fn add_if_new(
     draft: &mut TransactionBuilder,
     session: SessionId,
     digest: Digest,
@@ -65,7 +74,7 @@ pub(super) fn add(
     if component_pool::is_abandoned(digest, component) {
         check_node(view, (&name, &[]), component.size, &component.description)?;
         let names = vec![name];
-        return draft.effect(Effect::NameComponent { digest, names });
+        return installations::set_names(draft, digest, names);
     }
     let mut names = component.aliases.clone();
     names.push(name);
@@ -74,7 +83,7 @@ pub(super) fn add(
     } = component;
     check_node(view, (&component.name, &names), *size, description)?;
     names.insert(0, component.name.clone());
-    draft.effect(Effect::NameComponent { digest, names })
+    installations::set_names(draft, digest, names)
 }
 
 /// Returns the names of a component that a session does not manage.

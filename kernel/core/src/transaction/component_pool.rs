@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::access::{Right, Target};
-use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::{COMPONENTS_MAX, SESSION_UPLOADS_MAX, UPLOADS_MAX};
+use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, SessionId};
 
 use super::shares::Demand;
 use super::tree::{check_count, check_limit};
-use super::{TransactionBuilder, detectors};
+use super::{TransactionBuilder, detectors, installations, previous};
 use crate::access::rights_of;
 use crate::state::{Component, LEVEL_OF_REMOVALS, View};
 
@@ -101,7 +101,8 @@ fn check_shares(
 }
 
 /// Removes a component that has lost its last name, unless it is in use (rule R31). A use by others
-/// alone must not bind the session's team, so the component is abandoned then.
+/// alone must not bind the session's team, so the component is abandoned then. So is the previous plugin of
+/// another team, if there is room (rule R71).
 pub(super) fn release(
     draft: &mut TransactionBuilder,
     session: SessionId,
@@ -109,27 +110,33 @@ pub(super) fn release(
 ) -> Result<(), Refusal> {
     let view = draft.view();
     let users = users(view, |used| used == digest);
+    let rights = rights_of(view, session);
+    let may_abandon = view.feature_level() >= LEVEL_OF_REMOVALS
+        && !rights.has(Right::Manage, Target::Plugin(&abandoned_name(digest)));
+    let is_foreign = |user: &User| !rights.has(Right::Manage, user.target());
     let Some((_, first)) = users.first() else {
-        return draft.effect(Effect::RemoveComponent { digest });
+        let is_needed = may_abandon && former_users(view, digest).iter().any(is_foreign);
+        return match is_needed && abandon(draft, digest)? {
+            true => Ok(()),
+            false => installations::set_names(draft, digest, Vec::new()),
+        };
     };
-    let in_use = Refusal::ComponentInUse {
-        by: first.describe(),
-    };
-    let (rights, name) = (rights_of(view, session), abandoned_name(digest));
-    if view.feature_level() < LEVEL_OF_REMOVALS
-        || rights.has(Right::Manage, Target::Plugin(&name))
-        || users
-            .iter()
-            .any(|(_, user)| rights.has(Right::Manage, user.target()))
-    {
-        return Err(in_use);
+    let is_only_foreign = may_abandon && users.iter().all(|(_, user)| is_foreign(user));
+    match is_only_foreign && abandon(draft, digest)? {
+        true => Ok(()),
+        false => Err(Refusal::ComponentInUse {
+            by: first.describe(),
+        }),
     }
-    let names = vec![name];
-    draft.effect(Effect::NameComponent { digest, names })?;
+}
+
+/// Abandons a component, and returns whether there is room for it.
+fn abandon(draft: &mut TransactionBuilder, digest: Digest) -> Result<bool, Refusal> {
+    installations::set_names(draft, digest, vec![abandoned_name(digest)])?;
     if !abandoned_fit(draft.view()) {
         sweep(draft)?;
     }
-    abandoned_fit(draft.view()).then_some(()).ok_or(in_use)
+    Ok(abandoned_fit(draft.view()))
 }
 
 /// Abandoned components count for no team, so together they get only a quarter of the room.
@@ -140,7 +147,7 @@ fn abandoned_fit(view: &impl View) -> bool {
     all.len() <= ABANDONED_MAX && bytes <= view.limits().components_bytes_max / 4
 }
 
-/// Removes abandoned components that are no longer in use.
+/// Removes abandoned components that are neither in use nor needed for a rollback.
 pub(super) fn sweep(draft: &mut TransactionBuilder) -> Result<(), Refusal> {
     let all = draft.view().components().into_iter();
     let abandoned = all.filter(|(digest, it)| is_abandoned(*digest, it));
@@ -149,9 +156,12 @@ pub(super) fn sweep(draft: &mut TransactionBuilder) -> Result<(), Refusal> {
         for (used, _) in users(draft.view(), |used| unused.contains(&used)) {
             unused.remove(&used);
         }
+        for (needed, _) in previous::components(draft.view()) {
+            unused.remove(&needed);
+        }
     }
     let mut swept = unused.into_iter().take(ABANDONED_MAX);
-    swept.try_for_each(|digest| draft.effect(Effect::RemoveComponent { digest }))
+    swept.try_for_each(|digest| installations::set_names(draft, digest, Vec::new()))
 }
 
 pub(super) fn is_abandoned(digest: Digest, component: &Component) -> bool {
@@ -195,6 +205,20 @@ impl User {
 pub(crate) fn user_of(view: &impl View, digest: Digest) -> Option<String> {
     let users = users(view, |used| used == digest);
     users.first().map(|(_, user)| user.describe())
+}
+
+/// Returns the users whose previous plugin is this component.
+fn former_users(view: &impl View, digest: Digest) -> Vec<User> {
+    let records = previous::components(view).into_iter();
+    let records = records.filter(|(other, _)| *other == digest);
+    Vec::from_iter(
+        records.filter_map(|(_, name)| match PluginUser::from_node(&name)? {
+            PluginUser::Mount(id) => Some(User::Mount(view.mount(id)?.path.clone())),
+            PluginUser::Map(group) => Some(User::Map(group.to_owned())),
+            PluginUser::Detector(group) => Some(User::Detector(group.to_owned())),
+            _ => None,
+        }),
+    )
 }
 
 fn users(view: &impl View, wanted: impl Fn(Digest) -> bool) -> Vec<(Digest, User)> {

@@ -10,7 +10,7 @@ use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 pub(crate) use super::component_pool::user_of;
 use super::policies::{Memo, memo_of};
 use super::tree::check_count;
-use super::{KERNEL_MOUNT, TransactionBuilder, component_names, component_pool};
+use super::{KERNEL_MOUNT, TransactionBuilder, component_names, component_pool, installations};
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
 use crate::state::{Upload, View};
@@ -202,7 +202,7 @@ fn keep_names(
 ) -> Result<(), Refusal> {
     match names.is_empty() {
         true => component_pool::release(draft, session, digest),
-        false => draft.effect(Effect::NameComponent { digest, names }),
+        false => installations::set_names(draft, digest, names),
     }
 }
 

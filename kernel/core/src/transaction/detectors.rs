@@ -4,16 +4,17 @@
 use folkmoot_proto::Zxid;
 use folkmoot_proto::access::{ClusterPart, Target};
 use folkmoot_proto::detector::{DETECTORS, detector_path, group_of_node};
-use folkmoot_proto::group::check_name;
+use folkmoot_proto::group::{check_name, group_path};
 use folkmoot_proto::limits::{DETECTORS_MAX, POLICY_CONFIG_BYTES_MAX};
 use folkmoot_proto::partition::PolicyConfig;
+use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::reply::{Outcome, Refusal};
 
-use super::TransactionBuilder;
 use super::components::check_policy;
 use super::groups::{bad_member, json};
 use super::shares::Demand;
 use super::tree::{check_children, check_count, check_value, delete_unchecked, put};
+use super::{TransactionBuilder, previous};
 use crate::policy::PolicyWorld;
 use crate::state::View;
 
@@ -28,7 +29,8 @@ pub(crate) fn choose(
         check_name("group", group).map_err(bad_member)?;
     }
     let path = detector_path(group);
-    let exists = draft.view().node(&path).is_some();
+    let present = self::choice(draft.view(), group);
+    let exists = present.is_some();
     match choice {
         Some(choice) => {
             let bytes = choice.configuration.len();
@@ -49,6 +51,13 @@ pub(crate) fn choose(
         }
         None if exists => delete_unchecked(draft, &path)?,
         None => {}
+    }
+    let user = PluginUser::Detector(group);
+    // A record without a choice and without a group would have no limit, and nothing would remove it.
+    if choice.is_none() && !group.is_empty() && draft.view().node(&group_path(group)).is_none() {
+        previous::forget(draft, user)?;
+    } else {
+        previous::remember_policy(draft, user, present.as_ref(), choice)?;
     }
     Ok(Outcome::DetectorSet)
 }

@@ -11,6 +11,7 @@
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
 //! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree. [`import`]: copies of its nodes.
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
+//! - [`previous`]: the plugins to which rollbacks return. `installations`: when each name was installed.
 
 pub(crate) mod access;
 pub(crate) mod below_mounts;
@@ -24,8 +25,10 @@ pub(crate) mod failures;
 pub(crate) mod group_pool;
 pub(crate) mod groups;
 pub(crate) mod import;
+mod installations;
 pub(crate) mod maps;
 pub(crate) mod policies;
+pub(crate) mod previous;
 pub(crate) mod revocations;
 pub(crate) mod servers;
 pub(crate) mod sessions;

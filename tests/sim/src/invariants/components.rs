@@ -1,11 +1,12 @@
 //! A team gives a component its own names and takes only those away (rule R56). A component goes
 //! with its last name, and never while it is mounted (rule R31). It is abandoned instead if only
-//! others have mounted it (rule R55).
+//! others have mounted it (rule R55), or if it is the previous plugin of their mount (rule R71).
 
 use folkmoot_proto::access::Right;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::effect::Effect;
+use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::RemoveName;
 use folkmoot_proto::{Digest, SessionId, Zxid};
@@ -50,6 +51,14 @@ pub(crate) fn check(
         !manages(&format!("plugin:{}", abandoned(digest)))
             && !mounts.any(|(path, of)| of == digest && manages(path))
     };
+    let is_way_back = |digest: &Digest| {
+        let (rules, credential) = (oracle.documents.now(), oracle.credential(origin.session));
+        oracle.mounts.iter().any(|(id, path)| {
+            let record = oracle.tree.now(&PluginUser::Mount(*id).previous_path());
+            record.is_some_and(|node| node.data.starts_with(digest.to_string().as_bytes()))
+                && !rules.permits(&credential.identity, Right::Manage, path)
+        })
+    };
     let kernel = match &request.operation {
         Operation::Kernel(operation) => Some(&**operation),
         _ => None,
@@ -84,6 +93,11 @@ pub(crate) fn check(
         }
         (_, Ok(_), Some((digest, Some(left)))) if left.is_empty() && is_mounted(digest) => {
             (digest, may_abandon(digest).then(|| vec![abandoned(digest)]))
+        }
+        (_, Ok(_), Some((digest, Some(left))))
+            if left.is_empty() && is_way_back(digest) && may_abandon(digest) =>
+        {
+            (digest, Some(vec![abandoned(digest)]))
         }
         (_, Ok(_), Some((digest, left))) => (digest, left),
         (_, Err(Refusal::ComponentInUse { .. }), Some((digest, left))) => {

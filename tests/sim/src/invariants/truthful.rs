@@ -12,6 +12,7 @@ use folkmoot_proto::partition::{
     MapOperation, declined_path, hot_keys_path, merging_path, on_loss_path, origins_path,
     partition_of_owner_path, range_limits_path, waiting_path,
 };
+use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::{NodePath, SessionId, Zxid};
 
@@ -194,6 +195,7 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
                 range_limits_path(group),
                 merging_path(group),
                 hot_keys_path(group),
+                PluginUser::Map(group).previous_path(),
             ];
             let is_note = |effect: &Effect| {
                 matches!(effect, Effect::DeleteNode { path, .. }

@@ -8,6 +8,7 @@ use folkmoot_proto::partition::{
     Breaker, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason, PartitionId,
     PartitionRecord, PartitionReport, PolicyConfig, declined_path, on_loss_path, waiting_path,
 };
+use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 
@@ -26,7 +27,7 @@ use crate::transaction::groups::{change_offline_delay, shifted};
 use crate::transaction::maps::{number, put_map, put_note};
 use crate::transaction::shares::Demand;
 use crate::transaction::tree::{check_count, check_limit};
-use crate::transaction::{TransactionBuilder, components, group_pool, policies};
+use crate::transaction::{TransactionBuilder, components, group_pool, policies, previous};
 
 /// Maximum number of partitions for a preview of the kernel's own plan, which is made immediately
 /// while other requests wait.
@@ -150,6 +151,8 @@ fn configure(
 ) -> Result<(), Refusal> {
     check_config(draft, &config)?;
     loss::check(loss::setting(draft.view(), &record.group), &config)?;
+    let (present, next) = (record.config.policy.as_ref(), config.policy.as_ref());
+    previous::remember_policy(draft, PluginUser::Map(&record.group), present, next)?;
     let swapped = config.policy != record.config.policy;
     if swapped {
         notes::forget_hot_keys(draft, &record.group)?;
@@ -241,6 +244,7 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
         )));
     }
     notes::remove(draft, &record.group)?;
+    previous::forget(draft, PluginUser::Map(&record.group))?;
     for path in [declined_path, waiting_path, on_loss_path] {
         put_note::<()>(draft, &path(&record.group), &[])?;
     }

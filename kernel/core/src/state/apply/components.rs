@@ -1,6 +1,7 @@
 //! Effects on uploads and components (rule R31).
 
 use bytes::Bytes;
+use folkmoot_proto::plugin_history::installations_path;
 use folkmoot_proto::{Digest, SessionId, Ticket};
 
 use super::{ApplyError, Stamp, sessions};
@@ -171,6 +172,9 @@ pub(super) fn remove<S: Store>(
     }
     if store.mounts().iter().any(|mount| mount.digest == digest) {
         return Err(refused(digest, "a mount uses it"));
+    }
+    if store.node(&installations_path(digest)).is_some() {
+        return Err(refused(digest, "its node has a child"));
     }
     remove_chunks(store, digest);
     kernel_nodes::remove_component(store, stamp, digest, changes);

@@ -517,6 +517,7 @@ fn node_changes(effects: &[Effect]) -> NodeChanges {
         };
         nodes.entry(path).or_insert((existed, exists)).1 = exists;
     }
+    nodes.retain(|path, _| !is_reserved(path));
     let count = |change| {
         let nodes = nodes.values().filter(|node| **node == change);
         u32::try_from(nodes.count()).unwrap_or(u32::MAX)
@@ -535,6 +536,7 @@ fn put_mount(draft: &mut TransactionBuilder, mount: Mount) -> Result<(), Refusal
         tree::create(draft, &mount.path, Vec::new(), None, false)?;
     }
     let (id, exists) = (mount.id, draft.view().mount(mount.id).is_some());
+    crate::transaction::previous::remember_mount(draft, &mount)?;
     draft.effect(Effect::PutMount {
         mount: id,
         path: mount.path,

@@ -3,6 +3,7 @@
 use folkmoot_proto::client::{Guard, KernelOperation, Operation, Request};
 use folkmoot_proto::effect::{Effect, MountEvent, SessionEnd, WaitEndCause};
 use folkmoot_proto::group::check_name;
+use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::released::malformed_call;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::session::SkipEvent;
@@ -19,7 +20,7 @@ use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
     TransactionBuilder, access, below_mounts, components, detectors, groups, import, policies,
-    revocations, zookeeper,
+    previous, revocations, zookeeper,
 };
 
 /// Executes an operation that needs no guest, and whose guards hold. After a refusal, the caller
@@ -248,6 +249,7 @@ fn unmount(draft: &mut TransactionBuilder, path: &str) -> Result<Outcome, Refusa
             draft.end_wait(&wait, WaitEndCause::MountRemoved, Refusal::MountRemoved)?;
         }
     }
+    previous::forget(draft, PluginUser::Mount(mount))?;
     draft.effect(Effect::RemoveMount { mount })?;
     Ok(Outcome::Unmounted)
 }

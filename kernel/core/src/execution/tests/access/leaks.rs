@@ -348,11 +348,37 @@ impl Pair {
             | Effect::PutMount { path, .. } => Some(path),
             _ => None,
         });
+        let (managed, is_about_names) = match frame {
+            ClientFrame::Request(request) => match &request.operation {
+                Operation::Mount { path, .. } | Operation::Unmount { path } => {
+                    (Some(path.clone()), false)
+                }
+                Operation::Install { .. } | Operation::RemoveComponent { .. } => (None, true),
+                Operation::Kernel(call) => (
+                    None,
+                    matches!(
+                        **call,
+                        folkmoot_proto::client::KernelOperation::RemoveName(_)
+                    ),
+                ),
+                _ => (None, false),
+            },
+            _ => (None, false),
+        };
         let manages_servers = self.rights.has(Right::Manage, "cluster:servers");
         paths.find(|path| match path.split('/').collect::<Vec<_>>()[1..] {
             ["folkmoot", "groups" | "detectors", group, ..] => {
                 !self.rights.has(Right::Write, &format!("group:{group}"))
             }
+            ["folkmoot", "previous", name] => {
+                let target = match name.split_once('-').unwrap() {
+                    ("detector", "@default") => Some("cluster:detector".to_owned()),
+                    ("mount", _) => managed.clone(),
+                    (_, group) => Some(format!("group:{group}")),
+                };
+                !target.is_some_and(|target| self.rights.has(Right::Manage, &target))
+            }
+            ["folkmoot", "plugins", _, "installations"] => !is_about_names,
             ["folkmoot", "revocations", ..] | ["zk"] => false,
             [name] if name.starts_with("folkmoot-join-") && manages_servers => false,
             _ => {

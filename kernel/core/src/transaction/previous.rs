@@ -1,0 +1,70 @@
+//! The previous plugin and configuration of each mount, map and detector (rule R71).
+
+use folkmoot_proto::Digest;
+use folkmoot_proto::partition::PolicyConfig;
+use folkmoot_proto::plugin_history::{PREVIOUS, PluginUser, PreviousPlugin};
+use folkmoot_proto::reply::Refusal;
+
+use super::TransactionBuilder;
+use super::tree::{delete_unchecked, put};
+use crate::mutation::{self, Mutation};
+use crate::state::{LEVEL_OF_PLUGIN_HISTORY, Mount, View};
+
+/// Records the plugin of a mount that is about to become `next`.
+pub(crate) fn remember_mount(draft: &mut TransactionBuilder, next: &Mount) -> Result<(), Refusal> {
+    let Some(present) = draft.view().mount(next.id) else {
+        return Ok(());
+    };
+    let change = [present, next].map(|it| PreviousPlugin::new(it.digest, &it.config));
+    remember(draft, PluginUser::Mount(next.id), change)
+}
+
+/// Records the policy that a map or a detector replaces.
+pub(crate) fn remember_policy(
+    draft: &mut TransactionBuilder,
+    user: PluginUser<'_>,
+    present: Option<&PolicyConfig>,
+    next: Option<&PolicyConfig>,
+) -> Result<(), Refusal> {
+    remember(
+        draft,
+        user,
+        [present, next].map(PreviousPlugin::from_policy),
+    )
+}
+
+fn remember(
+    draft: &mut TransactionBuilder,
+    user: PluginUser<'_>,
+    [present, next]: [PreviousPlugin; 2],
+) -> Result<(), Refusal> {
+    let is_repeated = present == next && !mutation::is_on(Mutation::RepeatErasesPrevious);
+    if is_repeated || draft.view().feature_level() < LEVEL_OF_PLUGIN_HISTORY {
+        return Ok(());
+    }
+    if draft.view().node(PREVIOUS).is_none() {
+        put(draft, PREVIOUS, Vec::new(), None)?;
+    }
+    put(draft, &user.previous_path(), present.encode(), None)
+}
+
+/// Deletes the record of a user that ends. A mount must still exist, because its path decides the quota.
+pub(crate) fn forget(draft: &mut TransactionBuilder, user: PluginUser<'_>) -> Result<(), Refusal> {
+    let path = user.previous_path();
+    if draft.view().node(&path).is_some() {
+        delete_unchecked(draft, &path)?;
+    }
+    Ok(())
+}
+
+/// Returns the components to which a rollback can return, each with the name of its record.
+pub(super) fn components(view: &impl View) -> Vec<(Digest, String)> {
+    if mutation::is_on(Mutation::RemovePrevious) {
+        return Vec::new();
+    }
+    let names = view.children(PREVIOUS, None, usize::MAX).into_iter();
+    Vec::from_iter(names.filter_map(|name| {
+        let digest = PreviousPlugin::digest_in(view.node(&format!("{PREVIOUS}/{name}"))?.data)?;
+        Some((digest, name))
+    }))
+}
