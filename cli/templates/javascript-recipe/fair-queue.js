@@ -1,6 +1,6 @@
 // Lets requests wait until a recipe can grant them, in the order of their arrival.
 //
-// A recipe that lets nothing wait can delete this file. One that does calls `enter` for such a request,
+// A recipe that lets nothing wait can ignore this file. One that does calls `enter` for such a request,
 // `settle` after it has released something, and `onEvent` for every event. It keeps each grant in an
 // ephemeral node that is named `NAME` or `NAME#NUMBER`, so that the end of its session serves that queue.
 

@@ -12,7 +12,7 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::limits::Limits;
 use serde::{Deserialize, Serialize};
 
-use super::{Language, execute, output_of, packed, scenarios, sources};
+use super::{Kind, Language, execute, output_of, packed, scenarios, sources, support};
 use crate::components;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -124,7 +124,7 @@ fn build_rust(directory: &Path) -> Result<(String, PathBuf), Failure> {
 
 /// Returns the world of a component in Python or JavaScript, which defines the world's export as a
 /// class or a constant.
-fn world_of(source: &Path) -> Result<&'static str, Failure> {
+fn world_of(source: &Path) -> Result<World, Failure> {
     // Python can declare other encodings, so that the compiler decides what is valid.
     let bytes = std::fs::read(source).map_err(|error| Failure::file(source, &error))?;
     let text =
@@ -138,15 +138,27 @@ fn world_of(source: &Path) -> Result<&'static str, Failure> {
         words.iter().any(|word| word.eq_ignore_ascii_case(export))
     };
     let world = World::ALL.into_iter().find(exports);
-    if world == Some(World::Recipe) && mentions_callers(source) {
-        return Ok(WITH_CALLERS);
-    }
-    world.map(World::name).ok_or_else(|| {
+    world.ok_or_else(|| {
         Failure::configuration(format!(
             "{} does not define a plugin: export a guest (for a recipe), a planner (for a \
              rebalancer) or a detector (for a failure detector)",
             source.display()
         ))
+    })
+}
+
+/// Updates the support code beside a source file, and returns the name of the world to build.
+fn prepare(source: &Path, language: Language) -> Result<&'static str, Failure> {
+    let world = world_of(source)?;
+    let kind = match world {
+        World::Recipe => Kind::Recipe,
+        World::Rebalancer => Kind::Rebalancer,
+        World::FailureDetector => Kind::FailureDetector,
+    };
+    support::update(source.parent().unwrap_or(source), language, kind)?;
+    Ok(match world {
+        World::Recipe if mentions_callers(source) => WITH_CALLERS,
+        _ => world.name(),
     })
 }
 
@@ -176,7 +188,8 @@ fn build_python(directory: &Path) -> Result<(String, PathBuf), Failure> {
     let interfaces = packed::unpack_interfaces(directory)?;
     let mut python = Command::new("componentize-py");
     python.arg("--wit-path").arg(interfaces);
-    python.args(["--world", world_of(&directory.join("plugin.py"))?]);
+    let world = prepare(&directory.join("plugin.py"), Language::Python)?;
+    python.args(["--world", world]);
     python.args(["componentize", "--stub-wasi", "plugin"]);
     execute(
         python
@@ -197,7 +210,7 @@ fn build_javascript(directory: &Path) -> Result<(String, PathBuf), Failure> {
     }
     let source = directory.join("plugin.js");
     let mut javascript = Command::new(tool);
-    javascript.args(["--world", world_of(&source)?]);
+    javascript.args(["--world", prepare(&source, Language::Javascript)?]);
     javascript.arg("--js").arg(source);
     javascript.arg("--wit").arg(interfaces);
     javascript.args(["--stub-wasi", "--sync", "--opt-size"]);

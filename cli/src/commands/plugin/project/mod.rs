@@ -6,6 +6,7 @@ mod packed;
 mod replay;
 mod scenarios;
 mod sources;
+mod support;
 mod template;
 
 use std::path::{Path, PathBuf};

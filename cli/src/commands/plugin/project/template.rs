@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-use super::{Kind, Language, New, packed};
+use super::{Kind, Language, New, packed, support};
 use crate::failure::{Code, Failure};
 use crate::ui::Output;
 
@@ -39,17 +39,10 @@ pub(super) fn create(arguments: &New, out: Output) -> Result<(), Failure> {
         let text = format!("{name} exists already: choose another name, or remove it");
         return Err(Code::Exists.because(text));
     }
-    let is_policy = *kind != Kind::Recipe;
-    let (kind, common) = (value_name(kind), value_name(language));
-    let mut templates = vec![common.clone(), format!("{common}-{kind}")];
-    if is_policy {
-        templates.push(format!("{common}-policy"));
+    for (path, text) in files(*language, *kind) {
+        packed::write(&directory.join(path), &text.replace(NAME, name))?;
     }
-    for template in templates {
-        for (path, text) in packed::template(&template) {
-            packed::write(&directory.join(path), &text.replace(NAME, name))?;
-        }
-    }
+    support::update(directory, *language, *kind)?;
     if *language == Language::Rust {
         packed::unpack_crates(directory)?;
     }
@@ -57,6 +50,17 @@ pub(super) fn create(arguments: &New, out: Output) -> Result<(), Failure> {
         "created {name}; run `folkmoot plugin dev {name}` to try it, and read {name}/README.md"
     );
     out.print(&text, arguments)
+}
+
+/// Returns the paths and contents of a new project's files.
+pub(super) fn files(language: Language, kind: Kind) -> Vec<(&'static str, &'static str)> {
+    let common = value_name(&language);
+    let mut files = Vec::from_iter(packed::template(&common));
+    files.extend(packed::template(&format!("{common}-{}", value_name(&kind))));
+    if kind != Kind::Recipe {
+        files.extend(packed::template(&format!("{common}-policy")));
+    }
+    files
 }
 
 fn value_name(choice: &impl ValueEnum) -> String {
