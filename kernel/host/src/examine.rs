@@ -259,6 +259,11 @@ pub(crate) fn level_of(bytes: &[u8]) -> Result<Option<u32>, ExamineError> {
     Ok(imports.contains(&CALLERS).then_some(LEVEL_OF_CALLERS))
 }
 
+/// Returns the names of the interfaces that a component imports.
+pub fn imports(bytes: &[u8]) -> Result<Vec<&str>, ExamineError> {
+    Ok(outside(bytes, |_| Ok(()))?.imports)
+}
+
 /// The imports and exports of the outermost component.
 #[derive(Default)]
 struct Outside<'a> {

@@ -42,6 +42,11 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     assert_eq!(operations[0]["name"], "add", "{built}");
     assert!(built["bytes"].as_u64().unwrap() < 200_000, "{built}");
 
+    let inspected = author.ask(&["plugin", "inspect", "stock/target/stock.wasm"]);
+    assert_eq!(&inspected["operations"], operations);
+    let imports = inspected["imports"].as_array().unwrap();
+    assert!(imports.contains(&json!("folkmoot:plugin/tree@0.1.0")));
+
     let ports = free_ports(2);
     let (peer, client) = (ports[0].to_string(), ports[1].to_string());
     let ports = ["--peer-port", &peer, "--client-port", &client];

@@ -256,20 +256,29 @@ fn add_target(directory: &Path) -> Result<(), Failure> {
 
 /// A component that a cluster would accept.
 pub(super) struct Examined {
-    component: Component,
-    manifest: Manifest,
+    pub(super) component: Component,
+    pub(super) manifest: Manifest,
     /// The compiled component.
     pub(super) components: Arc<Components>,
 }
 
 impl Component {
+    /// Reads a file, or a standard plugin.
+    pub(super) fn read(file: &Path) -> Result<Self, Failure> {
+        Ok(Self {
+            name: components::stem(file),
+            file: file.to_owned(),
+            bytes: components::read(file)?,
+        })
+    }
+
     /// Examines the component as a server does when it is installed.
     pub(super) fn examine(self) -> Result<Examined, Failure> {
         let sandbox = Sandbox::new().map_err(|error| self.refused(error))?;
         self.examine_in(Arc::new(Components::in_memory(sandbox)))
     }
 
-    fn refused(&self, error: impl std::fmt::Display) -> Failure {
+    pub(super) fn refused(&self, error: impl std::fmt::Display) -> Failure {
         let text = format!("{} cannot be a plugin: {error}", self.file.display());
         Code::ComponentRefused.because(text)
     }

@@ -2,6 +2,7 @@
 
 mod component;
 mod dev;
+mod inspect;
 mod packed;
 mod replay;
 mod scenarios;
@@ -28,6 +29,11 @@ pub(crate) enum Project {
     New(New),
     /// Build the component of a project.
     Build(Directory),
+    /// Show what a component is and needs, without a cluster.
+    Inspect {
+        /// File of the component, or name of a standard plugin.
+        file: PathBuf,
+    },
     /// Run the tests of a project.
     ///
     /// These are `cargo test` in Rust, and the files in the directory `scenarios`. They run the
@@ -118,6 +124,7 @@ pub(crate) async fn run(global: &Global, command: &Project, out: Output) -> Resu
             let component = component::build(directory)?;
             component.examine()?.print(out)
         }
+        Project::Inspect { file } => inspect::run(file, out),
         Project::Test(Directory { directory }) => test(directory, out),
         Project::Dev(arguments) => dev::run(global, arguments).await,
         Project::Replay(options) => replay::run(options, out),

@@ -10,7 +10,6 @@ use serde_json::Value;
 
 use super::component::{Component, Examined};
 use crate::commands::plugin::shadow::recipes;
-use crate::components;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -29,7 +28,7 @@ pub(crate) struct Replay {
 pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
     let (file, path) = (&options.file, &options.recording);
     let recording = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
-    let examined = read(file)?.examine()?;
+    let examined = Component::read(file)?.examine()?;
     let candidate = examined.recipe()?;
     let recorded = options.recorded.as_ref();
     let recorded = recorded.map(|file| beside(&examined, file)).transpose()?;
@@ -73,18 +72,10 @@ pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
     }
 }
 
-fn read(file: &Path) -> Result<Component, Failure> {
-    Ok(Component {
-        name: components::stem(file),
-        file: file.to_owned(),
-        bytes: components::read(file)?,
-    })
-}
-
 /// Compiles a second recipe for the runtime of the first one.
 fn beside(first: &Examined, file: &Path) -> Result<Compiled, Failure> {
     let components = Arc::clone(&first.components);
-    read(file)?.examine_in(components)?.recipe()
+    Component::read(file)?.examine_in(components)?.recipe()
 }
 
 fn number(report: &Value, path: &str) -> u64 {
