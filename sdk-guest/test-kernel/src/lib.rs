@@ -49,6 +49,8 @@ mod plan;
 mod renamed;
 mod server;
 pub mod tables;
+#[doc(hidden)]
+pub mod transcript;
 mod view;
 
 pub use cluster::TestCluster;

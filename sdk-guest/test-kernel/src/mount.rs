@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use crate::native::{Native, Recipes};
 use crate::server::{Client, PluginHost, Server};
+use crate::transcript::{ARGUMENTS, REPLY, Transcript};
 use crate::view;
 
 const PATH: &str = "/mount";
@@ -36,6 +37,9 @@ pub struct Mount {
     digest: Digest,
     admin: Client,
     clients: BTreeMap<SessionId, Client>,
+    transcript: Transcript,
+    /// The operations of the waits whose results are not in the transcript yet.
+    unrecorded: BTreeMap<proto::Ticket, String>,
 }
 
 /// The answer to a client's call.
@@ -111,6 +115,8 @@ impl Mount {
         let mounted = server.mount(&mut admin, PATH, digest, configuration);
         assert_eq!(mounted, Ok(Outcome::Mounted));
         Self {
+            transcript: transcript(&server, digest, configuration),
+            unrecorded: BTreeMap::new(),
             server,
             recipes: Recipes::default(),
             digest,
@@ -161,6 +167,8 @@ impl Mount {
         match self.server.mount(admin, PATH, digest, configuration) {
             Ok(_) => {
                 self.digest = digest;
+                self.transcript = transcript(&self.server, digest, configuration);
+                self.record_completions();
                 Ok(())
             }
             Err(refusal) => match rejection(refusal) {
@@ -221,9 +229,22 @@ impl Mount {
             operation: operation.to_owned(),
             payload: payload.to_vec(),
         };
-        match self.request(session, invoke) {
-            Ok(Outcome::Invoked(reply)) => Answer::Reply(json(&reply)),
-            Ok(Outcome::Waiting(ticket)) => Answer::Waits(Ticket(ticket.0)),
+        let reply = self.request(session, invoke);
+        if reply.is_ok() {
+            self.transcript.record(ARGUMENTS, operation, payload);
+        }
+        match reply {
+            Ok(Outcome::Invoked(reply)) => {
+                self.transcript.record(REPLY, operation, &reply);
+                Answer::Reply(json(&reply))
+            }
+            Ok(Outcome::Waiting(ticket)) => {
+                if self.transcript.is_wanted() {
+                    self.unrecorded.insert(ticket, operation.to_owned());
+                    self.record_completions();
+                }
+                Answer::Waits(Ticket(ticket.0))
+            }
             Ok(other) => panic!("a call cannot have the outcome {other:?}"),
             Err(refusal) => rejection(refusal).map_or_else(Answer::Refused, Answer::Rejected),
         }
@@ -351,6 +372,7 @@ impl Mount {
             let due = self.server.state().next_due().unwrap_or(end);
             let next = due.clamp(now.plus_millis(1), end);
             self.server.advance_millis(next.0 - now.0);
+            self.record_completions();
         }
     }
 
@@ -452,7 +474,19 @@ impl Mount {
         let Some(client) = self.clients.get_mut(&session) else {
             panic!("session {session} is not open");
         };
-        self.server.request(client, guards, operation)
+        let reply = self.server.request(client, guards, operation);
+        self.record_completions();
+        reply
+    }
+
+    fn record_completions(&mut self) {
+        self.unrecorded.retain(|ticket, operation| {
+            let completion = self.server.completion(*ticket);
+            if let Some(Ok(Outcome::Invoked(reply))) = completion {
+                self.transcript.record(REPLY, operation, reply);
+            }
+            completion.is_none()
+        });
     }
 
     fn wait(&self, ticket: Ticket) -> Option<&Wait> {
@@ -464,6 +498,13 @@ impl Mount {
         let mount = state.mount_at(PATH).map_or(MountId::ZERO, |mount| mount.id);
         state.event_queue(mount).count()
     }
+}
+
+fn transcript(server: &Server, digest: Digest, configuration: &[u8]) -> Transcript {
+    let Some(component) = server.state().component(digest) else {
+        unreachable!("a mounted component is installed");
+    };
+    Transcript::begin(&component.description, configuration)
 }
 
 fn absolute(path: &str) -> String {

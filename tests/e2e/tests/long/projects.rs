@@ -21,7 +21,6 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
 
     // Scenarios run on the component, the tests of the language natively.
     let scenario = home.path().join("stock/scenarios/two.txt");
-    fs::create_dir_all(scenario.parent().unwrap()).unwrap();
     let calls =
         "# Bob has a session of his own.\nadd {\"amount\": 5}\nbob: take {\"amount\": 6}\n=> 5\n";
     fs::write(&scenario, format!("{calls}bob: => too-few\n")).unwrap();
@@ -31,7 +30,7 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
         tested.stderr.contains("test result: ok. 1 passed"),
         "{tested}"
     );
-    assert_eq!(tested.json()["scenarios"], 1, "{tested}");
+    assert_eq!(tested.json()["scenarios"], 2, "{tested}");
     fs::write(&scenario, format!("{calls}bob: => -1\n")).unwrap();
     let reason = "two.txt:5: expected -1, not too-few: 6 are wanted, but the stock is 5";
     test().failed(1, "scenario-failed", reason);

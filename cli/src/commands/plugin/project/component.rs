@@ -12,7 +12,7 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::limits::Limits;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Language, execute, output_of, packed, scenarios, sources, support};
+use super::{Kind, Language, execute, output_of, packed, sources, support};
 use crate::components;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -318,12 +318,6 @@ impl Examined {
                 Err(Code::ComponentRefused.because(text))
             }
         }
-    }
-
-    /// Runs the scenarios in a directory.
-    pub(super) fn test(&self, scenarios: &Path) -> Result<usize, Failure> {
-        let (bytes, world) = (&self.component.bytes, self.manifest.world);
-        scenarios::run(scenarios, world, bytes, &self.components)
     }
 
     /// Prints the path, the size and the operations.

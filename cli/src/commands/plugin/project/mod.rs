@@ -9,6 +9,7 @@ mod scenarios;
 mod sources;
 mod support;
 mod template;
+mod unit_tests;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
@@ -37,7 +38,8 @@ pub(crate) enum Project {
     /// Run the tests of a project.
     ///
     /// These are `cargo test` in Rust, and the files in the directory `scenarios`. They run the
-    /// component on the kernel in memory. docs/extend/plugins.md describes them.
+    /// component on the kernel in memory. docs/extend/plugins.md describes them. Configurations,
+    /// arguments and replies must match the schemas that the plugin declares.
     Test(Directory),
     /// Build a plugin and run it in a local cluster, again after every change.
     ///
@@ -142,11 +144,11 @@ const SCENARIOS: &str = "scenarios";
 fn test(directory: &Path, out: Output) -> Result<(), Failure> {
     if Language::detect(directory)? == Language::Rust {
         packed::unpack_crates(directory)?;
-        execute(Command::new("cargo").arg("test").current_dir(directory))?;
+        unit_tests::run(directory)?;
     }
     let scenarios = directory.join(SCENARIOS);
     let count = match scenarios.is_dir() {
-        true => component::build(directory)?.examine()?.test(&scenarios)?,
+        true => scenarios::run(&scenarios, component::build(directory)?.examine()?)?,
         false => 0,
     };
     out.print("all tests passed", &Done::Tested { scenarios: count })

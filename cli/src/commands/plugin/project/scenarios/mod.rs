@@ -3,18 +3,21 @@
 //! A scenario is a text file. A line changes something, or is `=>` with the expected result.
 //! `docs/extend/plugins.md` describes the lines for each kind of plugin.
 
+mod changes;
 mod facts;
 mod placement;
 mod policy;
 mod recipe;
+mod replies;
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
+use std::rc::Rc;
 
-use folkmoot_host::{Components, World};
 use folkmoot_io::text;
 
+use self::changes::{Changes, Plugin};
+use super::component::Examined;
 use super::sources::is_left_by_tools;
 use crate::failure::{Code, Failure};
 use crate::ui::note;
@@ -26,15 +29,16 @@ trait Stage {
 
     /// Compares the present result with the expected one.
     fn check(&mut self, session: &str, expected: &str) -> Result<(), String>;
+
+    /// Fails if the previous line has an error that the scenario has not checked.
+    fn require_success(&self) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// Runs all scenarios in a directory, and returns their number.
-pub(super) fn run(
-    directory: &Path,
-    world: World,
-    component: &[u8],
-    components: &Arc<Components>,
-) -> Result<usize, Failure> {
+pub(super) fn run(directory: &Path, examined: Examined) -> Result<usize, Failure> {
+    let plugin = Rc::new(Plugin::new(examined)?);
     let failed = |error: std::io::Error| Failure::file(directory, &error);
     let mut count = 0;
     let files = fs::read_dir(directory)
@@ -42,18 +46,11 @@ pub(super) fn run(
         .map(|entry| Ok(entry?.path()));
     let mut files = files.collect::<Result<Vec<_>, _>>().map_err(failed)?;
     files.sort();
+    // Components for `!upgrade` can be beside the scenarios.
+    files.retain(|file| file.extension().is_none_or(|ending| ending != "wasm"));
     for file in files.into_iter().filter(|file| !is_left_by_tools(file)) {
         let text = text::read(&file).map_err(|error| Failure::file(&file, &error))?;
-        let stage: Result<Box<dyn Stage>, String> = match world {
-            World::Recipe => {
-                recipe::Calls::start(component, components).map(|it| Box::new(it) as _)
-            }
-            World::Rebalancer => Ok(Box::new(policy::Plans::start(component, components))),
-            World::FailureDetector => Ok(Box::new(policy::Verdicts::start(component, components))),
-        };
-        let played = stage
-            .map_err(|reason| (0, reason))
-            .and_then(|mut stage| play(&text, &mut *stage));
+        let played = play(&text, &mut Changes::start(&plugin, directory));
         played.map_err(|(line, reason)| {
             let text = format!("{}:{line}: {reason}", file.display());
             Code::ScenarioFailed.because(text)
@@ -72,7 +69,7 @@ fn first_word(line: &str) -> (&str, &str) {
 
 /// Plays a scenario. Returns the number of the line that failed, and the reason.
 fn play(text: &str, stage: &mut dyn Stage) -> Result<(), (usize, String)> {
-    let mut checks = 0;
+    let (mut checks, mut previous) = (0, 0);
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -88,10 +85,19 @@ fn play(text: &str, stage: &mut dyn Stage) -> Result<(), (usize, String)> {
                 checks += 1;
                 stage.check(session, expected.trim())
             }
-            None => stage.act(session, line),
+            None => {
+                stage
+                    .require_success()
+                    .map_err(|reason| (previous, reason))?;
+                stage.act(session, line)
+            }
         };
         played.map_err(|reason| (number, reason + &text::hint(line)))?;
+        previous = number;
     }
+    stage
+        .require_success()
+        .map_err(|reason| (previous, reason))?;
     if checks == 0 {
         let reason = "the scenario checks nothing: add a line with => and the expected result";
         return Err((text.lines().count(), reason.to_owned()));

@@ -1,5 +1,6 @@
 //! Scenarios of policies: the lines describe a group, for which the policy plans or judges.
 
+use std::rc::Rc;
 use std::str::SplitWhitespace;
 use std::sync::Arc;
 
@@ -12,13 +13,19 @@ use folkmoot_test_kernel::tables::from_sdk;
 use folkmoot_trials::rebalancing::component as planner;
 use serde_json::{Map, Value};
 
+use super::changes::{Plugin, Refused, Replaceable, bad_configuration};
 use super::{Stage, facts, first_word, placement};
 use crate::components::policy::Policy;
 
-/// The line that sets the configuration of a policy.
-const CONFIGURE: &str = "configure";
 /// The number of plans in which a policy that moves a little at a time must reach its target.
 const ROUNDS_MAX: usize = 1_000;
+
+fn configured(world: PolicyWorld, plugin: &Plugin, configuration: &str) -> Result<Policy, Refused> {
+    let examined = &plugin.examined;
+    let mut policy = Policy::new(world, &examined.component.bytes, &examined.components);
+    policy.configure(configuration).map_err(bad_configuration)?;
+    Ok(policy)
+}
 
 /// A rebalancer and a partition map.
 pub(super) struct Plans {
@@ -42,11 +49,15 @@ impl Plans {
     }
 }
 
+impl Replaceable for Plans {
+    fn replace(&mut self, plugin: &Rc<Plugin>, configuration: &str) -> Result<(), Refused> {
+        self.policy = configured(PolicyWorld::Rebalancer, plugin, configuration)?;
+        Ok(())
+    }
+}
+
 impl Stage for Plans {
     fn act(&mut self, _session: &str, line: &str) -> Result<(), String> {
-        if let (CONFIGURE, configuration) = first_word(line) {
-            return self.policy.configure(configuration);
-        }
         let mut words = line.split_whitespace();
         let action = words.next().unwrap_or_default();
         let cluster = self.cluster.clone();
@@ -173,12 +184,16 @@ impl Verdicts {
     }
 }
 
+impl Replaceable for Verdicts {
+    fn replace(&mut self, plugin: &Rc<Plugin>, configuration: &str) -> Result<(), Refused> {
+        self.policy = configured(PolicyWorld::FailureDetector, plugin, configuration)?;
+        Ok(())
+    }
+}
+
 impl Stage for Verdicts {
     /// Describes the session with a JSON object of columns. Others have a neutral value.
     fn act(&mut self, _session: &str, line: &str) -> Result<(), String> {
-        if let (CONFIGURE, configuration) = first_word(line) {
-            return self.policy.configure(configuration);
-        }
         let assessment = Assessment {
             subjects: vec![self.subject.clone()],
             ..Assessment::default()

@@ -1,17 +1,20 @@
 //! Scenarios of recipes: each line is a call, an event, or gives a session its identity and roles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginRuntime, TxnView};
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
 use folkmoot_host::{Components, WasmRuntime};
-use folkmoot_proto::Digest;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::released::{Refusal, Reply};
 use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::{Digest, Ticket};
 use folkmoot_test_kernel::{Client, PluginHost, Server};
 
+use super::changes::{Plugin, Refused, Replaceable};
+use super::replies::{self, Replies};
 use super::{Stage, first_word};
 use crate::args::duration;
 
@@ -20,7 +23,14 @@ const MOUNT: &str = "/scenario";
 /// A mount of the recipe, and its sessions.
 pub(super) struct Calls {
     server: Server,
+    admin: Client,
+    plugin: Rc<Plugin>,
+    installed: BTreeSet<Digest>,
     sessions: BTreeMap<String, Session>,
+    /// The operations of the waits that had not ended before the last line.
+    waits: BTreeMap<Ticket, String>,
+    replies: Replies,
+    is_mounted: bool,
 }
 
 /// A session, and the reply to its last call.
@@ -30,22 +40,58 @@ struct Session {
 }
 
 impl Calls {
-    pub(super) fn start(component: &[u8], components: &Arc<Components>) -> Result<Self, String> {
+    pub(super) fn start(plugin: &Rc<Plugin>) -> Self {
+        let components = &plugin.examined.components;
         let runtime = WasmRuntime::without_clock(Arc::clone(components));
         let mut server = Server::start(Box::new(Host {
             components: Arc::clone(components),
             runtime,
         }));
-        let mut admin = server.open();
-        let digest = Digest::sha256(component);
-        server
-            .install(&mut admin, component)
-            .and_then(|_| server.mount(&mut admin, MOUNT, digest, b""))
-            .map_err(|refusal| format!("the plugin cannot be mounted: {refusal}"))?;
-        Ok(Self {
+        Self {
+            admin: server.open(),
             server,
+            plugin: Rc::clone(plugin),
+            installed: BTreeSet::new(),
             sessions: BTreeMap::new(),
-        })
+            waits: BTreeMap::new(),
+            replies: Replies::default(),
+            is_mounted: false,
+        }
+    }
+
+    /// Makes a call. Its arguments may violate their schema only if the recipe rejects them.
+    fn call(&mut self, name: &str, operation: &str, arguments: &str) -> Result<(), String> {
+        self.session(name);
+        let Some(session) = self.sessions.get_mut(name) else {
+            unreachable!("the session was just opened");
+        };
+        let (client, payload) = (&mut session.client, arguments.as_bytes());
+        session.reply = self.server.invoke(client, MOUNT, operation, payload);
+        let Ok(outcome) = session.reply.clone() else {
+            return Ok(());
+        };
+        let checked = self.plugin.schemas.check_arguments(operation, payload);
+        checked.map_err(|error| format!("the recipe accepts {arguments}, but {error}"))?;
+        if let Outcome::Waiting(ticket) = &outcome {
+            self.waits.insert(*ticket, operation.to_owned());
+        }
+        self.check_reply(operation, &outcome)
+    }
+
+    fn check_reply(&self, operation: &str, outcome: &Outcome) -> Result<(), String> {
+        let Outcome::Invoked(reply) = outcome else {
+            return Ok(());
+        };
+        let checked = self.plugin.schemas.check_reply(operation, reply);
+        let reply = String::from_utf8_lossy(reply);
+        checked.map_err(|error| format!("the recipe replies {reply}, but {error}"))
+    }
+
+    /// Forgets the waits whose replies are checked. Another version can have other schemas.
+    fn forget_ended_waits(&mut self) {
+        let server = &self.server;
+        self.waits
+            .retain(|ticket, _| server.completion(*ticket).is_none());
     }
 
     /// Replaces a session by a new one. `names` has its identity, and then its roles.
@@ -79,7 +125,7 @@ impl Calls {
                 .advance_millis(duration(time)?.as_millis() as u64),
             _ => {
                 return Err(format!(
-                    "unknown event !{event}: use !close or !wait SECONDS"
+                    "unknown event !{event}: use !close, !wait SECONDS, !configure JSON or !upgrade [FILE]"
                 ));
             }
         }
@@ -97,10 +143,38 @@ impl Calls {
     }
 }
 
+impl Replaceable for Calls {
+    fn replace(&mut self, plugin: &Rc<Plugin>, configuration: &str) -> Result<(), Refused> {
+        self.forget_ended_waits();
+        let (server, admin) = (&mut self.server, &mut self.admin);
+        let component = &plugin.examined.component.bytes;
+        let digest = Digest::sha256(component);
+        if self.installed.insert(digest) {
+            server.install(admin, component).map_err(refused)?;
+        }
+        let mounted = server.mount(admin, MOUNT, digest, configuration.as_bytes());
+        settled(server, mounted).map_err(refused)?;
+        (self.plugin, self.is_mounted) = (Rc::clone(plugin), true);
+        Ok(())
+    }
+
+    fn expand(&self, json: &str) -> Result<String, String> {
+        self.replies.expand(json)
+    }
+}
+
 impl Stage for Calls {
     fn act(&mut self, session: &str, line: &str) -> Result<(), String> {
+        self.forget_ended_waits();
         if let Some(names) = line.strip_prefix('@') {
             return self.open_as(session, names);
+        }
+        // Earlier lines can choose the first version, or a configuration that the recipe requires.
+        if !self.is_mounted {
+            let plugin = Rc::clone(&self.plugin);
+            self.replace(&plugin, "").map_err(|(code, message)| {
+                format!("the plugin cannot be mounted without `!configure JSON`: {code}: {message}")
+            })?;
         }
         if let Some(event) = line.strip_prefix('!') {
             return self.cause(session, event);
@@ -114,18 +188,31 @@ impl Stage for Calls {
                 "{operation} is not the name of an operation: write a call, or => and its result"
             ));
         }
-        let payload = arguments.as_bytes();
-        self.session(session);
-        if let Some(session) = self.sessions.get_mut(session) {
-            let client = &mut session.client;
-            session.reply = self.server.invoke(client, MOUNT, operation, payload);
-        }
-        Ok(())
+        let arguments = self.expand(arguments)?;
+        self.call(session, operation, &arguments)
     }
 
     fn check(&mut self, session: &str, expected: &str) -> Result<(), String> {
         let reply = self.session(session).reply.clone();
-        check(expected, &result(&self.server, &reply))
+        match (replies::name(expected), settled(&self.server, reply)) {
+            (Some(name), Ok(Outcome::Invoked(reply))) => {
+                self.replies.keep(name, &reply);
+                Ok(())
+            }
+            (None, reply) if expected.starts_with(['{', '[', '$']) => {
+                check(&self.expand(expected)?, &result(reply))
+            }
+            (_, reply) => check(expected, &result(reply)),
+        }
+    }
+
+    fn require_success(&self) -> Result<(), String> {
+        for (ticket, operation) in &self.waits {
+            if let Some(Ok(outcome)) = self.server.completion(*ticket) {
+                self.check_reply(operation, outcome)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -135,22 +222,33 @@ fn is_operation(word: &str) -> bool {
     word.starts_with(char::is_alphabetic) && word.chars().all(is_usual)
 }
 
-/// Returns the present result of a call: its reply, `waits`, or an error code and its message.
-fn result(server: &Server, reply: &Reply) -> (String, String) {
-    let text = |bytes: &[u8]| (String::from_utf8_lossy(bytes).into_owned(), String::new());
+/// Returns the result of a wait that has ended, and any other reply unchanged.
+fn settled(server: &Server, reply: Reply) -> Reply {
     match reply {
-        Ok(Outcome::Invoked(bytes)) => text(bytes),
-        Ok(Outcome::Waiting(ticket)) => match server.completion(*ticket) {
-            Some(reply) => result(server, reply),
-            None => text(b"waits"),
-        },
-        Ok(other) => text(format!("{other:?}").as_bytes()),
-        Err(Refusal::Rejected { code, message, .. }) => (code.clone(), message.clone()),
-        Err(refusal) => (refusal.code().to_owned(), refusal.to_string()),
+        Ok(Outcome::Waiting(ticket)) => server.completion(ticket).cloned().unwrap_or(reply),
+        reply => reply,
     }
 }
 
-fn check(expected: &str, (actual, message): &(String, String)) -> Result<(), String> {
+/// Returns the result of a call: its reply, `waits`, or an error code and its message.
+fn result(reply: Reply) -> (String, String) {
+    let text = |bytes: &[u8]| (String::from_utf8_lossy(bytes).into_owned(), String::new());
+    match reply {
+        Ok(Outcome::Invoked(bytes)) => text(&bytes),
+        Ok(Outcome::Waiting(_)) => text(b"waits"),
+        Ok(other) => text(format!("{other:?}").as_bytes()),
+        Err(refusal) => refused(refusal),
+    }
+}
+
+fn refused(refusal: Refusal) -> Refused {
+    match refusal {
+        Refusal::Rejected { code, message, .. } => (code, message),
+        refusal => (refusal.code().to_owned(), refusal.to_string()),
+    }
+}
+
+pub(super) fn check(expected: &str, (actual, message): &(String, String)) -> Result<(), String> {
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
     if expected == actual || json(expected).is_some_and(|value| json(actual) == Some(value)) {
         return Ok(());
