@@ -4,7 +4,9 @@ mod values;
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, ValueEnum};
+use folkmoot_client::{ContextChoice, split_endpoints};
 
 pub(crate) use values::{
     Moment, duration, for_plugin, guard, json_error, plugin_text, seconds, size, top, whole_hours,
@@ -43,6 +45,24 @@ pub(crate) struct Global {
     /// Log to stderr; repeat for more detail.
     #[arg(long, short, global = true, action = clap::ArgAction::Count)]
     pub(crate) verbose: u8,
+    /// The options for the connection that are on the command line, and not from the environment.
+    #[arg(skip)]
+    pub(crate) typed: ContextChoice,
+}
+
+impl Global {
+    /// Splits the endpoints, and records which options are on the command line.
+    pub(crate) fn complete(&mut self, matches: &ArgMatches) {
+        self.endpoints = split_endpoints(&self.endpoints.join(","));
+        let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if is_typed("endpoints") {
+            self.typed.endpoints.clone_from(&self.endpoints);
+        }
+        self.typed.context = self.context.clone().filter(|_| is_typed("context"));
+        self.typed.ca = self.ca.clone().filter(|_| is_typed("ca"));
+        self.typed.certificate = self.certificate.clone().filter(|_| is_typed("certificate"));
+        self.typed.key = self.key.clone().filter(|_| is_typed("key"));
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -63,11 +63,11 @@ impl Cli {
         let matches = with_overview(command).try_get_matches();
         let parsed = matches.and_then(|matches| {
             let path = TypedPath::find(&matches);
-            Self::from_arg_matches(&matches).map(|cli| Self { path, ..cli })
+            let mut cli = Self::from_arg_matches(&matches)?;
+            cli.global.complete(&matches);
+            Ok(Self { path, ..cli })
         });
-        let mut cli = parsed.unwrap_or_else(|error| usage::exit(error, &Self::command()));
-        cli.global.endpoints = folkmoot_client::split_endpoints(&cli.global.endpoints.join(","));
-        cli
+        parsed.unwrap_or_else(|error| usage::exit(error, &Self::command()))
     }
 }
 

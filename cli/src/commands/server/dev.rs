@@ -34,6 +34,9 @@ const POLICIES: &str = "policies";
 /// The first line of a context file that `dev` has written, and can therefore overwrite.
 const CONTEXT_MARK: &str = "# Written by `folkmoot dev`, which writes it again at each start.";
 
+/// The first line of the context file in a data directory that `dev` has created.
+const CLUSTER_MARK: &str = "# A cluster for development: `folkmoot plugin dev` may change it.";
+
 /// The time limit for the election and for each request during the setup.
 const READY_WITHIN: Duration = Duration::from_secs(20);
 
@@ -189,18 +192,23 @@ fn monitor(arguments: &Dev, config: &ServerConfig) -> Option<Monitor> {
     Some(Monitor { listen, names })
 }
 
-/// Returns whether `folkmoot dev` is running: whether the user's context file is one that it has
-/// written, and a server uses the port.
-pub(crate) fn is_running() -> bool {
-    let Some(file) = default_context() else {
-        return false;
-    };
-    let is_ours = folkmoot_io::text::read(&file).is_ok_and(|text| text.starts_with(CONTEXT_MARK));
+/// Returns the context file of a running cluster for development: the preferred one, the user's, or
+/// that of the data directory.
+pub(crate) fn running(preferred: Option<PathBuf>, arguments: &Dev) -> Option<PathBuf> {
+    let own = arguments.data.join("context.toml");
+    let files = [preferred, default_context(), Some(own)];
+    files.into_iter().flatten().find(|file| is_running(file))
+}
+
+/// Returns whether `dev` has written a context file, and a server of this machine uses the port.
+fn is_running(file: &Path) -> bool {
+    let text = folkmoot_io::text::read(file).unwrap_or_default();
+    let is_ours = text.starts_with(CONTEXT_MARK) || text.starts_with(CLUSTER_MARK);
     let in_use = |address: &String| {
         let bound = UdpSocket::bind(address.as_str());
         bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
-    let context = Context::load(Some(&file));
+    let context = Context::load(Some(file));
     is_ours && context.is_ok_and(|context| context.endpoints.iter().any(in_use))
 }
 
@@ -216,6 +224,9 @@ fn prepare(arguments: &Dev) -> Result<PathBuf, Failure> {
         };
         let plan = Plan::new(&[server], SEGMENT_BYTES_MIN);
         init::create(&plan, &directory, |_| Ok(()))?;
+        let file = directory.join("context.toml");
+        let context = fs::read_to_string(&file).map_err(|error| Failure::file(&file, &error))?;
+        files::replace(&file, &format!("{CLUSTER_MARK}\n{context}"))?;
         note(format!("created a new cluster in {}", directory.display()));
     }
     Ok(directory)

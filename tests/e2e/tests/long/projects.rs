@@ -50,9 +50,14 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     let (peer, client) = (ports[0].to_string(), ports[1].to_string());
     let ports = ["--peer-port", &peer, "--client-port", &client];
     let dev = [&["plugin", "dev", "stock"], &ports[..]].concat();
-    let mut dev = Process::start(&mut author.command(&dev));
+    // The environment never chooses a cluster that is not for development.
+    let elsewhere = author.clone().with("FOLKMOOT_CONTEXT", "production.toml");
+    let mut dev = Process::start(&mut elsewhere.command(&dev));
     let mounted = attempt(&mut dev, 1);
     assert!(mounted.contains("is mounted at /stock"), "{mounted}");
+    let named = format!("development cluster at 127.0.0.1:{client}");
+    assert!(mounted.contains(&named), "{mounted}");
+    let by_hand = author.ask(&["plugin", "install", "counter", "--name", "stock"]);
     let amount = json!({"amount": 5}).to_string();
     assert_eq!(author.ask(&["call", "/stock", "add", &amount]), 5);
 
@@ -70,6 +75,8 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     fs::rename(&next, &source).unwrap();
     let replaced = attempt(&mut dev, 2);
     assert!(replaced.contains("is mounted at /stock"), "{replaced}");
+    let plugins = author.ask(&["plugin", "list"]).to_string();
+    assert!(plugins.contains(by_hand["digest"].as_str().unwrap()));
     let crashed = author.run(&["call", "/stock", "crash", &amount]);
     assert_eq!(crashed.error()["error"], "plugin-fault", "{crashed}");
     dev.note("the panic", |line| line.contains("out of order"));

@@ -1,16 +1,22 @@
 //! `folkmoot plugin dev`: builds a plugin and replaces it in a local cluster after every change.
 
+use std::path::Path;
+
 use clap::Args;
-use folkmoot_client::{Digest, MapView, PartitionMap, PluginInfo, PolicyConfig, Session};
+use folkmoot_client::{
+    ClientConfig, Context, ContextChoice, Digest, MapView, PartitionMap, PluginInfo, PolicyConfig,
+    Session,
+};
 use folkmoot_core::policy::PolicyWorld;
 
 use super::component::{self, Component};
+use super::drafts::Drafts;
 use super::sources::Sources;
 use crate::args::{self, Global};
 use crate::commands::partition;
 use crate::commands::server::dev;
-use crate::components::{mount_at, remove, with_digest};
-use crate::connect::{Interrupts, with_session};
+use crate::components::{latest, mount_at, with_digest};
+use crate::connect::{self, Interrupts, with_session_of};
 use crate::failure::{Code, Failure};
 use crate::ui::{note, progress};
 
@@ -30,30 +36,87 @@ pub(crate) struct Dev {
 
 pub(super) async fn run(global: &Global, arguments: &Dev) -> Result<(), Failure> {
     super::Language::detect(&arguments.project.directory)?;
-    let chosen = global.context.is_some() || !global.endpoints.is_empty();
-    if chosen || dev::is_running() {
-        note("The server's own output shows what the plugin logs.");
-        return tokio::select! {
-            never = replace_after_changes(global, arguments) => never,
-            () = crate::connect::interrupt() => Ok(()),
-        };
+    let in_development = async |context: &Path| {
+        let config = development(global, context)?;
+        let (endpoints, file) = (config.endpoints.join(","), context.display());
+        note(format!(
+            "Using the development cluster at {endpoints}, from {file}."
+        ));
+        let is_other = global.context.as_deref().is_some_and(|it| it != context);
+        if is_other || !global.endpoints.is_empty() {
+            note("The cluster in the environment is ignored: to use it, pass --context.");
+        }
+        let drafts = Drafts::remembered(&arguments.project.directory, &config);
+        Box::pin(replace_after_changes(global, &config, drafts, arguments)).await
+    };
+    if let Some(config) = named(global)? {
+        let endpoints = config.endpoints.join(",");
+        note(format!(
+            "Using the cluster at {endpoints}, from the command line."
+        ));
+        let work = replace_after_changes(global, &config, Drafts::default(), arguments);
+        return beside_server(Box::pin(work)).await;
     }
-    dev::serve(&arguments.server, async |context| {
-        let global = Global {
-            context: Some(context),
-            ..global.clone()
-        };
-        replace_after_changes(&global, arguments).await
-    })
-    .await
+    match dev::running(global.context.clone(), &arguments.server) {
+        Some(context) => beside_server(in_development(&context)).await,
+        None => {
+            dev::serve(&arguments.server, async |context| {
+                in_development(&context).await
+            })
+            .await
+        }
+    }
+}
+
+/// Returns the cluster that the command line names.
+fn named(global: &Global) -> Result<Option<ClientConfig>, Failure> {
+    let typed = &global.typed;
+    if typed.context.is_none() && typed.endpoints.is_empty() {
+        return Ok(None);
+    }
+    if typed.endpoints == global.endpoints {
+        return connect::config(global).map(Some);
+    }
+    // The servers in the environment would take the place of those in the named file.
+    Ok(Some(connect::with_timeouts(
+        global,
+        typed.clone().resolve()?,
+    )))
+}
+
+/// Returns the cluster of a context file, whichever servers and credentials the environment has.
+fn development(global: &Global, file: &Path) -> Result<ClientConfig, Failure> {
+    let (context, typed) = (Context::load(Some(file))?, global.typed.clone());
+    let choice = ContextChoice {
+        endpoints: context.endpoints,
+        context: Some(file.to_owned()),
+        ca: Some(context.ca),
+        certificate: typed.certificate.or(Some(context.certificate)),
+        key: typed.key.or(Some(context.key)),
+    };
+    Ok(connect::with_timeouts(global, choice.resolve()?))
+}
+
+/// Works with the server of another process, until this one is interrupted.
+async fn beside_server(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    note("`folkmoot plugin logs` shows what the plugin logs.");
+    tokio::select! {
+        never = work => never,
+        () = connect::interrupt() => Ok(()),
+    }
 }
 
 /// Builds and installs the plugin, now and after every change. Errors are printed, because the next
 /// change can repair them.
-async fn replace_after_changes(global: &Global, arguments: &Dev) -> Result<(), Failure> {
+async fn replace_after_changes(
+    global: &Global,
+    config: &ClientConfig,
+    mut drafts: Drafts,
+    arguments: &Dev,
+) -> Result<(), Failure> {
     let mut sources = Sources::watch(&arguments.project.directory);
     loop {
-        if let Err(failure) = replace(global, arguments).await {
+        if let Err(failure) = replace(global, config, &mut drafts, arguments).await {
             crate::failure::report(&failure, args::Format::Text);
         }
         note("Waiting for changes. Press Ctrl-C to stop.");
@@ -61,24 +124,40 @@ async fn replace_after_changes(global: &Global, arguments: &Dev) -> Result<(), F
     }
 }
 
-async fn replace(global: &Global, arguments: &Dev) -> Result<(), Failure> {
+async fn replace(
+    global: &Global,
+    config: &ClientConfig,
+    drafts: &mut Drafts,
+    arguments: &Dev,
+) -> Result<(), Failure> {
     let directory = arguments.project.directory.clone();
     let built = tokio::task::spawn_blocking(move || component::build(&directory)).await;
     let component = built.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
     // A session for each change, because a session can expire while the machine is asleep.
-    let body = async |session: &_| install(session, &component, arguments).await;
-    with_session(global, Interrupts::HandledByCommand, body).await
+    let body = async |session: &_| install(session, &component, drafts, arguments).await;
+    with_session_of(global, config.clone(), Interrupts::HandledByCommand, body).await
 }
 
 /// Installs the component, and puts it in the place of the former one.
-async fn install(session: &Session, component: &Component, arguments: &Dev) -> Result<(), Failure> {
+async fn install(
+    session: &Session,
+    component: &Component,
+    drafts: &mut Drafts,
+    arguments: &Dev,
+) -> Result<(), Failure> {
     let Component { name, bytes, .. } = component;
+    let before = session.plugins().await?;
     let digest = progress::install(session, bytes, name).await?;
+    drafts.record(&before, digest)?;
     let plugins = session.plugins().await?;
     let Some(plugin) = with_digest(&plugins, digest) else {
         let text = format!("{name} was removed by somebody else");
         return Err(Code::UnknownComponent.because(text));
     };
+    // An undone edit returns to an installed build, for which the name must stand again.
+    if latest(&plugins, plugin) != digest {
+        session.reinstall(digest, name).await?;
+    }
     let namesakes = plugins.iter().filter(|other| other.name == *name);
     let digests = namesakes.map(|other| other.digest);
     let former: Vec<_> = digests.filter(|other| *other != digest).collect();
@@ -89,10 +168,7 @@ async fn install(session: &Session, component: &Component, arguments: &Dev) -> R
             use_as_detector(session, plugin, &former, arguments).await?
         }
     };
-    for digest in former {
-        // It remains if something else uses it.
-        let _ = remove(session, &plugins, digest, name).await;
-    }
+    drafts.remove(session, &plugins, &former, name).await?;
     let version = plugin.version().unwrap_or_default();
     let size = bytes.len().div_ceil(1000);
     note(format!("{name} {version} ({size} kB) {place}"));

@@ -2,6 +2,7 @@
 
 mod component;
 mod dev;
+mod drafts;
 mod inspect;
 mod packed;
 mod replay;
@@ -44,10 +45,12 @@ pub(crate) enum Project {
     /// Build a plugin and run it in a local cluster, again after every change.
     ///
     /// The mount keeps its nodes and its configuration, unless --config changes it. A policy takes
-    /// the place of its former version wherever that is in use. Former versions are removed.
+    /// the place of its former version wherever that is in use. The command removes only its own
+    /// earlier builds.
     ///
-    /// Uses the cluster of `folkmoot dev`, or another one that is given with --context. If none
-    /// runs, this command starts a server, and also prints what the plugin logs, and its faults.
+    /// Uses the cluster of `folkmoot dev`. If none runs, this command starts a server, and also prints
+    /// what the plugin logs, and its faults. Any other cluster needs --context or --endpoints on the
+    /// command line.
     Dev(dev::Dev),
     /// Make recorded calls with a component, without a cluster, and report different decisions.
     ///
