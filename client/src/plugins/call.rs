@@ -121,6 +121,15 @@ pub(crate) fn json(value: &impl serde::Serialize) -> Vec<u8> {
     }
 }
 
+/// Returns the error for arguments that cannot be sent.
+pub(crate) fn bad_arguments(error: serde_json::Error) -> CallError {
+    CallError::Rejected {
+        code: "bad-arguments".to_owned(),
+        message: format!("the arguments are not a JSON object: {error}"),
+        details: Vec::new(),
+    }
+}
+
 /// Parses a plugin's reply.
 pub(crate) fn parse<T: serde::de::DeserializeOwned>(reply: &[u8]) -> Result<T, CallError> {
     serde_json::from_slice(reply).map_err(|error| CallError::BadReply {

@@ -21,7 +21,7 @@ pub use self::guard::GrantGuard;
 pub(crate) use self::holders::Holders;
 use self::outcome::Release;
 use crate::error::{CallError, NoResponse, ReadError};
-use crate::plugins::call::{Call, CancelOutcome, json, parse};
+use crate::plugins::call::{Call, CancelOutcome, bad_arguments, json, parse};
 use crate::session::Session;
 use crate::session::closing::{closed, refuse};
 use crate::session::pending::{FollowUp, OnAbandoned};
@@ -143,6 +143,18 @@ impl GrantRequest {
     pub fn with(mut self, argument: &str, value: impl Into<Value>) -> Self {
         self.arguments.insert(argument.to_owned(), value.into());
         self
+    }
+
+    /// Adds the fields of a struct as arguments. Its type can be that of the plugin's own crate.
+    ///
+    /// # Errors
+    ///
+    /// A rejection `bad-arguments` if the value is not an object in JSON.
+    pub fn with_arguments(mut self, arguments: &impl serde::Serialize) -> Result<Self, CallError> {
+        let fields = serde_json::to_value(arguments).and_then(serde_json::from_value);
+        let fields: Map<String, Value> = fields.map_err(bad_arguments)?;
+        self.arguments.extend(fields);
+        Ok(self)
     }
 
     /// Calls this operation instead of `acquire`. It gets no argument `wait_ms`: the client measures

@@ -23,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 pub use self::nodes::{Children, Created, Node, SetResult};
 use crate::error::{CallError, NoResponse, WriteError};
 use crate::partitions::owner::{Handover, Owners};
-use crate::plugins::call::Call;
+use crate::plugins::call::{self, Call};
 use crate::recipes::grant::{Holders, TimedReplies};
 use crate::recipes::lock::LockTurns;
 use crate::session::closing::{CallSite, Closing};
@@ -281,6 +281,23 @@ impl Session {
             .await?
             .reply()
             .await
+    }
+
+    /// Does the same as [`Session::call`], with arguments and a reply in JSON. Their types can be
+    /// those of the plugin's own crate.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Session::call`], a rejection `bad-arguments` if JSON cannot represent the
+    /// arguments, and [`CallError::BadReply`] if the reply is not an `R`.
+    pub async fn call_json<R: serde::de::DeserializeOwned>(
+        &self,
+        mount: &str,
+        operation: &str,
+        arguments: &impl serde::Serialize,
+    ) -> Result<R, CallError> {
+        let payload = serde_json::to_vec(arguments).map_err(call::bad_arguments)?;
+        call::parse(&self.call(mount, operation, payload).await?)
     }
 
     /// Submits a call to a plugin, and returns before the reply arrives. [`Call::cancel`] reports
