@@ -39,6 +39,7 @@ const GUESTS: &[&str] = &[
     "examples/newest-first",
     "examples/local-health",
     "examples/four-eyes",
+    "examples/once-per-period",
     "examples/reboot-permits",
     "for-tests/hostile",
     "for-tests/hostile-policy",

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod bindings;
 mod services;
 mod suite;
 mod three_languages;

@@ -13,6 +13,7 @@ pub enum Need {
     Go,
     Python,
     Pytest,
+    Mypy,
     Node,
     Helm,
     Groff,
@@ -49,6 +50,7 @@ impl Need {
                 "python3 -c 'import sys, pytest; \
                  sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))'",
             ),
+            Self::Mypy => ("mypy", "mypy --version"),
             Self::Node => (
                 "Node.js 18 or later",
                 "node --eval 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)'",

@@ -1,5 +1,6 @@
 //! `folkmoot plugin new`, `build`, `test`, `dev` and `replay`: the projects of plugin authors.
 
+mod bindings;
 mod component;
 mod dev;
 mod drafts;
@@ -59,6 +60,11 @@ pub(crate) enum Project {
     /// version. The exit code is 5 if something differs, and 1 if the recording contains no calls or
     /// a migration fails.
     Replay(replay::Replay),
+    /// Print a typed client for a recipe, from the schemas that the recipe declares.
+    ///
+    /// A misspelt operation or argument then fails in mypy or in the compiler of Go. Callers in Rust
+    /// use the recipe's own types instead.
+    Bindings(bindings::Bindings),
     /// Print the interfaces of plugins as one WIT file, for tools that create components.
     Wit,
 }
@@ -133,6 +139,7 @@ pub(crate) async fn run(global: &Global, command: &Project, out: Output) -> Resu
         Project::Test(Directory { directory }) => test(directory, out),
         Project::Dev(arguments) => dev::run(global, arguments).await,
         Project::Replay(options) => replay::run(options, out),
+        Project::Bindings(options) => bindings::run(global, options, out).await,
         Project::Wit => {
             let wit = &packed::interfaces();
             out.print_lines(wit.trim_end().lines(), &Done::Interfaces { wit })
@@ -193,4 +200,20 @@ fn not_started(command: &Command, error: &std::io::Error) -> Failure {
     };
     let text = format!("{program} cannot be started ({error}): {advice}");
     Code::MissingTool.because(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `plugin test` would build the example a second time.
+    #[test]
+    fn the_scenarios_of_once_per_period_pass() {
+        let example = "examples/once-per-period";
+        let guests = xtask::build_guests(|guest| guest == example).unwrap();
+        let built = component::Component::read(&guests.join(format!("{example}.wasm")));
+        let directory = xtask::root().join(example).join(SCENARIOS);
+        let examined = built.unwrap().examine().unwrap();
+        assert_eq!(scenarios::run(&directory, examined), Ok(2));
+    }
 }

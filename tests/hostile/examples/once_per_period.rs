@@ -1,0 +1,1 @@
+use example_once_per_period as _;
