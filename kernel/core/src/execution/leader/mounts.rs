@@ -5,6 +5,7 @@ pub(super) mod events;
 pub(super) mod examinations;
 mod handler_writes;
 mod health;
+mod replacement;
 mod usage;
 
 use std::collections::BTreeMap;
