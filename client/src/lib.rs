@@ -95,6 +95,7 @@ pub use folkmoot_proto::partition::{
 };
 pub use folkmoot_proto::plugin_history::{Installation, PluginUser, PreviousPlugin};
 pub use folkmoot_proto::released::{ReadRefusal, Refusal, WatchEnd};
+pub use folkmoot_proto::replacement::{BudgetUse, Replaced, Replacement};
 pub use folkmoot_proto::reply::{NodeChanges, TreeOutcome};
 pub use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 pub use folkmoot_proto::session::{ClientProcess, SessionInfo};

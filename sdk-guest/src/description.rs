@@ -9,6 +9,8 @@ use serde_json::Value;
 pub struct Description {
     name: &'static str,
     version: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    succeeds: Vec<&'static str>,
     pub(crate) state_version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     migrates_back_to: Option<u64>,
@@ -46,12 +48,21 @@ impl Description {
         Self {
             name,
             version,
+            succeeds: Vec::new(),
             state_version: 1,
             migrates_back_to: None,
             operations: Vec::new(),
             events: Vec::new(),
             views: Vec::new(),
         }
+    }
+
+    /// Declares that this recipe and the one called `name` honour each other's grants and waits. Either
+    /// can then replace the other at a mount that is in use.
+    #[must_use]
+    pub fn succeeds(mut self, name: &'static str) -> Self {
+        self.succeeds.push(name);
+        self
     }
 
     /// Sets the version of the layout that the plugin's nodes have in the tree. Increase it with

@@ -9,7 +9,7 @@ use std::path::Path;
 pub(crate) use folkmoot_admin::inspect::plugins::{
     describes_itself_as, label, names_of, with_digest,
 };
-use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
+use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Replacement, Session, Zxid};
 use serde_json::Value;
 use wasmparser::{Parser, Payload};
 use wit_component::ComponentEncoder;
@@ -108,16 +108,27 @@ pub(crate) async fn mount_at(
     digest: Digest,
     config: Option<String>,
 ) -> Result<Zxid, Failure> {
+    mount_or_force(session, path, digest, config, false).await
+}
+
+/// Does the same as [`mount_at`]. With `force`, any recipe can take over a mount that is in use.
+pub(crate) async fn mount_or_force(
+    session: &Session,
+    path: &str,
+    digest: Digest,
+    config: Option<String>,
+    force: bool,
+) -> Result<Zxid, Failure> {
     let mount = async |session: &Session| {
-        let config = match config {
-            Some(config) => config,
-            None => {
-                let mut mounts = session.mounts().await?.into_iter();
-                let present = mounts.find(|mount| mount.path == path);
-                present.map(|mount| mount.config).unwrap_or_default()
-            }
-        };
-        Ok(session.mount(path, digest, config).await?)
+        let keeps_config = config.is_none() && standard::is_mounted(session, path).await?;
+        if !force && !keeps_config {
+            return Ok(session
+                .mount(path, digest, config.unwrap_or_default())
+                .await?);
+        }
+        let mut replacement = Replacement::new(digest).force(force);
+        replacement.config = config;
+        Ok(session.replace_plugin(path, replacement).await?.zxid)
     };
     standard::without_rivals(session, path, mount).await
 }

@@ -395,7 +395,7 @@ async fn mount_on_new_node(
     Ok(Mounted::Now)
 }
 
-async fn is_mounted(session: &Session, path: &str) -> Result<bool, Failure> {
+pub(super) async fn is_mounted(session: &Session, path: &str) -> Result<bool, Failure> {
     let mounts = session.mounts().await?;
     Ok(mounts.iter().any(|mount| mount.path == path))
 }

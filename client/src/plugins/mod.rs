@@ -3,6 +3,7 @@
 pub(crate) mod call;
 mod history;
 pub(crate) mod recording;
+mod replacement;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -206,7 +207,8 @@ impl Session {
     /// # Errors
     ///
     /// The component is not installed, rejects its configuration or cannot convert the existing
-    /// nodes, or another mount is above or below the path. Nothing changed.
+    /// nodes, or another mount is above or below the path. Or the mount is in use, as for
+    /// [`Session::replace_plugin`]. Nothing changed.
     pub async fn mount(
         &self,
         path: &str,

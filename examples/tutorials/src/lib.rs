@@ -2,5 +2,6 @@
 //! is compiled and tested.
 
 pub mod detector;
+pub mod large_mount;
 pub mod rebalancer;
 pub mod semaphore;

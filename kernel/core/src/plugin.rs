@@ -5,6 +5,7 @@
 //! call: it is moved into the runtime and returned with the result.
 
 mod call;
+mod migration;
 mod sessions;
 mod view;
 
@@ -12,6 +13,8 @@ use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{Digest, LogTime, MountId, SessionId, Term, Zxid};
 
 pub(crate) use self::call::{Call, Called};
+pub(crate) use self::migration::MigrationTime;
+pub use self::migration::{MIGRATION_FUEL_MAX, MIGRATION_HOST_CALLS_MAX, MIGRATION_MILLIS_MAX};
 pub(crate) use self::sessions::{Caller, RecordedCallers};
 pub(crate) use self::view::refusal_of;
 pub use self::view::{CHILDREN_MAX, TreeError, TxnView};
@@ -58,6 +61,14 @@ pub enum GuestCall {
         /// The state version of the mount's previous component.
         from_state_version: u64,
     },
+}
+
+impl GuestCall {
+    /// Returns whether the call has the budget of a migration (rule R70).
+    #[must_use]
+    pub const fn is_migration(&self) -> bool {
+        matches!(self, Self::Migrate { .. })
+    }
 }
 
 /// The result of a successful call.

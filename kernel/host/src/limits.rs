@@ -16,7 +16,8 @@ pub const DESCRIPTION_BYTES_MAX: usize = 64 * 1024;
 /// The maximum total size of a policy's linear memories.
 pub const POLICY_MEMORY_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The limits of a recipe's call. Exceeding one of them is a plugin fault.
+/// The limits of a recipe's call. Exceeding one of them is a plugin fault. A migration has more fuel,
+/// time and host calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallLimits {
     /// Units of fuel, about one for each Wasm instruction. Fuel is reproducible, but does not

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use folkmoot_core::plugin::{MIGRATION_HOST_CALLS_MAX, MIGRATION_MILLIS_MAX};
+use folkmoot_core::state::progress;
 use wasmtime::{ResourceLimiter, Store, Trap, UpdateDeadline};
 
 use crate::limits::LOG_LINE_BYTES_MAX;
@@ -15,6 +17,7 @@ const TICKS_TO_LOOK: u64 = 1;
 pub(crate) struct Meter {
     host_calls: u32,
     host_calls_max: u32,
+    is_migration: bool,
     /// The last line that the call has logged. After a panic, this is its message.
     last_line: Option<String>,
     time: CallTime,
@@ -29,6 +32,7 @@ impl Meter {
         Self {
             host_calls: 0,
             host_calls_max: host_calls,
+            is_migration: false,
             last_line: None,
             time: CallTime::begin(time_max),
             time_max,
@@ -43,8 +47,25 @@ impl Meter {
     /// Begins a call of the guest: resets everything except its time.
     pub(crate) fn begin(&mut self) {
         self.host_calls = 0;
+        self.is_migration = false;
         self.last_line = None;
         self.memory.denied = false;
+    }
+
+    /// Gives the call that has just begun the time and the host calls of a migration.
+    pub(crate) fn allow_migration(&mut self) {
+        self.is_migration = true;
+        let limit = self
+            .time_max
+            .max(Duration::from_millis(MIGRATION_MILLIS_MAX));
+        self.time = CallTime {
+            began: self.time.began,
+            ..CallTime::begin(limit)
+        };
+    }
+
+    pub(crate) fn host_calls(&self) -> u32 {
+        self.host_calls
     }
 
     /// Returns the CPU time of the thread at the beginning of the call.
@@ -54,13 +75,21 @@ impl Meter {
 
     /// Returns whether the call has time left. Called at each tick of the engine.
     fn has_time_left(&mut self) -> bool {
+        if self.is_migration {
+            // Its budget ends it, and it would take as long on the next leader (rule R69).
+            progress::advance();
+        }
         self.time.look(thread_time())
     }
 
     pub(crate) fn count_host_call(&mut self) -> Result<(), Stop> {
         self.host_calls += 1;
-        if self.host_calls > self.host_calls_max {
-            return Err(Stop::HostCalls(self.host_calls_max));
+        let limit = match self.is_migration {
+            true => MIGRATION_HOST_CALLS_MAX,
+            false => self.host_calls_max,
+        };
+        if self.host_calls > limit {
+            return Err(Stop::HostCalls(limit));
         }
         Ok(())
     }
@@ -207,6 +236,22 @@ mod tests {
         assert!(time.look(after(10_000)), "the machine was stopped");
         assert!(time.look(after(10_005)));
         assert!(!time.look(after(10_009)));
+    }
+
+    #[test]
+    fn r69_only_a_migration_reports_progress_and_has_its_budget() {
+        let reports = std::rc::Rc::new(std::cell::Cell::new(0));
+        let counter = reports.clone();
+        progress::observe(move || counter.set(counter.get() + 1));
+        let mut meter = Meter::new(0, 0, 0);
+        meter.allow_migration();
+        assert!(meter.has_time_left());
+        assert!((0..MIGRATION_HOST_CALLS_MAX).all(|_| meter.count_host_call().is_ok()));
+        assert!(meter.count_host_call().is_err());
+        meter.begin();
+        meter.has_time_left();
+        assert_eq!(meter.count_host_call(), Err(Stop::HostCalls(0)));
+        assert_eq!(reports.get(), 1);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use folkmoot_core::plugin::{
     CallContext, CallCost, CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey,
-    PluginFault, PluginRuntime, Rejection, TxnView,
+    MIGRATION_FUEL_MAX, PluginFault, PluginRuntime, Rejection, TxnView,
 };
 use folkmoot_proto::effect::{MountEvent, WaitEndCause};
 use folkmoot_proto::{Digest, LogTime};
@@ -74,6 +74,8 @@ struct Warm {
 pub(crate) struct Instance {
     store: Store<CallState>,
     recipe: Recipe,
+    /// The fuel with which the last function began.
+    fuel: u64,
     limits: CallLimits,
     is_of_first_release: bool,
 }
@@ -303,11 +305,12 @@ impl Guests {
         };
         let mut store = Store::new(self.linker.engine(), CallState::new(self.limits));
         meter::limit(&mut store, HOSTCALL_BYTES_MAX);
-        set_fuel(&mut store, &self.limits);
+        set_fuel(&mut store, self.limits.fuel);
         match linked.recipe.instantiate(&mut store) {
             Ok(recipe) => Ok(Instance {
                 store,
                 recipe,
+                fuel: self.limits.fuel,
                 limits: self.limits,
                 is_of_first_release: linked.is_of_first_release,
             }),
@@ -333,14 +336,19 @@ impl Instance {
 
     fn begin(&mut self, view: Option<TxnView>) {
         self.store.data_mut().begin(view);
-        set_fuel(&mut self.store, &self.limits);
+        self.refuel(self.limits.fuel);
+    }
+
+    fn refuel(&mut self, fuel: u64) {
+        self.fuel = fuel;
+        set_fuel(&mut self.store, fuel);
     }
 
     /// Returns the fuel that the last function has used.
     fn used_fuel(&self) -> u64 {
         // This fails only if the engine does not count fuel.
         let left = self.store.get_fuel().unwrap_or(0);
-        self.limits.fuel.saturating_sub(left)
+        self.fuel.saturating_sub(left)
     }
 
     /// Makes a call. If a component of the first release rejects the present arguments of a
@@ -363,10 +371,15 @@ impl Instance {
     fn call_once(&mut self, call: GuestCall, view: TxnView) -> (TxnView, CallResult) {
         let context = guest_context(view.context());
         self.begin(Some(view));
+        if call.is_migration() {
+            self.store.data_mut().meter.allow_migration();
+            self.refuel(MIGRATION_FUEL_MAX);
+        }
         let result = self.enter(context, call);
-        let Some(view) = self.store.data_mut().end() else {
+        let Some(mut view) = self.store.data_mut().end() else {
             unreachable!("nothing takes the view out of the store during a call");
         };
+        view.set_host_calls(self.store.data().meter.host_calls());
         (view, result)
     }
 
@@ -433,8 +446,8 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-fn set_fuel<T>(store: &mut Store<T>, limits: &CallLimits) {
-    let set = store.set_fuel(limits.fuel);
+fn set_fuel<T>(store: &mut Store<T>, fuel: u64) {
+    let set = store.set_fuel(fuel);
     // This fails only if the engine does not count fuel.
     assert!(set.is_ok(), "the engine counts fuel: {set:?}");
 }

@@ -6,6 +6,7 @@ use crate::support::host::server;
 use folkmoot_core::state::View as _;
 use folkmoot_proto::client::{Guard, NodeKind, Operation, TreeOperation};
 use folkmoot_proto::released::{Refusal, Reply};
+use folkmoot_proto::replacement::{ReplacePlugin, Replaced, Replacement};
 use folkmoot_proto::reply::{Outcome, TreeOutcome};
 use folkmoot_proto::{Digest, Zxid};
 use serde_json::{Value, json};
@@ -75,6 +76,51 @@ fn invalid_components_are_not_installed() {
         assert!(
             matches!(&refused, Err(Refusal::ComponentRefused { .. })),
             "{refused:?}"
+        );
+    }
+}
+
+#[test]
+fn r70_ten_thousand_nodes_migrate_and_return() {
+    let mut server = server();
+    let mut client = server.open_with_timeout(300_000);
+    let [old, new] = ["counter", "next-counter"].map(|name| {
+        let bytes = component(name);
+        assert_eq!(server.install(&mut client, &bytes), Ok(Outcome::Installed));
+        Digest::sha256(&bytes)
+    });
+    server.mount(&mut client, "/c", old, b"").expect("a mount");
+    server
+        .invoke(&mut client, "/c", "add", br#"{"amount": 1}"#)
+        .expect("a total");
+    for thousand in 0..10 {
+        let nodes = (0..1000).map(|number| {
+            let path = format!("/c/total/{thousand}-{number}");
+            TreeOperation::create(path.as_str(), "small", NodeKind::PERSISTENT)
+        });
+        let multi = Operation::Multi(nodes.collect());
+        server
+            .request(&mut client, Vec::new(), multi)
+            .expect("nodes");
+    }
+    for (digest, parent) in [(new, "/c/sum"), (old, "/c/total")] {
+        // A session pauses after a request that has touched many keys.
+        server.advance_millis(2_000);
+        let call = ReplacePlugin::new("/c", Replacement::new(digest));
+        let reply = server.request(&mut client, Vec::new(), call.into());
+        let Ok(Outcome::Invoked(reply)) = reply else {
+            panic!("expected a replacement, not {reply:?}");
+        };
+        let replaced: Replaced = serde_json::from_slice(&reply).expect("JSON");
+        assert_eq!(
+            [replaced.nodes.created, replaced.nodes.deleted],
+            [10_001; 2]
+        );
+        let calls = replaced.budget.iter().find(|it| it.measure == "host calls");
+        assert!(calls.is_some_and(|it| it.used > 30_000), "{replaced:?}");
+        assert_eq!(
+            server.state().children(parent, None, usize::MAX).len(),
+            10_000
         );
     }
 }

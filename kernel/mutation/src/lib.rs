@@ -613,6 +613,18 @@ mutations! {
     SilenceForgotten = "R53",
     /// The silence of a session under any former leader counts, even after later contact.
     SilenceOutlastsContact = "R53",
+    /// An unrelated recipe replaces one that has holders.
+    AnyRecipeSucceeds = "R70",
+    /// Long migrations run back to back.
+    MigrateWithoutRest = "R70",
+    /// A team can repeat migrations without a limit.
+    MigrationsAreFree = "R70",
+    /// A grant that is no ephemeral node does not protect its mount.
+    OnlyEphemeralsHold = "R70",
+    /// Any recipe can take over the holders of a removed mount.
+    RemovalForgetsRecipe = "R70",
+    /// A replacement ignores the version that it requires.
+    ReplaceAnyVersion = "R70",
 }
 
 #[cfg(feature = "mutants")]

@@ -106,6 +106,15 @@ impl Frame for client::ServerFrame {
     fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
         let former = match self {
             Self::Map(update) if version < Version::V5 => update.without_states().map(Self::Map),
+            Self::Reply {
+                id,
+                zxid,
+                reply: Err(refusal),
+            } if version == Version::V4 => refusal.in_protocol_4().map(|refusal| Self::Reply {
+                id: *id,
+                zxid: *zxid,
+                reply: Err(refusal),
+            }),
             _ => None,
         };
         let frame = former.as_ref().unwrap_or(self);

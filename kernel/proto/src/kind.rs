@@ -441,4 +441,8 @@ kinds! {
         "An operator demands the grant back, or the partition moves: stop the work."
     Released "released"                               Never      []            []         []     GO
         "The program has released it."
+    MountInUse "mount-in-use"                         Never      [1]           [409]      [-8]   FURTHER
+        "The mount has holders or waiters, and the recipe is unrelated: wait, or add `--force`."
+    MountChanged "mount-changed"                      Never      [1]           [409]      [-8]   FURTHER
+        "Somebody else has changed the mount: look at it again."
 }

@@ -52,6 +52,7 @@ pub mod plugin_history;
 pub mod record;
 pub mod released;
 pub mod renamed;
+pub mod replacement;
 pub mod reply;
 pub mod servers;
 pub mod session;

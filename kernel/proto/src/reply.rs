@@ -74,6 +74,7 @@ pub enum Outcome {
     rkyv::Serialize,
     rkyv::Deserialize,
     serde::Serialize,
+    serde::Deserialize,
 )]
 pub struct NodeChanges {
     pub created: u32,

@@ -581,3 +581,24 @@ fn a_released_server_is_asked_for_whole_partition_maps() {
         assert_eq!(carried(&follow, version), *expected);
     }
 }
+
+#[test]
+fn protocol_4_carries_later_refusals_as_rejections() {
+    let (reason, version, expected) = ("held".to_owned(), 2, 1);
+    for refusal in [
+        KernelRefusal::MountInUse { reason },
+        KernelRefusal::MountChanged { version, expected },
+    ] {
+        let kind = refusal.kind();
+        let payload = reply(refusal.into()).to_payload(Version::V4).unwrap();
+        let frame = ServerFrame::from_payload(&payload, Version::V4).unwrap();
+        let ServerFrame::Reply {
+            reply: Err(Refusal::Rejected { code, .. }),
+            ..
+        } = &frame
+        else {
+            panic!("{frame:?}");
+        };
+        assert_eq!(code, kind.code());
+    }
+}

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use folkmoot_core::plugin::{
-    CallResult, Discard, GuestCall, GuestOutcome, InstanceKey, PluginRuntime, Rejection, TxnView,
+    CallResult, Discard, GuestCall, GuestOutcome, HOST_CALLS_MAX, InstanceKey,
+    MIGRATION_HOST_CALLS_MAX, PluginRuntime, Rejection, TxnView,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
 use folkmoot_proto::{Digest, LogTime};
@@ -37,7 +38,11 @@ pub fn configured(mut instance: Instance, configuration: &[u8]) -> Result<Instan
 /// If the recipe panics, or makes more host calls than the kernel allows.
 pub fn call(instance: &Instance, call: GuestCall, view: &mut TxnView) -> CallResult {
     let context = view::context(view.context());
-    let mut host = Host::new(view);
+    let calls_max = match call.is_migration() {
+        true => MIGRATION_HOST_CALLS_MAX,
+        false => HOST_CALLS_MAX,
+    };
+    let mut host = Host::new(view, calls_max);
     let result = match call {
         GuestCall::Configure => Ok(GuestOutcome::Done),
         GuestCall::Invoke { operation, payload } => instance

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use folkmoot_core::plugin::{CallContext, HOST_CALLS_MAX, Rejection, TreeError, TxnView};
+use folkmoot_core::plugin::{CallContext, Rejection, TreeError, TxnView};
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::{MountEvent, WaitEndCause};
 use folkmoot_proto::{LogTime, SessionId, Ticket};
@@ -20,13 +20,15 @@ mod sdk {
 pub(super) struct Host<'a> {
     view: &'a mut TxnView,
     calls: Cell<u32>,
+    calls_max: u32,
 }
 
 impl<'a> Host<'a> {
-    pub(super) fn new(view: &'a mut TxnView) -> Self {
+    pub(super) fn new(view: &'a mut TxnView, calls_max: u32) -> Self {
         Self {
             view,
             calls: Cell::new(0),
+            calls_max,
         }
     }
 
@@ -45,8 +47,9 @@ impl<'a> Host<'a> {
     fn count(&self) {
         self.calls.set(self.calls.get() + 1);
         assert!(
-            self.calls.get() <= HOST_CALLS_MAX,
-            "the call makes more than {HOST_CALLS_MAX} host calls, which is a plugin fault"
+            self.calls.get() <= self.calls_max,
+            "the call makes more than {} host calls, which is a plugin fault",
+            self.calls_max
         );
     }
 }

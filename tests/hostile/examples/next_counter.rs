@@ -37,8 +37,22 @@ impl Recipe for NextCounter {
 
 folkmoot_sdk::export!(NextCounter);
 
+/// Moves the total, and any nodes that a test has created below it.
 fn rename(cx: &mut Context, from: &str, to: &str) -> Result<(), Rejection> {
     let total = cx.tree().read_i64(from)?;
-    cx.tree_mut().delete(from)?;
-    Ok(cx.tree_mut().write_i64(to, total)?)
+    cx.tree_mut().write_i64(to, total)?;
+    loop {
+        let names = cx.tree().children(from, None, 1000)?;
+        if names.is_empty() {
+            cx.tree_mut().delete(from)?;
+            return Ok(());
+        }
+        for name in names {
+            let path = format!("{from}/{name}");
+            let data = cx.tree().node(&path)?.map(|node| node.data);
+            cx.tree_mut()
+                .create(&format!("{to}/{name}"), data.unwrap_or_default())?;
+            cx.tree_mut().delete(&path)?;
+        }
+    }
 }

@@ -10,6 +10,7 @@ mod ledger;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use folkmoot_core::plugin::{
     CallCost, CallResult, Discard, FaultKind, GuestCall, InstanceKey, PluginFault, PluginRuntime,
@@ -26,6 +27,17 @@ use crate::MakeGuests;
 use crate::dice::Dice;
 use crate::invariants::rate_limits;
 use crate::yard::{Spare, TRAP};
+
+/// Components that are their own descriptions, and run as the lock: a successor, and a version whose
+/// migration fails after two seconds.
+pub(crate) const HEIR: &str = r#"{"name":"heir","state_version":1,"succeeds":["lock"]}"#;
+pub(crate) const ENDLESS: &str = r#"{"name":"lock","state_version":99}"#;
+
+fn relative_of_lock(digest: Digest) -> Option<&'static str> {
+    static DIGESTS: LazyLock<[(Digest, &str); 2]> =
+        LazyLock::new(|| [HEIR, ENDLESS].map(|it| (Digest::sha256(it.as_bytes()), it)));
+    DIGESTS.iter().find(|it| it.0 == digest).map(|it| it.1)
+}
 
 /// A recipe that the runtime can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,6 +133,7 @@ impl Known {
 
     fn of(digest: Digest) -> Option<Self> {
         let known = Self::ALL.into_iter().find(|known| known.digest() == digest);
+        let known = known.or_else(|| relative_of_lock(digest).map(|_| Self::Lock));
         known.or_else(|| Spare::passes(digest).then_some(Self::Ledger))
     }
 
@@ -158,6 +171,9 @@ pub(crate) fn installation(bytes: &[u8], name: &str) -> [Operation; 2] {
 
 /// Returns the description that an examination of a component finds, or why it is refused.
 pub(crate) fn examine(digest: Digest) -> Result<String, String> {
+    if let Some(description) = relative_of_lock(digest) {
+        return Ok(description.to_owned());
+    }
     match Known::of(digest) {
         Some(known) => Ok(known.instance().describe()),
         None => crate::policies::examine(digest)
@@ -312,6 +328,10 @@ impl PluginRuntime for NativeRuntime {
             self.discard_guests(Discard::Mount(key.mount));
         }
         self.last_call_micros = self.dice.delay(self.call_micros);
+        if call.is_migration() && relative_of_lock(key.digest) == Some(ENDLESS) {
+            self.last_call_micros = 2_000_000;
+            return (view, Err(fault(FaultKind::Timeout, "simulated")));
+        }
         let is_event = matches!(call, GuestCall::OnEvent { .. });
         let traps = matches!(&call, GuestCall::Invoke { operation, .. } if operation == TRAP);
         let resync = GuestCall::OnEvent {

@@ -28,6 +28,7 @@ mod plugins;
 mod previous;
 mod readers;
 mod relay;
+mod replacements;
 mod revocations;
 mod servers;
 mod sessions;
@@ -311,6 +312,9 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R69" => slow_disks::spikes_on_all_disks_do_not_move_the_lead_around,
     "R69" => slow_disks::a_fault_that_follows_the_lead_moves_it_ever_more_rarely,
     "R69" => slow_disks::a_leader_that_hangs_beside_slow_followers_gives_way,
+    "R70" => replacements::only_a_related_recipe_takes_over_holders,
+    "R70" => replacements::a_replacement_needs_the_expected_version,
+    "R70" => replacements::endless_migrations_leave_time_for_others,
     "R58" => relay::a_relay_behind_its_client_holds_the_heartbeat,
     "R58" => slow_disks::owners_over_http_keep_their_partitions,
     "R15" => client::an_opening_client_stays_at_a_fit_server,

@@ -9,7 +9,7 @@ use clap::Subcommand;
 use folkmoot_client::Session;
 
 use crate::args::{Global, plugin_text};
-use crate::components::{find_or_install, label, mount_at, with_digest};
+use crate::components::{find_or_install, label, mount_or_force, with_digest};
 use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::Failure;
 use crate::ui::{Changed, Output};
@@ -20,7 +20,7 @@ pub(crate) enum Mount {
     /// Mount a plugin, or change the plugin or configuration of a mount.
     ///
     /// The nodes of an existing mount are migrated in the same transaction. If the migration fails,
-    /// nothing changes. To roll back, mount the previous plugin again.
+    /// nothing changes. To go back, use `mount rollback`.
     Add {
         /// Path of the mount.
         path: String,
@@ -29,11 +29,14 @@ pub(crate) enum Mount {
         /// Configuration of the plugin. [default: that of the existing mount, or empty]
         #[arg(long, value_parser = plugin_text)]
         config: Option<String>,
+        /// Accept an unrelated recipe although the mount has holders or waiters.
+        #[arg(long)]
+        force: bool,
     },
     /// Replace the plugin of a mount, and keep the configuration.
     ///
     /// The nodes are migrated in the same transaction. If the migration fails, nothing changes. To
-    /// go back, upgrade to the previous plugin.
+    /// go back, use `mount rollback`.
     Upgrade(Upgrade),
     /// Return a mount to its previous plugin and configuration.
     ///
@@ -84,9 +87,10 @@ pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> 
             path,
             plugin,
             config,
+            force,
         } => {
             let digest = find_or_install(session, &plugin).await?;
-            let zxid = mount_at(session, &path, digest, config).await?;
+            let zxid = mount_or_force(session, &path, digest, config, force).await?;
             let (text, path) = (format!("mounted {plugin} at {path}"), &path);
             out.print_at(&text, zxid, Changed::Mount { path, digest })
         }

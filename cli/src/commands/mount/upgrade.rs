@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use folkmoot_client::{Digest, NodeChanges, PluginInfo, Refusal, Session, Zxid};
+use folkmoot_client::{
+    BudgetUse, Digest, ErrorKind, MountInfo, NodeChanges, PluginInfo, Refusal, Replaced,
+    Replacement, Session, Zxid,
+};
 use serde::Serialize;
 
 use crate::components;
@@ -28,6 +31,24 @@ pub(crate) struct Upgrade {
     /// Upgrade even if the new plugin cannot convert its nodes back for the present one.
     #[arg(long)]
     no_way_back: bool,
+    /// Accept an unrelated recipe although the mount has holders or waiters.
+    #[arg(long)]
+    force: bool,
+}
+
+/// The options of a replacement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct How {
+    pub verb: Verb,
+    pub dry_run: bool,
+    pub force: bool,
+    pub no_way_back: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Verb {
+    Upgrade,
+    RollBack,
 }
 
 pub(crate) async fn upgrade(
@@ -56,36 +77,81 @@ pub(crate) async fn upgrade(
     } else {
         find_or_install(session, &arguments.plugin).await?
     };
-    let plugins = session.plugins().await?;
+    let how = How {
+        verb: Verb::Upgrade,
+        dry_run: arguments.dry_run,
+        force: arguments.force,
+        no_way_back: arguments.no_way_back,
+    };
+    let result = replace(session, &mount, digest, mount.config.clone(), how, out).await;
+    // A refused stranger would stay installed under the name of the present plugin.
+    let is_stranger =
+        matches!(&result, Err(failure) if failure.code.name() == ErrorKind::MountInUse.code());
+    if arguments.dry_run || is_stranger {
+        remove_unless_in(&installed, session, digest).await;
+    }
+    result
+}
+
+/// Replaces the plugin and the configuration of a mount, unless it has changed since it was read, and
+/// prints the result.
+pub(super) async fn replace(
+    session: &Session,
+    mount: &MountInfo,
+    digest: Digest,
+    config: String,
+    how: How,
+    out: Output,
+) -> Result<(), Failure> {
+    let (path, plugins) = (&mount.path, session.plugins().await?);
     let change = Change {
-        from: present,
+        from: with_digest(&plugins, mount.digest)?,
         to: with_digest(&plugins, digest)?,
     };
-    if arguments.dry_run {
-        let checked = session.check_mount(path, digest, mount.config).await;
-        remove_unless_in(&installed, session, digest).await;
-        let nodes = checked?;
-        let (created, changed, deleted) = (nodes.created, nodes.changed, nodes.deleted);
-        let mut lines = change.lines(format!("would upgrade {path}"));
-        lines.push(format!(
-            "  nodes: {created} created, {changed} changed, {deleted} deleted"
-        ));
-        if !change.has_way_back() {
-            lines.push(format!("  no way back: {}", change.obstacle()));
-        }
-        return out.print_lines(lines, &change.document(path, Effect::Nodes(nodes)));
-    }
-    if !change.has_way_back() && !arguments.no_way_back {
+    let (noun, verb, done) = match how.verb {
+        Verb::Upgrade => ("upgrade", "upgrade", "upgraded"),
+        Verb::RollBack => ("rollback", "roll back", "rolled back"),
+    };
+    if !change.has_way_back() && !how.no_way_back && !how.dry_run {
         let text = format!(
-            "there is no way back from this upgrade, because {}: add --no-way-back to upgrade \
+            "there is no way back from this {noun}, because {}: add --no-way-back to {verb} \
              anyway, or --dry-run to see what would change",
             change.obstacle()
         );
         return Err(Code::NoWayBack.because(text));
     }
-    let zxid = session.mount(path, digest, mount.config).await?;
-    let document = change.document(path, Effect::Zxid(zxid));
-    out.print_lines(change.lines(format!("upgraded {path}")), &document)
+    let mut replacement = Replacement::new(digest)
+        .if_version(mount.version)
+        .force(how.force)
+        .dry_run(how.dry_run);
+    // The kernel keeps the exact bytes, even if they are not text.
+    replacement.config = (config != mount.config).then_some(config);
+    let Replaced {
+        zxid,
+        nodes,
+        budget,
+        ..
+    } = session.replace_plugin(path, replacement).await?;
+    if !how.dry_run {
+        let document = change.document(path, Effect::Zxid(zxid), budget);
+        return out.print_lines(change.lines(format!("{done} {path}")), &document);
+    }
+    let (created, changed, deleted) = (nodes.created, nodes.changed, nodes.deleted);
+    let mut lines = change.lines(format!("would {verb} {path}"));
+    lines.push(format!(
+        "  nodes: {created} created, {changed} changed, {deleted} deleted"
+    ));
+    if !budget.is_empty() {
+        let parts = budget.iter().map(|it| {
+            let percent = it.used.saturating_mul(100) / it.limit.max(1);
+            format!("{percent} % of {}", it.measure)
+        });
+        lines.push(format!("  budget: {}", Vec::from_iter(parts).join(", ")));
+    }
+    if !change.has_way_back() {
+        lines.push(format!("  no way back: {}", change.obstacle()));
+    }
+    out.print_lines(lines, &change.document(path, Effect::Nodes(nodes), budget))
 }
 
 /// Installs a component under the first name of the present one that this identity manages.
@@ -121,7 +187,12 @@ impl Change<'_> {
         self.to.state_version() <= before || self.to.migrates_back_to() == Some(before)
     }
 
-    fn document<'a>(&'a self, path: &'a str, effect: Effect) -> Upgraded<'a> {
+    fn document<'a>(
+        &'a self,
+        path: &'a str,
+        effect: Effect,
+        budget: Vec<BudgetUse>,
+    ) -> Upgraded<'a> {
         let [from, to] = [self.from, self.to].map(|plugin| Described {
             name: &plugin.name,
             version: plugin.version(),
@@ -134,6 +205,7 @@ impl Change<'_> {
             to,
             way_back: self.has_way_back(),
             effect,
+            budget,
         }
     }
 
@@ -169,6 +241,8 @@ struct Upgraded<'a> {
     way_back: bool,
     #[serde(flatten)]
     effect: Effect,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    budget: Vec<BudgetUse>,
 }
 
 #[derive(Serialize)]

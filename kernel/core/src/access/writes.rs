@@ -357,6 +357,7 @@ impl<V: View> Writer<'_, V> {
                 self.needs(Right::Write, Target::Group(&call.group))
             }
             KernelOperation::SkipEvent(SkipEvent { mount, event: _ }) => on(Right::Manage, mount),
+            KernelOperation::ReplacePlugin(call) => on(Right::Manage, &call.mount),
             KernelOperation::ImportAdvance(_) => manage(Target::Cluster(ClusterPart::Servers)),
             KernelOperation::ImportApply(call) => {
                 manage(Target::Cluster(ClusterPart::Servers))?;

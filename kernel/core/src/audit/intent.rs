@@ -113,6 +113,18 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
             set("uninstall", &removed.digest.to_string(), Some(&target));
         }
         KernelOperation::SkipEvent(skip) => set(call, &skip.event, Some(&skip.mount)),
+        KernelOperation::ReplacePlugin(it) => {
+            let operation = if it.replacement.dry_run {
+                "check-mount"
+            } else {
+                "mount"
+            };
+            set(
+                operation,
+                &it.replacement.digest.to_string(),
+                Some(&it.mount),
+            );
+        }
         KernelOperation::SetAccess { .. } => {
             set(call, "", Some(&Target::Cluster(ClusterPart::Access).text()));
         }

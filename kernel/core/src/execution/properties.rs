@@ -179,6 +179,7 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
         KernelOperation::LimitRanges(call) => NEEDS_NO_ROOM.replans(&call.group),
         KernelOperation::SetOnLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
         KernelOperation::AcceptLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
+        KernelOperation::ReplacePlugin(_) => TRIES_PLUGIN,
         KernelOperation::ImportCopy(_)
         | KernelOperation::ImportApply(_)
         | KernelOperation::ConfigureGroup(_) => WRITES,

@@ -7,7 +7,7 @@ use folkmoot_proto::SessionId;
 use serde_json::{Value, json};
 
 use super::Done;
-use crate::plugin::{Call, GuestCall, PluginRuntime};
+use crate::plugin::{Call, CallCost, GuestCall, PluginRuntime};
 use crate::state::{Mount, NodeLayout};
 use crate::transaction::TransactionBuilder;
 
@@ -35,6 +35,8 @@ pub(super) struct Migrations {
     /// The compared calls that differ only as two layouts do.
     pub(super) layout_only: u64,
     pub(super) nanos: u64,
+    /// The cost of the last migration, until a shadow charges it to the team.
+    pub(super) unpaid: Option<CallCost>,
 }
 
 impl Migrations {
@@ -109,6 +111,7 @@ impl Migrations {
         };
         let (draft, called) = migration.make(draft, plugins);
         self.nanos += called.cost.nanos;
+        self.unpaid = Some(called.cost);
         let converted = match called.result {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(rejection)) => Err(format!(

@@ -20,7 +20,7 @@ use super::migration::{Migrations, Upgrade};
 use super::policy_shadow::{Compared, PolicyShadow};
 use crate::detection::Detection;
 use crate::partitions::Maps;
-use crate::plugin::{Call, CallCost, Discard, GuestCall, PluginRuntime, RECIPE};
+use crate::plugin::{Call, CallCost, Discard, GuestCall, MigrationTime, PluginRuntime, RECIPE};
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{Mount, NodeLayout, View};
 use crate::transaction::components::world_of_policy;
@@ -152,6 +152,7 @@ impl Shadow {
         now: Tick,
         mut draft: TransactionBuilder,
         call: &Call<'_>,
+        time: &mut MigrationTime,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Vec<(Ticket, Done)>) {
         let (sharers, mut candidates) = (self.0.len() as u64, Vec::new());
@@ -162,6 +163,12 @@ impl Shadow {
                 continue;
             }
             let [from, to] = comparison.layouts(draft.view(), call.mount.digest);
+            let path = call.mount.path.as_str();
+            if from.state_version != to.state_version
+                && !time.admits_shadow(draft.view(), path, now)
+            {
+                continue;
+            }
             let beside = |digest| Mount {
                 digest,
                 // A trial has instances of its own, even of the active component (rule R14).
@@ -181,6 +188,9 @@ impl Shadow {
             };
             let done;
             (draft, done) = comparison.migrations.trial(draft, &upgrade, call, plugins);
+            if let Some(cost) = comparison.migrations.unpaid.take() {
+                time.charge(draft.view(), path, now, cost);
+            }
             candidates.extend(done.map(|done| (comparison.ticket, done)));
         }
         (draft, candidates)

@@ -30,6 +30,7 @@ pub(crate) struct Call<'a> {
 pub(crate) struct Called {
     pub(crate) result: CallResult,
     pub(crate) cost: CallCost,
+    pub(crate) host_calls: u32,
     /// See [`TxnView::wrote`].
     pub(crate) wrote: bool,
     /// The lines that the recipe has logged.
@@ -67,7 +68,7 @@ impl Call<'_> {
         let sessions = Sessions::new(draft.view(), &self, scope.root.clone());
         let view = TxnView::new(draft, scope, sessions);
         let (view, result) = plugins.call(key, &mount.config, self.function, view);
-        let wrote = view.wrote();
+        let (wrote, host_calls) = (view.wrote(), view.host_calls());
         let ended_waits = view.written().1.len() > ended_before;
         let (draft, lines, seen) = view.into_parts();
         let fault = |kind, message| Err(PluginFault { kind, message });
@@ -82,6 +83,7 @@ impl Call<'_> {
         let called = Called {
             result,
             cost: plugins.last_call(),
+            host_calls,
             wrote,
             lines,
             seen,

@@ -39,6 +39,7 @@ struct TxnViewInner {
     randoms: u64,
     log: Vec<String>,
     wrote: bool,
+    host_calls: u32,
 }
 
 /// The parameters of a view.
@@ -61,6 +62,7 @@ impl TxnView {
             randoms: 0,
             log: Vec::new(),
             wrote: false,
+            host_calls: 0,
         }))
     }
 
@@ -78,6 +80,15 @@ impl TxnView {
     #[must_use]
     pub fn wrote(&self) -> bool {
         self.0.wrote
+    }
+
+    /// Records the host calls that the runtime has counted, for the report of a migration.
+    pub fn set_host_calls(&mut self, count: u32) {
+        self.0.host_calls = count;
+    }
+
+    pub(super) fn host_calls(&self) -> u32 {
+        self.0.host_calls
     }
 
     /// Returns the effects of the transaction so far, and the waits that it completes.

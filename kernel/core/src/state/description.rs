@@ -42,6 +42,26 @@ impl Component {
         self.described().unwrap_or_default()
     }
 
+    /// Returns the name that the plugin gives itself. All of its versions share it.
+    pub(crate) fn described_name(&self) -> String {
+        #[derive(Deserialize)]
+        struct Field {
+            name: String,
+        }
+        self.described()
+            .map(|Field { name }| name)
+            .unwrap_or_default()
+    }
+
+    /// Returns whether the recipe declares that it honours the grants of the one with this name.
+    pub(crate) fn succeeds(&self, name: &str) -> bool {
+        #[derive(Deserialize)]
+        struct Field {
+            succeeds: Vec<String>,
+        }
+        (self.described()).is_some_and(|Field { succeeds }| succeeds.iter().any(|it| it == name))
+    }
+
     /// Returns the world that the description names. Descriptions that are older than policies name
     /// none: their components are recipes.
     pub(crate) fn world(&self) -> Option<String> {

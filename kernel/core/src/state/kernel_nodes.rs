@@ -26,6 +26,8 @@ pub(crate) const SERVERS: &str = "/folkmoot/servers";
 pub(crate) const MEMBERS: &str = "/folkmoot/members";
 /// The work that the leader leaves undone, because it has met a bug (rule R63).
 pub const SUSPENDED: &str = "/folkmoot/suspended";
+/// The recipes of mounts that were removed while they had holders (rule R70).
+pub const UNMOUNTED: &str = "/folkmoot/unmounted";
 const LIMITS: &str = "/folkmoot/limits";
 pub(crate) const MOUNTS: &str = "/folkmoot/mounts";
 const PLUGINS: &str = "/folkmoot/plugins";
@@ -55,15 +57,22 @@ pub fn is_reserved(path: &str) -> bool {
 
 /// Returns whether the node is derived from a record and therefore has no effects of its own. This
 /// holds for all of the kernel's nodes except those of servers, groups, failure detectors,
-/// imports, previous plugins, installations, revocations and suspended work.
+/// imports, previous plugins, installations, revocations, removed mounts and suspended work.
 #[must_use]
 pub(super) fn mirrors_records(path: &str) -> bool {
     let is_of_groups = path != GROUPS && is_within(path, GROUPS);
     let is_below = |directory| path != directory && is_within(path, directory);
     let is_of_servers = is_below(SERVERS) || is_below(MEMBERS);
-    let is_of_operators = [DETECTORS, IMPORTS, PREVIOUS, REVOCATIONS, SUSPENDED]
-        .iter()
-        .any(|top| is_within(path, top));
+    let is_of_operators = [
+        DETECTORS,
+        IMPORTS,
+        PREVIOUS,
+        REVOCATIONS,
+        SUSPENDED,
+        UNMOUNTED,
+    ]
+    .iter()
+    .any(|top| is_within(path, top));
     let is_below_component =
         is_below(PLUGINS) && split_last(path).is_some_and(|(parent, _)| parent != PLUGINS);
     is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators && !is_below_component

@@ -21,6 +21,11 @@ pub fn observe(observer: impl Fn() + 'static) {
 /// Records that `done` operations or effects of a transaction are done.
 pub(crate) fn report(done: usize) {
     if done > 0 && done.is_multiple_of(ITEMS_PER_REPORT) {
-        OBSERVER.with_borrow(|observer| observer.iter().for_each(|observer| observer()));
+        advance();
     }
+}
+
+/// Records that work advances whose end is certain, such as a migration within its budget.
+pub fn advance() {
+    OBSERVER.with_borrow(|observer| observer.iter().for_each(|observer| observer()));
 }

@@ -170,6 +170,19 @@ pub trait View {
         })
     }
 
+    /// Returns whether a session has an ephemeral node at this path or below it.
+    fn has_ephemeral_within(&self, session: SessionId, top: &str) -> bool {
+        let from = Key::EphemeralOf(session, PathKey::new(top));
+        let mut found = false;
+        self.scan(&from, &mut |key, _| {
+            if let Key::EphemeralOf(owner, path) = key {
+                found = *owner == session && path.is_within(top);
+            }
+            ControlFlow::Break(())
+        });
+        found
+    }
+
     /// Returns how a session ends, if its end has begun (rule R32).
     fn ending(&self, session: SessionId) -> Option<SessionEnd> {
         match self.value(&Key::Ending(session))? {

@@ -121,6 +121,11 @@ impl TransactionBuilder {
         self.bytes
     }
 
+    /// Returns the limits of [`Self::len`] and [`Self::written_bytes`].
+    pub(crate) fn capacity(&self) -> (usize, usize) {
+        (self.bounds.effects, self.bounds.txn_bytes)
+    }
+
     /// Returns the number of effects and completions.
     pub(crate) fn len(&self) -> usize {
         self.effects.len() + self.completions.len()

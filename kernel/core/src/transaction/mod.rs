@@ -7,6 +7,7 @@
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
 //! - [`shares`]: the part of a pool that a team can hold. `component_pool`: the room for components.
 //! - [`group_pool`]: the creation and the removal of groups.
+//! - [`succession`]: the recipes that can take over a mount.
 //! - `ttl`: writes with a time to live.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
 //! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree. [`import`]: copies of its nodes.
@@ -33,6 +34,7 @@ pub(crate) mod revocations;
 pub(crate) mod servers;
 pub(crate) mod sessions;
 pub(crate) mod shares;
+pub(crate) mod succession;
 pub(crate) mod suspensions;
 pub(crate) mod tree;
 mod ttl;

@@ -7,6 +7,7 @@ use crate::group_call::{
     LimitRanges, MergeRanges, RemoveGroup, SetOnLoss, SplitRange,
 };
 use crate::import::{Apply, CopiedNode, ITEMS_MAX};
+use crate::replacement::ReplacePlugin;
 use crate::reply::Refusal;
 use crate::session::{Expire, KERNEL, RemoveName, Revoke, SkipEvent};
 
@@ -66,6 +67,8 @@ pub enum KernelOperation {
     SetOnLoss(SetOnLoss),
     /// Replies with the [`Partitions`](crate::group_call::Partitions) that were waiting.
     AcceptLoss(AcceptLoss),
+    /// Replies with a [`Replaced`](crate::replacement::Replaced). Since protocol 5.
+    ReplacePlugin(Box<ReplacePlugin>),
 }
 
 impl KernelOperation {
@@ -110,6 +113,7 @@ impl KernelOperation {
             Self::ConfigureGroup(_) | Self::ImportAdvance(_) | Self::SkipEvent(_) => call(),
             Self::DeclinePartitions(_) | Self::CordonMember(_) | Self::RemoveGroup(_) => call(),
             Self::LimitRanges(_) | Self::MergeRanges(_) | Self::SetOnLoss(_) => call(),
+            Self::ReplacePlugin(_) => call(),
             Self::AcceptLoss(loss) => call() + size_of_val(&*loss.partitions),
             Self::SplitRange(split) => call() + size_of_val(&*split.points),
             Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),

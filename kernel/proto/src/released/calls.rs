@@ -75,6 +75,7 @@ impl KernelOperation {
     pub(super) const fn first_version(&self) -> Version {
         match self {
             Self::SetOnLoss(_) | Self::AcceptLoss(_) => Version::V5,
+            Self::ReplacePlugin(_) => Version::V5,
             _ => Version::V4,
         }
     }
@@ -87,6 +88,7 @@ impl KernelOperation {
             Self::Expire(_) => "expire",
             Self::RemoveName(_) => "remove-name",
             Self::SkipEvent(_) => "skip-event",
+            Self::ReplacePlugin(_) => "replace-plugin",
             Self::SetAccess { .. } => "set-access",
             Self::AddPartitions(_) => "add-partitions",
             Self::DropPartitions(_) => "drop-partitions",
@@ -114,6 +116,7 @@ impl KernelOperation {
             Self::Expire(arguments) => json(arguments),
             Self::RemoveName(arguments) => json(arguments),
             Self::SkipEvent(arguments) => json(arguments),
+            Self::ReplacePlugin(arguments) => json(arguments),
             Self::AddPartitions(arguments) => json(arguments),
             Self::DropPartitions(arguments) => json(arguments),
             Self::DeclinePartitions(arguments) => json(arguments),
@@ -150,6 +153,7 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "expire" => Decoded::Expire(arguments(payload)?),
         "remove-name" => Decoded::RemoveName(arguments(payload)?),
         "skip-event" => Decoded::SkipEvent(arguments(payload)?),
+        "replace-plugin" => Decoded::ReplacePlugin(arguments(payload)?),
         "set-access" => Decoded::SetAccess {
             json: payload.to_vec(),
         },

@@ -193,6 +193,29 @@ fn as_rejection(refusal: &KernelRefusal) -> Refusal {
     }
 }
 
+impl reply::Refusal {
+    /// Returns the rejection that stands for this refusal in protocol 4, if that lacks its variant.
+    pub(crate) fn in_protocol_4(&self) -> Option<Self> {
+        use KernelRefusal::{MountChanged, MountInUse};
+        let Self::Kernel(refusal @ (MountInUse { .. } | MountChanged { .. })) = self else {
+            return None;
+        };
+        let Refusal::Rejected {
+            code,
+            message,
+            details,
+        } = as_rejection(refusal)
+        else {
+            return None;
+        };
+        Some(Self::Rejected {
+            code,
+            message,
+            details,
+        })
+    }
+}
+
 /// Returns the refusal of the kernel that [`as_rejection`] converts to exactly this one.
 fn from_rejection(rejection: &Refusal) -> Option<KernelRefusal> {
     let Refusal::Rejected {

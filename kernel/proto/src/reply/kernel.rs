@@ -87,4 +87,9 @@ kernel_refusals! {
     FormerLeases { seconds: u64 } = FormerLeases
         "this cluster has replaced another one, whose clients may still hold locks: it accepts calls, \
          members and ephemeral nodes in {seconds} s",
+    /// An unrelated recipe would ignore the grants of the present one (rule R70).
+    MountInUse { reason: String } = MountInUse "{reason}",
+    MountChanged { version: u64, expected: u64 } = MountChanged
+        "the mount has version {version}, not {expected}: somebody else has changed it, so look at it \
+         again",
 }

@@ -72,6 +72,7 @@ kinds!(KernelKind of KernelOperation {
     Expire = KernelOperation::Expire { .. },
     RemoveName = KernelOperation::RemoveName { .. },
     SkipEvent = KernelOperation::SkipEvent { .. },
+    ReplacePlugin = KernelOperation::ReplacePlugin { .. },
     SetAccess = KernelOperation::SetAccess { .. },
     AddPartitions = KernelOperation::AddPartitions { .. },
     DropPartitions = KernelOperation::DropPartitions { .. },

@@ -20,7 +20,7 @@ use self::handler_writes::HandlerWrites;
 use self::health::{Account, MountHealth};
 use self::usage::{Ended, Usage};
 use crate::execution::context::Context;
-use crate::plugin::CallCost;
+use crate::plugin::{CallCost, MigrationTime};
 use crate::policy::client::{Asker, Question};
 use crate::policy::{PolicyAnswer, PolicyFailure};
 use crate::state::{Notice, Speculative, View};
@@ -29,6 +29,7 @@ use crate::state::{Notice, Speculative, View};
 pub(super) struct Mounts {
     /// The circuit breakers and time shares.
     health: MountHealth,
+    migration_time: MigrationTime,
     handler_writes: HandlerWrites,
     usage: Usage,
     /// The mount after which the search for an event begins.

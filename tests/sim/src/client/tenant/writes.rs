@@ -11,6 +11,7 @@ use folkmoot_proto::group_call::{
 };
 use folkmoot_proto::import::ZXID_MAX;
 use folkmoot_proto::limits::UPLOAD_CHUNK_BYTES_MIN;
+use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::Call;
 use folkmoot_proto::{Digest, RequestId, Ticket, Zxid};
@@ -243,6 +244,12 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
         KernelKind::SkipEvent => {
             let skip = json!({"mount": SPARE, "event": MountEvent::Resync.id()});
             ("skip-event", skip.to_string().into_bytes())
+        }
+        KernelKind::ReplacePlugin => {
+            let (path, digest, _) = mount(dice);
+            let mut replacement = Replacement::new(digest).dry_run(dice.chance(300));
+            replacement.if_version = dice.chance(200).then_some(oracle.zxid);
+            return Some(ReplacePlugin::new(&path, replacement).into());
         }
         KernelKind::SetAccess => ("set-access", same_document(oracle)),
         KernelKind::AddPartitions => {

@@ -9,6 +9,7 @@ use folkmoot_proto::zookeeper::permission;
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
 use super::health::Account;
+use super::replacement::Change;
 use super::usage::Ended;
 use crate::access::{self, Permitted, identity_of};
 use crate::execution::ExecutionAction;
@@ -83,26 +84,6 @@ impl Leader {
                 };
                 self.invoke(cx, draft, caller, &request.mount, call, plugins)
             }
-            Operation::Mount {
-                path,
-                digest,
-                config,
-            } => {
-                let plugin = (digest, config);
-                let (draft, mounted) = self.mount(cx, draft, session, &path, plugin, plugins);
-                let reply = mounted.map(|()| Outcome::Mounted);
-                let fits = cx.check_fits(&draft, session, &reply);
-                if fits.is_err() {
-                    // An instance may remember the configuration, or the converted nodes.
-                    plugins.discard(Discard::All);
-                }
-                (draft, fits.and(reply))
-            }
-            Operation::CheckMount {
-                path,
-                digest,
-                config,
-            } => self.check_mount(cx, draft, session, &path, (digest, config), plugins),
             Operation::Shadow {
                 mount,
                 digest,
@@ -115,7 +96,10 @@ impl Leader {
                         .begin(cx.tick(), &mut draft, waiter, &mount, candidate);
                 (draft, begun)
             }
-            other => panic!("{other:?} does not call a guest"),
+            other => match Change::requested_by(&other) {
+                Some(change) => self.change_mount(cx, draft, session, change, plugins),
+                None => panic!("{other:?} does not call a guest"),
+            },
         }
     }
 
@@ -227,10 +211,11 @@ impl Leader {
         call: Call<'_>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Called) {
+        let time = &mut self.mounts.migration_time;
         let (draft, candidates) =
             self.jobs
                 .shadow
-                .call_candidates(cx.tick(), draft, &call, plugins);
+                .call_candidates(cx.tick(), draft, &call, time, plugins);
         let recorder = &mut self.executor.recorder;
         let is_recorded = recorder.calling(draft.view(), &call);
         let is_inspected = is_recorded || !candidates.is_empty();
@@ -253,12 +238,9 @@ pub(in crate::execution::leader) fn awaits_compiler(
     request: &Request,
     plugins: &dyn PluginRuntime,
 ) -> bool {
-    let (path, new) = match &request.operation {
-        Operation::Mount { path, digest, .. } | Operation::CheckMount { path, digest, .. } => {
-            let is_installed = view.component(*digest).is_some();
-            (Some(path.as_str()), is_installed.then_some(*digest))
-        }
-        other => (properties(other).called_mount, None),
+    let (path, new) = match Change::requested_by(&request.operation) {
+        Some(Change { path, digest, .. }) => (Some(path), view.component(digest).map(|_| digest)),
+        None => (properties(&request.operation).called_mount, None),
     };
     let mounted = path.and_then(|path| Some(view.mount_at(path)?.digest));
     let mut needed = mounted.into_iter().chain(new);

@@ -1,124 +1,248 @@
-//! The creation of a mount, and the replacement of its plugin or configuration.
+//! The creation of a mount, and the replacement of its plugin or configuration (rule R70).
 
 use std::collections::BTreeMap;
 
 use folkmoot_proto::access::{Target, shown_identity};
+use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::effect::{Effect, MountEvent};
+use folkmoot_proto::replacement::{BudgetUse, ReplacePlugin, Replaced};
 use folkmoot_proto::reply::{NodeChanges, Outcome, Refusal};
 use folkmoot_proto::{Digest, MountId, NodePath, SessionId, Zxid};
 
 use super::calls::{call_and_log, fault_refusal};
 use super::health::{Account, MOUNTING};
-use crate::access::identity_of;
+use crate::access::{self, identity_of};
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
-use crate::plugin::{Call, Discard, GuestCall, PluginRuntime, RECIPE, refusal_of};
+use crate::mutation::{self, Mutation};
+use crate::plugin::{
+    Call, Called, Discard, GuestCall, MIGRATION_FUEL_MAX, MIGRATION_HOST_CALLS_MAX,
+    MIGRATION_MILLIS_MAX, PluginRuntime, RECIPE, refusal_of,
+};
 use crate::state::kernel_nodes::{self, is_reserved};
 use crate::state::{Mount, NodeLayout, View};
-use crate::transaction::TransactionBuilder;
+use crate::transaction::groups::json;
 use crate::transaction::shares::Demand;
 use crate::transaction::tree::{self, check_count, check_short, parse};
+use crate::transaction::{TransactionBuilder, succession};
 
-impl Leader {
-    /// Creates a mount, or changes the component or configuration of one, and undoes everything.
-    pub(super) fn check_mount(
-        &mut self,
-        cx: &mut Context,
-        mut draft: TransactionBuilder,
-        session: SessionId,
-        path: &str,
-        plugin: (Digest, Vec<u8>),
-        plugins: &mut dyn PluginRuntime,
-    ) -> (TransactionBuilder, Result<Outcome, Refusal>) {
-        let mark = draft.mark();
-        let (mut draft, mounted) = self.mount(cx, draft, session, path, plugin, plugins);
-        let accepted = mounted.map(|()| Outcome::MountAccepted(node_changes(draft.written().0)));
-        draft.roll_back(mark);
-        (draft, accepted)
+/// A request that creates a mount, or changes its component or configuration.
+#[derive(Clone, Copy)]
+pub(super) struct Change<'a> {
+    pub(super) path: &'a str,
+    pub(super) digest: Digest,
+    /// Without one, the mount keeps its own.
+    config: Option<&'a [u8]>,
+    dry_run: bool,
+    /// `Mount` and `CheckMount` have no conditions, and cannot be forced.
+    conditions: Option<&'a ReplacePlugin>,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn requested_by(operation: &'a Operation) -> Option<Self> {
+        match operation {
+            Operation::Mount {
+                path,
+                digest,
+                config,
+            }
+            | Operation::CheckMount {
+                path,
+                digest,
+                config,
+            } => Some(Self {
+                path,
+                digest: *digest,
+                config: Some(config.as_slice()),
+                dry_run: matches!(operation, Operation::CheckMount { .. }),
+                conditions: None,
+            }),
+            Operation::Kernel(operation) => match &**operation {
+                KernelOperation::ReplacePlugin(call) => Some(Self {
+                    path: &call.mount,
+                    digest: call.replacement.digest,
+                    config: call.replacement.config.as_deref().map(str::as_bytes),
+                    dry_run: call.replacement.dry_run,
+                    conditions: Some(call.as_ref()),
+                }),
+                _ => None,
+            },
+            _ => None,
+        }
     }
 
-    /// Creates a mount, or changes the component or configuration of one. First, plugins check the
-    /// configuration, and convert the nodes to another state version. Their writes and the mount's
-    /// new version are one transaction.
-    pub(super) fn mount(
+    /// Makes the checks that need no plugin, and returns the mount after the change.
+    fn check(self, draft: &TransactionBuilder) -> Result<Mount, Refusal> {
+        let path = parse(self.path)?;
+        let present = draft.view().mount_at(path.as_str());
+        if let Some(conditions) = self.conditions
+            && !mutation::is_on(Mutation::ReplaceAnyVersion)
+        {
+            conditions.check(present.map(|it| it.version))?;
+        }
+        let config = self.config.or(present.map(|it| it.config.as_slice()));
+        let mount = mountable(
+            draft,
+            &path,
+            self.digest,
+            config.unwrap_or_default().to_vec(),
+        )?;
+        if self.conditions.is_none_or(|it| !it.replacement.force) {
+            succession::check(draft.view(), &mount)?;
+        }
+        Ok(mount)
+    }
+
+    fn outcome(self, draft: &TransactionBuilder, migration: Option<&Called>) -> Outcome {
+        let nodes = node_changes(draft.written().0);
+        match self.conditions {
+            None if self.dry_run => Outcome::MountAccepted(nodes),
+            None => Outcome::Mounted,
+            Some(_) => {
+                let budget = migration.map_or_else(Vec::new, |called| used_budget(draft, called));
+                Outcome::Invoked(json(&Replaced::new(draft.stamp().zxid, nodes, budget)))
+            }
+        }
+    }
+}
+
+impl Leader {
+    /// Returns whether a request would migrate a mount too soon after another migration. It then
+    /// consumes no id, so every client sends it again.
+    pub(in crate::execution::leader) fn awaits_rest(
+        &self,
+        cx: &Context,
+        session: SessionId,
+        request: &Request,
+    ) -> bool {
+        let view = cx.overlay();
+        let version = |digest| NodeLayout::installed(view, digest).state_version;
+        self.mounts.migration_time.rests(cx.tick())
+            && Change::requested_by(&request.operation).is_some_and(|change| {
+                let present = view.mount_at(change.path);
+                present.is_some_and(|it| version(it.digest) != version(change.digest))
+            })
+            // A late denial would reveal the mount (rule R54).
+            && access::write(view, session, request.clone()).is_ok()
+    }
+
+    /// Executes a change. The migration and the mount's new version are one transaction.
+    pub(super) fn change_mount(
         &mut self,
         cx: &mut Context,
         mut draft: TransactionBuilder,
         session: SessionId,
-        path: &str,
-        (digest, config): (Digest, Vec<u8>),
+        change: Change<'_>,
         plugins: &mut dyn PluginRuntime,
-    ) -> (TransactionBuilder, Result<(), Refusal>) {
-        let mount = match mountable(&draft, path, digest, config) {
+    ) -> (TransactionBuilder, Result<Outcome, Refusal>) {
+        let mount = match change.check(&draft) {
             Ok(mount) => mount,
             Err(refusal) => return (draft, Err(refusal)),
         };
-        let calls = takeover(&draft, &mount);
+        let mark = draft.mark();
+        let (mut draft, prepared) = self.prepare_mount(cx, draft, session, &mount, plugins);
+        let reply = prepared.and_then(|migration| {
+            succession::forget_removal(&mut draft, &mount.path)?;
+            put_mount(&mut draft, mount)?;
+            Ok(change.outcome(&draft, migration.as_ref()))
+        });
+        let reply = cx.check_fits(&draft, session, &reply).and(reply);
+        if change.dry_run {
+            draft.roll_back(mark);
+        }
+        (draft, reply)
+    }
+
+    /// Has plugins check the configuration, and convert the nodes. Returns the migration, if any.
+    fn prepare_mount(
+        &mut self,
+        cx: &mut Context,
+        mut draft: TransactionBuilder,
+        session: SessionId,
+        mount: &Mount,
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Result<Option<Called>, Refusal>) {
+        let (calls, path, now) = (takeover(&draft, mount), mount.path.clone(), cx.tick());
         if !calls
             .iter()
             .all(|(callee, _)| plugins.is_ready(callee.digest))
         {
-            return (draft, Err(Refusal::PluginLoading { mount: mount.path }));
+            return (draft, Err(Refusal::PluginLoading { mount: path }));
         }
-        let account = Account::new(draft.view(), MOUNTING, &mount.path);
-        if self.is_throttled(
-            cx,
-            &account,
-            shown_identity(identity_of(draft.view(), session)),
-        ) {
-            return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
+        let account = Account::new(draft.view(), MOUNTING, &path);
+        let identity = shown_identity(identity_of(draft.view(), session)).to_owned();
+        let migrates = calls.iter().any(|(_, function)| function.is_migration());
+        if self.is_throttled(cx, &account, &identity)
+            || (migrates && !self.mounts.migration_time.admits(draft.view(), &path, now))
+        {
+            return (draft, Err(Refusal::MountThrottled { mount: path }));
         }
-        let id = mount.id;
-        let mut wrote = false;
-        let mut reply = Ok(());
-        for (mount, function) in calls {
+        let (mut migration, mut reply) = (None, Ok(()));
+        for (callee, function) in calls {
+            let is_migration = function.is_migration();
             let call = Call {
                 term: self.term(),
-                mount: &mount,
+                mount: &callee,
                 session: Some(session),
                 function,
                 recorded: None,
             };
             let called;
             (draft, called) = call_and_log(cx, draft, call, plugins);
-            let charged = (&account, shown_identity(identity_of(draft.view(), session)));
-            self.mounts
-                .health
-                .called(charged, cx.tick(), called.cost, false);
-            wrote |= called.wrote;
-            reply = match called.result {
+            reply = match called.result.clone() {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(rejection)) => Err(refusal_of(rejection)),
                 Err(fault) => Err(fault_refusal(fault.kind, fault.message)),
             };
+            if is_migration {
+                (self.mounts.migration_time).charge(draft.view(), &path, now, called.cost);
+                migration = Some(called);
+            } else {
+                let charged = (&account, identity.as_str());
+                self.mounts.health.called(charged, now, called.cost, false);
+            }
             if reply.is_err() {
                 break;
             }
         }
-        let reply = reply.and_then(|()| put_mount(&mut draft, mount));
         // A candidate beside this mount has instances with the old configuration, and those of the
         // mount may remember writes that are undone (rule R14).
-        if reply.is_ok() || wrote {
-            plugins.discard(Discard::Mount(id));
+        if reply.is_ok() || migrates {
+            plugins.discard(Discard::Mount(mount.id));
         }
-        (draft, reply)
+        (draft, reply.map(|()| migration))
     }
+}
+
+fn used_budget(draft: &TransactionBuilder, migration: &Called) -> Vec<BudgetUse> {
+    let (changes_max, bytes_max) = draft.capacity();
+    let (host_calls, millis) = (migration.host_calls, migration.cost.cpu_nanos / 1_000_000);
+    vec![
+        BudgetUse::new("changes", draft.len() as u64, changes_max as u64),
+        BudgetUse::new("bytes", draft.written_bytes() as u64, bytes_max as u64),
+        BudgetUse::new(
+            "host calls",
+            host_calls.into(),
+            MIGRATION_HOST_CALLS_MAX.into(),
+        ),
+        BudgetUse::new("fuel", migration.cost.fuel, MIGRATION_FUEL_MAX),
+        BudgetUse::new("milliseconds", millis, MIGRATION_MILLIS_MAX),
+    ]
 }
 
 /// Returns the mount to create or change. Its path cannot be above or below that of another mount.
 fn mountable(
     draft: &TransactionBuilder,
-    path: &str,
+    path: &NodePath,
     digest: Digest,
     config: Vec<u8>,
 ) -> Result<Mount, Refusal> {
-    let path = parse(path)?;
     if path.is_root() || is_reserved(path.as_str()) {
         return Err(Refusal::Reserved {
             path: path.to_string(),
         });
     }
-    check_short(&path, "a mount's path")?;
+    check_short(path, "a mount's path")?;
     let limits = draft.view().limits();
     let value_max = usize::try_from(limits.value_bytes_max).unwrap_or(usize::MAX);
     check_count("bytes of a configuration", config.len(), value_max)?;
@@ -126,7 +250,7 @@ fn mountable(
     let zxid = draft.stamp().zxid;
     let id = match draft.view().mount_at(path.as_str()) {
         Some(mount) => mount.id,
-        None => new_mount(draft, &path, zxid)?,
+        None => new_mount(draft, path, zxid)?,
     };
     let mount = Mount {
         id,
@@ -206,7 +330,7 @@ fn takeover(draft: &TransactionBuilder, mount: &Mount) -> Vec<(Mount, GuestCall)
     }
 }
 
-/// Counts the nodes that differ after these effects.
+/// Counts the nodes that differ after these effects, without the kernel's own.
 fn node_changes(effects: &[Effect]) -> NodeChanges {
     // Whether each node existed before, and exists afterwards.
     let mut nodes = BTreeMap::new();
@@ -217,7 +341,9 @@ fn node_changes(effects: &[Effect]) -> NodeChanges {
             Effect::DeleteNode { path, .. } => (path, true, false),
             _ => continue,
         };
-        nodes.entry(path).or_insert((existed, exists)).1 = exists;
+        if !is_reserved(path) {
+            nodes.entry(path).or_insert((existed, exists)).1 = exists;
+        }
     }
     nodes.retain(|path, _| !is_reserved(path));
     let count = |change| {

@@ -20,7 +20,7 @@ use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
     TransactionBuilder, access, below_mounts, components, detectors, groups, import, policies,
-    previous, revocations, zookeeper,
+    previous, revocations, succession, zookeeper,
 };
 
 /// Executes an operation that needs no guest, and whose guards hold. After a refusal, the caller
@@ -105,6 +105,7 @@ fn kernel_operation(
         KernelOperation::Expire(expire) => revocations::expire(draft, session, expire),
         KernelOperation::RemoveName(name) => components::remove_name(draft, session, &name),
         KernelOperation::SkipEvent(skip) => skip_event(draft, &skip),
+        KernelOperation::ReplacePlugin(call) => panic!("{call:?} is not a native operation"),
         KernelOperation::SetAccess { json } => access::set(draft, session, &json),
         KernelOperation::AddPartitions(add) => change_group(draft, &add.group.clone(), |draft| {
             partitions::requests::names::add(draft, add)
@@ -250,6 +251,7 @@ fn unmount(draft: &mut TransactionBuilder, path: &str) -> Result<Outcome, Refusa
         }
     }
     previous::forget(draft, PluginUser::Mount(mount))?;
+    succession::record_removal(draft, path)?;
     draft.effect(Effect::RemoveMount { mount })?;
     Ok(Outcome::Unmounted)
 }

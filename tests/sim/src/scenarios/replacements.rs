@@ -1,0 +1,119 @@
+//! Scenarios in which a mount gets another plugin (rule R70).
+
+use folkmoot_core::state::View as _;
+use folkmoot_proto::client::{Operation, ServerFrame};
+use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
+use folkmoot_proto::{Digest, ErrorKind};
+
+use super::leader::{Client, Leader, invoke};
+use crate::runtime::{ENDLESS, HEIR, Known};
+
+const LOCKS: &str = "/locks";
+const NAME: &str = r#"{"name":"a"}"#;
+
+/// An operator who holds a lock.
+struct Operator {
+    leader: Leader,
+    client: Client,
+}
+
+impl Operator {
+    fn new() -> Result<Self, String> {
+        let mut leader = Leader::new()?;
+        leader.raise_feature_level()?;
+        let mut client = leader.open(1)?;
+        for known in [Known::Lock, Known::Counter, Known::Queue] {
+            leader.mount(&mut client, known)?;
+        }
+        leader.call_ok(&mut client, invoke(Known::Lock, "acquire", NAME))?;
+        Ok(Self { leader, client })
+    }
+
+    fn install(&mut self, component: &str) -> Result<Digest, String> {
+        self.leader
+            .install(&mut self.client, component.as_bytes())?;
+        Ok(Digest::sha256(component.as_bytes()))
+    }
+
+    fn passes(&mut self, operation: Operation) -> Result<(), String> {
+        self.leader.call_ok(&mut self.client, operation)
+    }
+
+    fn fails(&mut self, operation: Operation, kind: ErrorKind) -> Result<(), String> {
+        match self.leader.call(&mut self.client, operation.clone())? {
+            Err(refusal) if refusal.kind() == kind => Ok(()),
+            other => Err(format!("{operation:?} returns {other:?}, not {kind:?}")),
+        }
+    }
+}
+
+fn mount(path: &str, digest: Digest) -> Operation {
+    let (path, config) = (path.to_owned(), Vec::new());
+    Operation::Mount {
+        path,
+        digest,
+        config,
+    }
+}
+
+fn replace(replacement: Replacement) -> Operation {
+    ReplacePlugin::new(LOCKS, replacement).into()
+}
+
+/// Neither a held lock nor a delivered item passes to a stranger, not even through a removal.
+pub(super) fn only_a_related_recipe_takes_over_holders() -> Result<(), String> {
+    let mut operator = Operator::new()?;
+    let (lock, counter) = (Known::Lock.digest(), Known::Counter.digest());
+    let heir = operator.install(HEIR)?;
+    operator.passes(mount(Known::Counter.mount(), lock))?;
+    operator.fails(mount(LOCKS, counter), ErrorKind::MountInUse)?;
+    operator.fails(replace(Replacement::new(counter)), ErrorKind::MountInUse)?;
+    operator.passes(mount(LOCKS, heir))?;
+    operator.passes(mount(LOCKS, lock))?;
+
+    let path = LOCKS.to_owned();
+    operator.passes(Operation::Unmount { path })?;
+    operator.fails(mount(LOCKS, counter), ErrorKind::MountInUse)?;
+    operator.passes(mount(LOCKS, lock))?;
+    operator.passes(replace(Replacement::new(counter).force(true)))?;
+
+    operator.passes(invoke(Known::Queue, "put", r#"{"name":"a","items":[1]}"#))?;
+    operator.passes(invoke(Known::Queue, "take", NAME))?;
+    operator.fails(mount(Known::Queue.mount(), counter), ErrorKind::MountInUse)
+}
+
+/// A dry run keeps the version. Of two changes that expect it, the second fails, even if forced.
+pub(super) fn a_replacement_needs_the_expected_version() -> Result<(), String> {
+    let mut operator = Operator::new()?;
+    let present = operator.leader.state().mount_at(LOCKS).ok_or("no mount")?;
+    let next = Replacement::new(present.digest).if_version(present.version);
+    operator.passes(replace(next.clone().dry_run(true)))?;
+    operator.passes(replace(next.clone()))?;
+    operator.fails(replace(next.force(true)), ErrorKind::MountChanged)
+}
+
+/// Long migrations never run back to back, and end with the team's time. Other changes continue.
+pub(super) fn endless_migrations_leave_time_for_others() -> Result<(), String> {
+    let mut operator = Operator::new()?;
+    let endless = replace(Replacement::new(operator.install(ENDLESS)?).dry_run(true));
+    let mut other = operator.leader.open(2)?;
+    operator.fails(endless.clone(), ErrorKind::PluginFault)?;
+    operator.leader.ask(&mut other, endless.clone());
+    operator.leader.run()?;
+    let frames = operator.leader.frames(other.stream);
+    if frames
+        .iter()
+        .any(|it| matches!(it, ServerFrame::Reply { .. }))
+    {
+        return Err(format!("a migration directly follows another: {frames:?}"));
+    }
+    for _ in 0..3 {
+        operator.leader.pause(4_000);
+        operator.fails(endless.clone(), ErrorKind::PluginFault)?;
+    }
+    operator.leader.pause(4_000);
+    operator.fails(endless.clone(), ErrorKind::MountThrottled)?;
+    operator.passes(mount(LOCKS, Known::Lock.digest()))?;
+    operator.leader.pause(100_000);
+    operator.fails(endless, ErrorKind::PluginFault)
+}
