@@ -19,6 +19,8 @@ pub struct Description {
     events: Vec<&'static str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     views: Vec<View>,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    configuration: Value,
 }
 
 /// A table of nodes, for operators.
@@ -39,6 +41,8 @@ struct OperationDescription {
     reply: Value,
     rejections: Vec<&'static str>,
     may_wait: bool,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    grants: bool,
 }
 
 impl Description {
@@ -54,6 +58,7 @@ impl Description {
             operations: Vec::new(),
             events: Vec::new(),
             views: Vec::new(),
+            configuration: Value::Null,
         }
     }
 
@@ -101,6 +106,13 @@ impl Description {
         self
     }
 
+    /// Sets the JSON Schema of the configuration. Servers refuse one that does not match it.
+    #[must_use]
+    pub fn configured_by(mut self, schema: Value) -> Self {
+        self.configuration = schema;
+        self
+    }
+
     /// Adds an operation. The following methods describe the one that was added last.
     #[must_use]
     pub fn operation(mut self, name: &'static str, summary: &'static str) -> Self {
@@ -111,6 +123,7 @@ impl Description {
             reply: Value::Null,
             rejections: Vec::new(),
             may_wait: false,
+            grants: false,
         });
         self
     }
@@ -147,6 +160,15 @@ impl Description {
     pub fn may_wait(mut self) -> Self {
         if let Some(operation) = self.operations.last_mut() {
             operation.may_wait = true;
+        }
+        self
+    }
+
+    /// Declares that the operation's reply is a [grant](crate::fair_queue::Grant), which `release` ends.
+    #[must_use]
+    pub fn grants(mut self) -> Self {
+        if let Some(operation) = self.operations.last_mut() {
+            operation.grants = true;
         }
         self
     }

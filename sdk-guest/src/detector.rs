@@ -37,6 +37,8 @@ pub mod prelude {
     };
     pub use crate::policy::{BAD_CONFIGURATION, PolicyDescription, configuration};
     pub use crate::rejection::Rejection;
+    #[cfg(feature = "schemas")]
+    pub use crate::schemas::schema;
 }
 
 /// A policy for failure detection. The struct holds its configuration; it keeps nothing between

@@ -10,6 +10,7 @@ macro_rules! position {
         #[derive(
             Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
         )]
+        #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
         #[serde(transparent)]
         #[expect(clippy::exhaustive_structs, reason = "released")]
         pub struct $name(pub u64);

@@ -57,6 +57,8 @@ pub mod rebalancer;
 pub mod recipe;
 pub mod rejection;
 mod renamed;
+#[cfg(feature = "schemas")]
+mod schemas;
 pub mod table;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
@@ -67,6 +69,9 @@ pub mod wasm_detector;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod wasm_rebalancer;
+
+#[cfg(feature = "schemas")]
+pub use crate::schemas::schema;
 
 /// Everything that a recipe needs in scope.
 pub mod prelude {
@@ -79,6 +84,18 @@ pub mod prelude {
     pub use crate::operation::{Operation, Outcome};
     pub use crate::recipe::Recipe;
     pub use crate::rejection::Rejection;
+    #[cfg(feature = "schemas")]
+    pub use crate::schemas::schema;
+}
+
+/// Adds the custom section that makes servers check configurations against their schema.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! mark_component {
+    () => {
+        #[unsafe(link_section = "folkmoot:checks-configuration")]
+        static _MARK: [u8; 1] = [1];
+    };
 }
 
 /// Exports a [`Recipe`](recipe::Recipe) from the component. Expands to nothing on native targets.
@@ -89,6 +106,7 @@ macro_rules! export {
     ($recipe:ty) => {
         #[cfg(target_arch = "wasm32")]
         const _: () = {
+            $crate::mark_component!();
             type Component = $crate::wasm::Component<$recipe>;
     $crate::wasm::export_component!(Component with_types_in $crate::wasm::bindings);
         };
@@ -104,6 +122,7 @@ macro_rules! export_rebalancer {
     ($policy:ty) => {
         #[cfg(target_arch = "wasm32")]
         const _: () = {
+            $crate::mark_component!();
             type Component = $crate::wasm_rebalancer::Component<$policy>;
             $crate::wasm_rebalancer::export_rebalancer_component!(
                 Component with_types_in $crate::wasm_rebalancer::bindings
@@ -121,6 +140,7 @@ macro_rules! export_failure_detector {
     ($policy:ty) => {
         #[cfg(target_arch = "wasm32")]
         const _: () = {
+            $crate::mark_component!();
             type Component = $crate::wasm_detector::Component<$policy>;
             $crate::wasm_detector::export_detector_component!(
                 Component with_types_in $crate::wasm_detector::bindings

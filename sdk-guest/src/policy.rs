@@ -76,7 +76,7 @@ impl PolicyDescription {
         self
     }
 
-    /// Sets the JSON Schema of the configuration.
+    /// Sets the JSON Schema of the configuration. Servers refuse one that does not match it.
     #[must_use]
     pub fn configured_by(mut self, schema: Value) -> Self {
         self.configuration = schema;

@@ -26,6 +26,7 @@ export const detector = {
       configuration: {
         type: 'object',
         properties: { percent: { type: 'integer', minimum: 1, maximum: 100 } },
+        additionalProperties: false,
       },
     });
   },

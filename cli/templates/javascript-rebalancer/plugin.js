@@ -18,6 +18,7 @@ export const planner = {
       configuration: {
         type: 'object',
         properties: { at_most: { type: 'integer', minimum: 1 } },
+        additionalProperties: false,
       },
     });
   },

@@ -5,16 +5,26 @@ import { create, get, set, statOf } from 'folkmoot:plugin/tree@0.1.0';
 // The node below the mount that holds the number of items. Clients can read and watch it.
 const STOCK = 'stock';
 
+// The JSON Schemas of the replies and the arguments, for `plugin test` and `plugin bindings`.
+const COUNT = { type: 'integer', minimum: 0 };
+const ITEMS = {
+  type: 'object',
+  properties: { amount: COUNT },
+  required: ['amount'],
+  additionalProperties: false,
+};
+
 // The recipe. It keeps its state in the tree, never in variables.
 export const guest = {
   describe() {
+    const schemas = { arguments: ITEMS, reply: COUNT };
     return JSON.stringify({
       name: 'my-plugin',
       version: '0.1.0',
       state_version: 1,
       operations: [
-        { name: 'add', summary: 'Adds `amount`, and replies with the new stock.' },
-        { name: 'take', summary: 'Takes `amount`, and replies with the new stock.' },
+        { name: 'add', summary: 'Adds `amount`, and replies with the new stock.', ...schemas },
+        { name: 'take', summary: 'Takes `amount`, and replies with the new stock.', ...schemas },
       ],
     });
   },

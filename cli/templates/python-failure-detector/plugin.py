@@ -34,6 +34,7 @@ class Detector(exports.Detector):
             "configuration": {
                 "type": "object",
                 "properties": {"percent": {"type": "integer", "minimum": 1, "maximum": 100}},
+                "additionalProperties": False,
             },
         })
 

@@ -27,6 +27,7 @@ class Planner(exports.Planner):
             "configuration": {
                 "type": "object",
                 "properties": {"at_most": {"type": "integer", "minimum": 1}},
+                "additionalProperties": False,
             },
         })
 

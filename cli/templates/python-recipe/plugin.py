@@ -11,6 +11,15 @@ from wit_world.imports.types import Rejection
 # The node below the mount that holds the number of items. Clients can read and watch it.
 STOCK = "stock"
 
+# The JSON Schemas of the replies and the arguments, for `plugin test` and `plugin bindings`.
+COUNT = {"type": "integer", "minimum": 0}
+ITEMS = {
+    "type": "object",
+    "properties": {"amount": COUNT},
+    "required": ["amount"],
+    "additionalProperties": False,
+}
+
 
 class Guest(exports.Guest):
     """The recipe. It keeps its state in the tree, never in this object."""
@@ -24,7 +33,10 @@ class Guest(exports.Guest):
             "name": "my-plugin",
             "version": "0.1.0",
             "state_version": 1,
-            "operations": [{"name": name, "summary": text} for name, text in operations.items()],
+            "operations": [
+                {"name": name, "summary": text, "arguments": ITEMS, "reply": COUNT}
+                for name, text in operations.items()
+            ],
         })
 
     def configure(self, configuration: bytes) -> None:

@@ -22,7 +22,7 @@ impl Rebalancer for FillUp {
         let summary = "Fills up the fullest members first.";
         PolicyDescription::new("fill-up", env!("CARGO_PKG_VERSION"), summary).configured_by(json!({
             "type": "object",
-            "properties": {"at_most": {"type": "integer", "minimum": 1}},
+            "properties": {"at_most": {"type": ["integer", "null"], "minimum": 0}},
             "additionalProperties": false,
         }))
     }

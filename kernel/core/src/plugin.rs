@@ -152,6 +152,25 @@ pub struct CallCost {
 
 pub type CallResult = Result<Result<GuestOutcome, Rejection>, PluginFault>;
 
+/// The field of a description by which the host records that configurations must match their schema.
+pub const CHECKS_CONFIGURATION: &str = "checks_configuration";
+
+/// The result of checking a configuration against its schema.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConfigurationCheck {
+    /// The work, in steps of less than a microsecond.
+    pub steps: usize,
+    pub mistake: Option<String>,
+}
+
+impl ConfigurationCheck {
+    #[must_use]
+    pub fn new(steps: usize, mistake: Option<String>) -> Self {
+        Self { steps, mistake }
+    }
+}
+
 /// Runs recipes, one call at a time. Each call ends within its budget (rule R7).
 pub trait PluginRuntime {
     /// Returns whether the component is compiled, so that it can be called without delay.
@@ -161,6 +180,17 @@ pub trait PluginRuntime {
     /// failed. Requests wait only for such a component (rule R31).
     fn is_compiling(&self, _digest: Digest) -> bool {
         false
+    }
+
+    /// Checks a configuration against the schema in a description with [`CHECKS_CONFIGURATION`], in a
+    /// limited number of steps. The component can be of any world, and need not be ready.
+    fn check_configuration(
+        &self,
+        _digest: Digest,
+        _description: &str,
+        _config: &[u8],
+    ) -> ConfigurationCheck {
+        ConfigurationCheck::default()
     }
 
     /// Calls the warm instance of `key`. If there is none, creates one and configures it with

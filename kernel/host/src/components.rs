@@ -14,7 +14,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use folkmoot_proto::Digest;
 use wasmtime::Engine;
@@ -22,10 +22,11 @@ use wasmtime::component::Component;
 
 use crate::compile::{self, CompileError, Compiler, child_failed, file_failed, refused};
 use crate::engine::{Sandbox, compiling_engine};
-use crate::examine::{ExamineError, Manifest, gate, level_of, world_of};
+use crate::examine::{ExamineError, Manifest, bad_description, gate, level_of, world_of};
 use crate::limits::CallLimits;
 use crate::policies;
 use crate::runtime::Guests;
+use crate::schemas::{Bounded, SchemaError, is_marked};
 use crate::world::World;
 
 /// The machine code of a team's new component can have this many bytes for each of its own, which are all
@@ -43,6 +44,8 @@ pub struct Components {
     compiled: Mutex<BTreeMap<Digest, Compiled>>,
     /// The installed components whose compilation has failed at least once.
     failed: Mutex<BTreeSet<Digest>>,
+    /// The compiled schemas of configurations.
+    schemas: Mutex<BTreeMap<Digest, Arc<Bounded>>>,
     /// Held while a policy describes itself, for which the pool has one instance.
     describing: Mutex<()>,
     /// See [`Components::within_memory`].
@@ -95,6 +98,7 @@ impl Components {
             directory: None,
             compiled: Mutex::default(),
             failed: Mutex::default(),
+            schemas: Mutex::default(),
             describing: Mutex::default(),
             exhausted: || None,
         }
@@ -224,13 +228,35 @@ impl Components {
                 policies::describe(&self.sandbox, world, &component)?
             }
         };
-        Manifest::with_level(world, level_of(bytes)?, &description)
+        let manifest =
+            Manifest::of_component(world, level_of(bytes)?, is_marked(bytes), &description)?;
+        if manifest.checks_configuration {
+            self.schema(digest, &manifest.json)
+                .map_err(bad_description)?;
+        }
+        Ok(manifest)
+    }
+
+    /// Returns the schema of a component's configuration. A server that has not examined the component
+    /// compiles it at its first use.
+    pub(crate) fn schema(
+        &self,
+        digest: Digest,
+        description: &str,
+    ) -> Result<Arc<Bounded>, SchemaError> {
+        if let Some(schema) = self.lock_schemas().get(&digest) {
+            return Ok(Arc::clone(schema));
+        }
+        let schema = Arc::new(Bounded::new(description)?);
+        self.lock_schemas().insert(digest, Arc::clone(&schema));
+        Ok(schema)
     }
 
     /// Removes a component from memory and disk.
     pub fn forget(&self, digest: Digest) {
         self.lock().remove(&digest);
         self.lock_failed().remove(&digest);
+        self.lock_schemas().remove(&digest);
         for (_, file) in self.stored().filter(|(other, _)| *other == digest) {
             if let Err(error) = fs::remove_file(&file) {
                 tracing::warn!("{} cannot be removed: {error}", file.display());
@@ -283,6 +309,10 @@ impl Components {
             ))),
             None => Err(child_failed("its output cannot be read")),
         }
+    }
+
+    fn lock_schemas(&self) -> MutexGuard<'_, BTreeMap<Digest, Arc<Bounded>>> {
+        self.schemas.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock_failed(&self) -> MutexGuard<'_, BTreeSet<Digest>> {

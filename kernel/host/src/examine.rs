@@ -6,7 +6,7 @@
 
 use core::fmt;
 
-use folkmoot_core::plugin::{NEEDS_FEATURE_LEVEL, PluginFault};
+use folkmoot_core::plugin::{CHECKS_CONFIGURATION, NEEDS_FEATURE_LEVEL, PluginFault};
 use serde::Deserialize;
 use wasmparser::{Encoding, Parser, Payload};
 
@@ -103,9 +103,11 @@ pub struct Manifest {
     pub operations: Vec<OperationManifest>,
     /// The columns that a policy requires, and the known ones that it wants, as `table.column`.
     pub needs: Vec<String>,
-    /// The description that the cluster stores: the component's own, with the fields `world` and
-    /// `needs_feature_level` set by the host.
+    /// The description that the cluster stores: the component's own, with the fields `world`,
+    /// `needs_feature_level` and `checks_configuration` set by the host.
     pub json: String,
+    /// Whether servers check its configurations against its schema.
+    pub checks_configuration: bool,
 }
 
 /// The description of an operation. The JSON can contain more, such as schemas.
@@ -146,13 +148,15 @@ impl Manifest {
     /// Parses the description of a component, and checks that the kernel provides the columns that
     /// it requires.
     pub fn parse(world: World, json: &str) -> Result<Self, ExamineError> {
-        Self::with_level(world, None, json)
+        Self::of_component(world, None, false, json)
     }
 
-    /// Does the same as [`Manifest::parse`], for a component whose imports can need a feature level.
-    pub(crate) fn with_level(
+    /// Does the same as [`Manifest::parse`], for a component whose imports can need a feature level,
+    /// and which can have a [mark](crate::schemas::mark).
+    pub(crate) fn of_component(
         world: World,
         level: Option<u32>,
+        is_marked: bool,
         json: &str,
     ) -> Result<Self, ExamineError> {
         if json.len() > DESCRIPTION_BYTES_MAX {
@@ -167,6 +171,12 @@ impl Manifest {
             Some(level) => fields.insert(NEEDS_FEATURE_LEVEL.to_owned(), level.into()),
             None => fields.remove(NEEDS_FEATURE_LEVEL),
         };
+        let checks_configuration =
+            is_marked && fields.get("configuration").is_some_and(|it| !it.is_null());
+        match checks_configuration {
+            true => fields.insert(CHECKS_CONFIGURATION.to_owned(), true.into()),
+            false => fields.remove(CHECKS_CONFIGURATION),
+        };
         let json = serde_json::Value::Object(fields).to_string();
         let Description { name, version } = read(&json)?;
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
@@ -180,6 +190,7 @@ impl Manifest {
             operations: Vec::new(),
             needs: Vec::new(),
             json,
+            checks_configuration,
         };
         if let Some(policy) = world.policy() {
             let PolicyDescription { needs, wants } = read(&manifest.json)?;
@@ -209,7 +220,7 @@ fn read<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, ExamineError> {
     serde_json::from_str(json).map_err(bad_description)
 }
 
-fn bad_description(reason: impl fmt::Display) -> ExamineError {
+pub(crate) fn bad_description(reason: impl fmt::Display) -> ExamineError {
     ExamineError::BadDescription {
         reason: reason.to_string(),
     }

@@ -8,6 +8,7 @@
 //! - [`imports`]: the functions that a guest can call.
 //! - [`fault`]: the faults of guests that trap or exceed a limit.
 //! - [`examine`]: checks components before they are installed.
+//! - [`schemas`]: checks JSON against the schemas of a description.
 //! - [`components`]: the compiled components, in memory and on disk.
 //! - [`compile`]: compiles components in a child process.
 //! - [`service`]: examines and compiles components on a thread of its own.
@@ -24,6 +25,7 @@ pub mod imports;
 pub mod limits;
 pub mod policies;
 pub mod runtime;
+pub mod schemas;
 pub mod service;
 pub mod world;
 

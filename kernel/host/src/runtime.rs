@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use folkmoot_core::plugin::{
-    CallContext, CallCost, CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey,
-    MIGRATION_FUEL_MAX, PluginFault, PluginRuntime, Rejection, TxnView,
+    CallContext, CallCost, CallResult, ConfigurationCheck, Discard, FaultKind, GuestCall,
+    GuestOutcome, InstanceKey, MIGRATION_FUEL_MAX, PluginFault, PluginRuntime, Rejection, TxnView,
 };
 use folkmoot_proto::effect::{MountEvent, WaitEndCause};
 use folkmoot_proto::{Digest, LogTime};
@@ -199,6 +199,18 @@ impl WasmRuntime {
 impl PluginRuntime for WasmRuntime {
     fn is_ready(&self, digest: Digest) -> bool {
         self.components.world(digest) == Some(World::Recipe)
+    }
+
+    fn check_configuration(
+        &self,
+        digest: Digest,
+        description: &str,
+        config: &[u8],
+    ) -> ConfigurationCheck {
+        match self.components.schema(digest, description) {
+            Ok(schema) => schema.check(config),
+            Err(error) => ConfigurationCheck::new(0, Some(error.to_string())),
+        }
     }
 
     fn is_compiling(&self, digest: Digest) -> bool {

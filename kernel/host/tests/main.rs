@@ -11,5 +11,6 @@ mod hostile_plans;
 mod leftovers;
 mod nested;
 mod policies;
+mod schemas;
 mod standard_plugins;
 mod support;

@@ -212,6 +212,8 @@ mutations! {
     CallLoading = "R31",
     /// A call is refused for good while the leader compiles its component.
     RefuseWhileCompiling = "R31",
+    /// A configuration is applied although its plugin's schema refuses it.
+    SchemaIgnored = "R31",
     /// A session can own more than fits into the entry that closes it.
     EphemeralsUncapped = "R32",
     /// A session ends in one transaction, however many nodes it has.
@@ -486,6 +488,8 @@ mutations! {
     StateUnshared = "R55",
     /// Policies are called in the order of the questions, however much time their teams have used.
     PoliciesInOrder = "R55",
+    /// A team does not pay for the checks of its configurations.
+    SchemaChecksFree = "R55",
     /// A team that removes its name of a component removes the names of other teams too.
     RemoveForeignNames = "R56",
     /// A deployment that changes nothing records the present plugin as the previous one.

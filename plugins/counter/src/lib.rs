@@ -16,7 +16,11 @@ pub struct Counter;
 
 impl Recipe for Counter {
     fn describe() -> Description {
-        let total = json!({"type": "object", "properties": {"total": {"type": "integer"}}});
+        let total = json!({
+            "type": "object",
+            "properties": {"total": {"type": "integer"}},
+            "required": ["total"],
+        });
         let nothing = json!({"type": "object", "additionalProperties": false});
         Description::new("counter", env!("CARGO_PKG_VERSION"))
             .operation("add", "Adds `amount` and replies with the new total.")

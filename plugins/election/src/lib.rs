@@ -47,6 +47,7 @@ impl Recipe for Election {
                 "additionalProperties": false,
             }))
             .replies(Grant::schema())
+            .grants()
             .rejects("held")
             .rejects("bad-name")
             .rejects("too-large")

@@ -17,9 +17,13 @@ pub struct Latch;
 
 impl Recipe for Latch {
     fn describe() -> Description {
-        let times = json!({"type": "integer", "minimum": 1});
+        let times = json!({"type": ["integer", "null"], "minimum": 1});
         let wait_ms = json!({"type": ["integer", "null"], "minimum": 0});
-        let count = json!({"type": "object", "properties": {"count": {"type": "integer"}}});
+        let count = json!({
+            "type": "object",
+            "properties": {"count": {"type": "integer"}},
+            "required": ["count"],
+        });
         Description::new("latch", env!("CARGO_PKG_VERSION"))
             .operation(
                 "close",

@@ -44,6 +44,14 @@ pub struct Lock {
 impl Recipe for Lock {
     fn describe() -> Description {
         Description::new("lock", env!("CARGO_PKG_VERSION"))
+            .configured_by(json!({
+                "type": "object",
+                "properties": {
+                    "reentrant": {"type": "boolean"},
+                    "delay_ms": {"type": "integer", "minimum": 0},
+                },
+                "additionalProperties": false,
+            }))
             .handles_changed_nodes()
             .operation(
                 "acquire",
@@ -63,6 +71,7 @@ impl Recipe for Lock {
                 "additionalProperties": false,
             }))
             .replies(Grant::schema())
+            .grants()
             .rejects("held")
             .rejects("bad-name")
             .may_wait()
@@ -71,7 +80,16 @@ impl Recipe for Lock {
                 "Takes the reply of `acquire`, releases the lock, and grants it to the next \
                  session in the queue.",
             )
-            .takes(Grant::schema())
+            .takes(json!({
+                "type": "object",
+                "properties": {
+                    "token": {"type": "integer", "minimum": 1},
+                    "guard": {"type": "string"},
+                    "name": {"type": "string", "description": "instead of the guard"},
+                },
+                "required": ["token"],
+                "additionalProperties": false,
+            }))
             .replies(json!({"type": "object"}))
             .rejects("not-holder")
     }

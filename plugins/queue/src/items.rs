@@ -12,7 +12,7 @@ const ITEMS: &str = "items";
 /// The end of the name of a queue of dead letters.
 const DEAD: &str = ".dead";
 /// The maximum length of a queue's name, so that its dead letters have a valid name as well.
-pub(crate) const NAME_BYTES_MAX: usize = QueueName::BYTES_MAX - DEAD.len();
+const NAME_BYTES_MAX: usize = QueueName::BYTES_MAX - DEAD.len();
 /// The number of digits of a priority.
 const PRIORITY_DIGITS: usize = 10;
 

@@ -123,13 +123,22 @@ const fn one() -> u32 {
 
 impl Recipe for Queue {
     fn describe() -> Description {
-        let name = json!({"type": "string", "minLength": 1, "maxLength": items::NAME_BYTES_MAX});
+        let name = json!({"type": "string", "minLength": 1, "maxLength": QueueName::BYTES_MAX});
         let millis = json!({"type": "integer", "minimum": 0});
-        let timeout = json!({"type": "integer", "minimum": 1});
+        let timeout = json!({"type": ["integer", "null"], "minimum": 0});
         let token = json!({"type": "integer", "minimum": 1});
         let guard = json!({"type": "string"});
         let empty = json!({"type": "object"});
         Description::new("queue", env!("CARGO_PKG_VERSION"))
+            .configured_by(json!({
+                "type": "object",
+                "properties": {
+                    "timeout_ms": {"type": "integer", "minimum": 1},
+                    "deliveries_max": {"type": "integer", "minimum": 0, "maximum": u32::MAX},
+                    "length_max": {"type": "integer", "minimum": 0},
+                },
+                "additionalProperties": false,
+            }))
             .view("Delivered or delayed", "hidden/{due}#{session}#{number}")
             .operation(
                 "put",
@@ -164,10 +173,10 @@ impl Recipe for Queue {
                 "type": "object",
                 "properties": {
                     "name": name,
-                    "max": {"type": "integer", "minimum": 1, "maximum": ITEMS_MAX},
+                    "max": {"type": "integer", "minimum": 0, "maximum": u32::MAX},
                     "timeout_ms": timeout,
                     "wait_ms": {"type": ["integer", "null"], "minimum": 0},
-                    "ack": receipt(&token, &guard, None),
+                    "ack": {"anyOf": [receipt(&token, &guard, None), {"type": "null"}]},
                 },
                 "required": ["name"],
                 "additionalProperties": false,
@@ -182,7 +191,9 @@ impl Recipe for Queue {
                         "guard": guard,
                         "attempt": {"type": "integer", "minimum": 1},
                     },
+                    "required": ["item", "token", "guard", "attempt"],
                 }}},
+                "required": ["deliveries"],
             }))
             .rejects("bad-name")
             .rejects("not-holder")
@@ -228,9 +239,12 @@ impl Recipe for Queue {
                 "type": "object",
                 "properties": {"name": name},
                 "required": ["name"],
-                "additionalProperties": false,
             }))
-            .replies(json!({"type": "object", "properties": {"moved": {"type": "integer"}}}))
+            .replies(json!({
+                "type": "object",
+                "properties": {"moved": {"type": "integer"}},
+                "required": ["moved"],
+            }))
             .rejects("bad-name")
     }
 

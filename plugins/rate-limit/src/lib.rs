@@ -79,7 +79,24 @@ pub struct Taken {
 
 impl Recipe for RateLimit {
     fn describe() -> Description {
+        let number = json!({"type": "integer", "minimum": 1});
+        let burst = json!({"type": ["integer", "null"], "minimum": 1});
         Description::new("rate-limit", env!("CARGO_PKG_VERSION"))
+            .configured_by(json!({
+                "type": "object",
+                "properties": {
+                    "permits": number,
+                    "per_ms": number,
+                    "burst": burst,
+                    "by_name": {"type": "object", "additionalProperties": {
+                        "type": "object",
+                        "properties": {"permits": number, "per_ms": number, "burst": burst},
+                        "required": ["permits"],
+                        "additionalProperties": false,
+                    }},
+                },
+                "additionalProperties": false,
+            }))
             .operation(
                 "take",
                 "Takes `permits` permits, or one, from the bucket `name`, and waits until they are \
@@ -97,7 +114,11 @@ impl Recipe for RateLimit {
                 "required": ["name"],
                 "additionalProperties": false,
             }))
-            .replies(json!({"type": "object", "properties": {"left": {"type": "integer"}}}))
+            .replies(json!({
+                "type": "object",
+                "properties": {"left": {"type": "integer"}},
+                "required": ["left"],
+            }))
             .rejects("limited")
             .rejects("too-many")
             .rejects("bad-name")

@@ -48,7 +48,16 @@ impl Default for Semaphore {
 
 impl Recipe for Semaphore {
     fn describe() -> Description {
+        let permits = json!({"type": "integer", "minimum": 0, "maximum": PERMITS_MAX});
         Description::new("semaphore", env!("CARGO_PKG_VERSION"))
+            .configured_by(json!({
+                "type": "object",
+                "properties": {
+                    "permits": permits,
+                    "by_name": {"type": "object", "additionalProperties": permits},
+                },
+                "additionalProperties": false,
+            }))
             .handles_changed_nodes()
             .view("Holders", "holders/{name}#{permits}-{number}")
             .operation(
@@ -69,6 +78,7 @@ impl Recipe for Semaphore {
                 "additionalProperties": false,
             }))
             .replies(Grant::schema())
+            .grants()
             .rejects("held")
             .rejects("bad-name")
             .rejects("too-many-permits")

@@ -11,6 +11,7 @@ use crate::rejection::Rejection;
 /// A grant to a session: the reply to `acquire`, and the argument of `release`. `folkmoot hold` and the
 /// client library work with every recipe that has these two operations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Grant {
@@ -22,6 +23,7 @@ pub struct Grant {
 
 /// A grant that its recipe ends at a certain time: a reply to `acquire`. See [`Grant::until`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct TimedGrant {
     #[serde(flatten)]
     grant: Grant,

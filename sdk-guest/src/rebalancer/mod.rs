@@ -69,6 +69,8 @@ pub mod prelude {
     };
     pub use crate::policy::{PolicyDescription, configuration};
     pub use crate::rejection::Rejection;
+    #[cfg(feature = "schemas")]
+    pub use crate::schemas::schema;
 }
 
 /// A policy for partition maps. The struct holds its configuration; it keeps nothing between calls.

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use folkmoot_core::execution::testbed::{self, START, Testbed};
 use folkmoot_core::execution::{ExecutionAction, StreamId};
 use folkmoot_core::plugin::{
-    CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
-    PluginRuntime, TxnView,
+    CallResult, ConfigurationCheck, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey,
+    PluginFault, PluginRuntime, TxnView,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
 use folkmoot_core::state::State;
@@ -119,6 +119,15 @@ impl Plugins {
 impl PluginRuntime for Plugins {
     fn is_ready(&self, digest: Digest) -> bool {
         self.host.is_ready(digest)
+    }
+
+    fn check_configuration(
+        &self,
+        digest: Digest,
+        description: &str,
+        config: &[u8],
+    ) -> ConfigurationCheck {
+        self.host.check_configuration(digest, description, config)
     }
 
     fn call(

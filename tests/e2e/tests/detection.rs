@@ -27,7 +27,7 @@ fn a_silent_member_is_suspected_before_its_session_expires() {
     std::fs::write(&nonsense, "{\"suspect-after\": \"late\"}").expect("a file");
     let nonsense = nonsense.to_string_lossy();
     cli.run(&[choice.as_slice(), &[&*nonsense]].concat())
-        .failed(1, "bad-configuration", "expected f64");
+        .failed(1, "bad-configuration", "/suspect-after: want number");
     assert_eq!(cli.ask(&["detector", "show"]), serde_json::json!([]));
     cli.run_ok(&[choice.as_slice(), &[&*configuration]].concat());
     cli.run_ok(&words("detector set workers fixed-timeout@0.1.0"));

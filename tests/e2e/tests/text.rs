@@ -129,6 +129,11 @@ fn a_cluster_works_with_files_that_were_saved_on_windows() {
     let set = ["detector", "set", "--default", "fixed-timeout"];
     cli.run_ok(&[&set[..], &["--configure", "detector.json"]].concat());
     cli.run_ok(&["plugin", "check", "phi-accrual", "--config", "\u{feff}{}"]);
+    cli.run_ok(&["plugin", "check", "lock", "--config", "\u{feff}{}"]);
+    cli.run(&["plugin", "check", "lock", "--config", "[]"])
+        .failed(1, "bad-configuration", "want object");
+    cli.run(&["plugin", "check", "counter", "--config", "{}"])
+        .failed(1, "bad-configuration", "takes no configuration");
     cli.run_ok(&["call", "/counter", "add", "\u{feff}{\"amount\": 1}"]);
     let pasted = cli.run(&["call", "/counter", "add", "{\n\u{201c}amount\u{201d}: 1}"]);
     assert!(pasted.stderr.contains("typographic quotation"), "{pasted}");

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use folkmoot_core::plugin::{
-    CallCost, CallResult, Discard, FaultKind, GuestCall, InstanceKey, PluginFault, PluginRuntime,
-    Rejection, TxnView,
+    CHECKS_CONFIGURATION, CallCost, CallResult, ConfigurationCheck, Discard, FaultKind, GuestCall,
+    InstanceKey, PluginFault, PluginRuntime, Rejection, TxnView,
 };
 use folkmoot_proto::Digest;
 use folkmoot_proto::batch::Completion;
@@ -169,10 +169,23 @@ pub(crate) fn installation(bytes: &[u8], name: &str) -> [Operation; 2] {
     ]
 }
 
+/// Policies whose configurations are checked. The name of its world stands for each component.
+pub(crate) const WITH_SCHEMA: [&str; 2] = ["rebalancer", "failure-detector"];
+/// The only configuration that their schemas refuse.
+pub(crate) const AGAINST_SCHEMA: &str = "wrong";
+/// The steps of each check: enough to pause a team, but not a session.
+const SCHEMA_STEPS: usize = 10_000;
+
 /// Returns the description that an examination of a component finds, or why it is refused.
 pub(crate) fn examine(digest: Digest) -> Result<String, String> {
     if let Some(description) = relative_of_lock(digest) {
         return Ok(description.to_owned());
+    }
+    if let Some(world) = WITH_SCHEMA
+        .iter()
+        .find(|it| Digest::sha256(it.as_bytes()) == digest)
+    {
+        return Ok(serde_json::json!({"world": world, CHECKS_CONFIGURATION: true}).to_string());
     }
     match Known::of(digest) {
         Some(known) => Ok(known.instance().describe()),
@@ -302,6 +315,11 @@ impl NativeRuntime {
 impl PluginRuntime for NativeRuntime {
     fn is_ready(&self, digest: Digest) -> bool {
         self.ready.contains(&digest.0)
+    }
+
+    fn check_configuration(&self, _: Digest, _: &str, config: &[u8]) -> ConfigurationCheck {
+        let is_wrong = config == AGAINST_SCHEMA.as_bytes();
+        ConfigurationCheck::new(SCHEMA_STEPS, is_wrong.then(|| "it is wrong".to_owned()))
     }
 
     /// A host with faults also fails at its first attempt to compile.

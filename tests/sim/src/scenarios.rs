@@ -8,6 +8,7 @@ mod bugs;
 mod calls;
 mod client;
 mod components;
+mod configurations;
 mod consensus;
 mod detection;
 mod execution;
@@ -261,6 +262,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R31" => components::a_call_waits_for_the_compiler,
     "R71" => previous::a_repeated_deployment_keeps_the_way_back,
     "R71" => previous::a_previous_plugin_outlasts_its_last_name,
+    "R31" => configurations::a_configuration_must_match_its_schema,
     "R37" => maps::a_plan_for_a_former_incarnation_moves_nothing,
     "R37" => sick_members::repairs_do_not_wait_for_balance,
     "R37" => sick_members::the_kernels_plan_exceeds_no_capacity,
@@ -294,6 +296,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R55" => sharing::a_team_stays_within_its_space,
     "R55" => team_sessions::a_team_leaves_sessions_for_others,
     "R55" => team_sessions::unacknowledged_replies_leave_memory_for_others,
+    "R55" => configurations::a_team_pays_for_the_checks_of_its_schemas,
     "R55" => team_policies::teams_take_turns_at_a_policy,
     "R55" => sharing::writes_wait_for_the_rate_of_their_role,
     "R56" => sharing::a_team_removes_only_its_own_name,

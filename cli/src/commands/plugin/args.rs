@@ -38,9 +38,9 @@ pub(crate) enum Plugin {
     ///
     /// NAME@VERSION stands for the latest installation of that version. Earlier ones are `superseded`.
     List,
-    /// Check whether a policy accepts a configuration, without applying it.
+    /// Check whether a plugin and its schema accept a configuration, without applying it.
     Check {
-        /// Standard or installed policy: NAME, NAME@VERSION, or the first digits of its digest.
+        /// Standard or installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,
         /// Configuration to check.
         #[arg(long, default_value = "", hide_default_value = true, value_parser = plugin_text)]

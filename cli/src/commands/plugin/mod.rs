@@ -1,6 +1,7 @@
 //! `folkmoot plugin`.
 
 pub(crate) mod args;
+mod check;
 pub(crate) mod project;
 mod record;
 mod shadow;
@@ -9,7 +10,7 @@ mod top;
 use std::path::Path;
 
 use folkmoot_admin::inspect::plugins::Listed;
-use folkmoot_client::{Digest, Installation, PluginInfo, PolicyConfig, Session};
+use folkmoot_client::{Digest, Installation, PluginInfo, Session};
 use folkmoot_proto::calendar::time_text;
 use serde::Serialize;
 
@@ -64,11 +65,7 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
         }
         Plugin::Check { plugin, config } => {
             let digest = find_or_install(session, &plugin).await?;
-            let choice = PolicyConfig {
-                digest,
-                configuration: config,
-            };
-            session.check_policy(choice).await?;
+            check::run(session, digest, config).await?;
             let text = format!("{plugin} accepts the configuration");
             out.print(&text, &Done::Checked { plugin, digest })
         }

@@ -1,14 +1,15 @@
 //! Suspects sessions that have been silent for a share of their timeout.
 
 use folkmoot_sdk::detector::prelude::*;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
 
 /// The policy. The struct is also its configuration.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Share {
     /// The percentage of its timeout after which a silent session is suspected.
+    #[schemars(range(min = 1, max = 100))]
     percent: u64,
 }
 
@@ -24,11 +25,7 @@ impl FailureDetector for Share {
         let (name, version) = (env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"));
         PolicyDescription::new(name, version, summary)
             .needs("subjects.silent-ms")
-            .configured_by(json!({
-                "type": "object",
-                "properties": {"percent": {"type": "integer", "minimum": 1, "maximum": 100}},
-                "additionalProperties": false,
-            }))
+            .configured_by(schema::<Self>())
     }
 
     fn configure(&mut self, bytes: &[u8]) -> Result<(), Rejection> {

@@ -1,14 +1,15 @@
 //! Places each partition on the member that holds the fewest.
 
 use folkmoot_sdk::rebalancer::prelude::*;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
 
 /// The policy. The struct is also its configuration.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct FewestFirst {
     /// The number of replicas for each member. By default, only its capacity is the limit.
+    #[schemars(range(min = 1))]
     at_most: Option<u32>,
 }
 
@@ -16,11 +17,7 @@ impl Rebalancer for FewestFirst {
     fn describe() -> PolicyDescription {
         let summary = "Places each partition on the member that holds the fewest.";
         let (name, version) = (env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"));
-        PolicyDescription::new(name, version, summary).configured_by(json!({
-            "type": "object",
-            "properties": {"at_most": {"type": "integer", "minimum": 1}},
-            "additionalProperties": false,
-        }))
+        PolicyDescription::new(name, version, summary).configured_by(schema::<Self>())
     }
 
     fn configure(&mut self, bytes: &[u8]) -> Result<(), Rejection> {

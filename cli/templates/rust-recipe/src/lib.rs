@@ -1,6 +1,8 @@
 //! A stock of items. `add` puts items in, and `take` takes them out, if there are enough.
 
 use folkmoot_sdk::prelude::*;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// The node below the mount that holds the number of items. Clients can read and watch it.
 const STOCK: &str = "stock";
@@ -9,17 +11,28 @@ const STOCK: &str = "stock";
 #[derive(Debug, Default)]
 pub struct Stock;
 
+/// The arguments of both operations. Callers in Rust can use this type too.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Items {
+    pub amount: u64,
+}
+
 impl Recipe for Stock {
     fn describe() -> Description {
         Description::new(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
             .operation("add", "Adds `amount`, and replies with the new stock.")
+            .takes(schema::<Items>())
+            .replies(schema::<u64>())
             .operation("take", "Takes `amount`, and replies with the new stock.")
+            .takes(schema::<Items>())
+            .replies(schema::<u64>())
             .rejects("too-few")
     }
 
     fn invoke(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
         let stock = cx.tree().read_u64(STOCK)?;
-        let amount: u64 = operation.argument("amount")?;
+        let Items { amount } = operation.arguments()?;
         let stock = match operation.name() {
             "add" => stock.saturating_add(amount),
             "take" if amount > stock => {

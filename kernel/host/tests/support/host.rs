@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginRuntime, TxnView};
+use folkmoot_core::plugin::{
+    CallResult, ConfigurationCheck, Discard, GuestCall, InstanceKey, PluginRuntime, TxnView,
+};
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
 use folkmoot_host::{CallLimits, Components, Policies, PolicyLimits, WasmRuntime};
 use folkmoot_proto::Digest;
@@ -85,6 +87,16 @@ impl PluginHost for Wasm {
 impl PluginRuntime for Wasm {
     fn is_ready(&self, digest: Digest) -> bool {
         self.runtime.is_ready(digest)
+    }
+
+    fn check_configuration(
+        &self,
+        digest: Digest,
+        description: &str,
+        config: &[u8],
+    ) -> ConfigurationCheck {
+        self.runtime
+            .check_configuration(digest, description, config)
     }
 
     fn call(

@@ -51,7 +51,9 @@ pub(super) fn build(directory: &Path) -> Result<Component, Failure> {
         Language::Python => build_python(directory)?,
         Language::Javascript => build_javascript(directory)?,
     };
-    let bytes = components::read(&file)?;
+    let mut bytes = components::read(&file)?;
+    folkmoot_host::schemas::mark(&mut bytes);
+    std::fs::write(&file, &bytes).map_err(|error| Failure::file(&file, &error))?;
     Ok(Component { name, file, bytes })
 }
 

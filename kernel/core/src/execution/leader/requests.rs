@@ -1,5 +1,6 @@
 //! The clients' requests: their queue, and the check of each before it is executed.
 
+mod configurations;
 mod execute;
 mod operations;
 pub(super) mod queue;
@@ -343,7 +344,9 @@ impl Leader {
 
 /// Returns the session's team, if the request is expensive.
 fn paying_team(view: &impl View, session: SessionId, request: &Request) -> Option<Team> {
-    (is_expensive(view, &request.operation) && !creation::publishes(view, session, request))
+    let pays = is_expensive(view, &request.operation)
+        || configurations::to_check(view, &request.operation).is_some();
+    (pays && !creation::publishes(view, session, request))
         .then(|| access::team_of(view, session))
         .flatten()
 }

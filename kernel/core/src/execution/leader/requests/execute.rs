@@ -6,7 +6,7 @@ use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{MapId, RequestId, SessionId};
 
 use super::queue::Sender;
-use super::{acknowledged, operations, refuse};
+use super::{acknowledged, configurations, operations, refuse};
 use crate::access::{self, Permitted};
 use crate::audit::intent;
 use crate::execution::context::Context;
@@ -62,6 +62,8 @@ impl Leader {
         let mut draft = self.turn(cx).begin_above(floor.unwrap_or_default());
         let mark = draft.mark();
         let admitted = permitted.and_then(|it| self.admit(cx, &draft, session, &it).map(|()| it));
+        let admitted = admitted
+            .and_then(|it| configurations::check(&draft, &it.operation, plugins).map(|()| it));
         let mut reply = match admitted {
             Err(refusal) => Err(refusal),
             Ok(request) if properties(&request.operation).calls_guest => {

@@ -1,0 +1,51 @@
+//! `folkmoot plugin check`: asks a plugin's schema about a configuration, and then the plugin itself.
+
+use folkmoot_client::{Digest, PolicyConfig, Session};
+use folkmoot_core::plugin::RECIPE;
+use folkmoot_host::schemas::Schemas;
+use folkmoot_sdk::policy::BAD_CONFIGURATION;
+
+use crate::components::with_digest;
+use crate::failure::{Code, Failure};
+use crate::ui::note;
+
+pub(super) async fn run(
+    session: &Session,
+    digest: Digest,
+    configuration: String,
+) -> Result<(), Failure> {
+    let plugins = session.plugins().await?;
+    if let Some(plugin) = with_digest(&plugins, digest) {
+        // Servers do not check the components of earlier releases, whose schemas can be invalid.
+        match Schemas::of_configuration(&plugin.description) {
+            Ok(schemas) => schemas
+                .check_configuration(configuration.as_bytes())
+                .map_err(|error| Failure::rejected(BAD_CONFIGURATION, error))?,
+            Err(error) => note(format!("only the plugin is asked, because {error}")),
+        }
+        if plugin.world() == RECIPE {
+            return ask_recipe(session, digest, configuration).await;
+        }
+    }
+    let choice = PolicyConfig {
+        digest,
+        configuration,
+    };
+    Ok(session.check_policy(choice).await?)
+}
+
+/// A recipe is configured only for a mount. So this is a dry run at one that has this recipe,
+/// or else of a new one.
+async fn ask_recipe(session: &Session, digest: Digest, config: String) -> Result<(), Failure> {
+    let mounts = session.mounts().await?.into_iter();
+    let paths = mounts.filter(|it| it.digest == digest).map(|it| it.path);
+    for path in paths.chain(["/plugin-check".to_owned()]) {
+        let checked = session.check_mount(&path, digest, config.as_str()).await;
+        match checked.map_err(Failure::from) {
+            Err(failure) if failure.code == Code::AccessDenied => {}
+            other => return other.map(drop),
+        }
+    }
+    note("only the schema is checked, because you manage no mount of this recipe");
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Checks the configuration in a request against its plugin's schema, before it is applied (rule R31).
+
+use folkmoot_proto::client::Operation;
+use folkmoot_proto::partition::MapOperation;
+use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::{Digest, ErrorKind};
+
+use crate::mutation::{self, Mutation};
+use crate::plugin::{CHECKS_CONFIGURATION, PluginRuntime};
+use crate::state::View;
+use crate::transaction::TransactionBuilder;
+
+/// The keys that take as long as a step of a check.
+const KEYS_PER_CHECK_STEP: usize = 4;
+/// The bytes of JSON that take as long to parse as a key.
+const BYTES_PER_KEY: usize = 4;
+
+/// Returns the plugin and the configuration that an operation applies or tries.
+fn chosen(operation: &Operation) -> Option<(Digest, &[u8])> {
+    let policy = match operation {
+        Operation::Mount { digest, config, .. } | Operation::CheckMount { digest, config, .. } => {
+            return Some((*digest, config.as_slice()));
+        }
+        Operation::CheckPolicy { choice } => choice,
+        Operation::SetDetector { choice, .. } => choice.as_ref()?,
+        Operation::Map {
+            operation: MapOperation::Create { config, .. } | MapOperation::Configure { config },
+            ..
+        } => config.policy.as_ref()?,
+        Operation::Map {
+            operation: MapOperation::Plan { policy },
+            ..
+        } => policy.as_ref()?,
+        _ => return None,
+    };
+    Some((policy.digest, policy.configuration.as_bytes()))
+}
+
+/// Returns the plugin, its description and the configuration, if these need a check. An empty configuration
+/// stands for the plugin's defaults.
+pub(super) fn to_check<'a>(
+    view: &'a impl View,
+    operation: &'a Operation,
+) -> Option<(Digest, &'a str, &'a [u8])> {
+    let (digest, config) = chosen(operation).filter(|(_, config)| !config.is_empty())?;
+    let description = view.component(digest)?.description.as_str();
+    let fields: serde_json::Value = serde_json::from_str(description).ok()?;
+    let is_checked = fields.get(CHECKS_CONFIGURATION)?.as_bool()?;
+    is_checked.then_some((digest, description, config))
+}
+
+/// The request pays for the check as for keys that it touches (rule R55).
+pub(super) fn check(
+    draft: &TransactionBuilder,
+    operation: &Operation,
+    plugins: &dyn PluginRuntime,
+) -> Result<(), Refusal> {
+    let Some((digest, description, config)) = to_check(draft.view(), operation) else {
+        return Ok(());
+    };
+    let checked = plugins.check_configuration(digest, description, config);
+    if !mutation::is_on(Mutation::SchemaChecksFree) {
+        let bytes = description.len() + config.len();
+        draft.charge(checked.steps * KEYS_PER_CHECK_STEP + bytes / BYTES_PER_KEY);
+    }
+    match checked.mistake {
+        Some(message) if !mutation::is_on(Mutation::SchemaIgnored) => Err(Refusal::Rejected {
+            code: ErrorKind::BadConfiguration.code().to_owned(),
+            message,
+            details: Vec::new(),
+        }),
+        _ => Ok(()),
+    }
+}
