@@ -17,8 +17,9 @@ pub(crate) fn report(failure: &Failure, format: Format) {
         _ if failure.message.is_empty() => {}
         _ if log::is_json() => log::failure_as_json(failure),
         Format::Text => {
-            note(format!("folkmoot: {}", failure.message));
-            failure.details.iter().for_each(note);
+            let first = format!("folkmoot: {}", failure.message);
+            let texts = std::iter::once(&first).chain(&failure.details);
+            texts.flat_map(|text| escape::lines(text)).for_each(note);
         }
         Format::Json => report_json(failure),
     }

@@ -82,7 +82,8 @@ pub use folkmoot_client_core::{
 };
 pub use folkmoot_proto::client::{
     AttachRefused, CalledPlugin, Change, ChangeKind, DetectorStatus, Guard, ListedServer, NodeKind,
-    PeerStatus, PluginUsage, RecordingEnd, ServerStatus, SnapshotNode, Stat, WatchScope,
+    PeerStatus, PluginLine, PluginLineKind, PluginUsage, RecordingEnd, ServerStatus, SnapshotNode,
+    Stat, WatchScope,
 };
 pub use folkmoot_proto::ended::{EndCause, EndedSession, LastConnection};
 pub use folkmoot_proto::group::{GroupConfig, MemberRecord, MemberSpec, MemberState};
@@ -112,6 +113,7 @@ pub use partitions::partition_map::{
 };
 pub use partitions::router::{Route, RouteMember, Router};
 pub use plugins::call::{Call, CancelOutcome};
+pub use plugins::logs::PluginLog;
 pub use plugins::recording::Recording;
 pub use plugins::{MountInfo, PluginInfo};
 pub use recipes::barrier::{Barrier, Participant};

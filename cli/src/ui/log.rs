@@ -29,8 +29,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// One place in the code logs this many warnings in [`REPEAT_WINDOW`].
 const REPEATS_MAX: u64 = 10;
 const REPEAT_WINDOW: Duration = Duration::from_mins(1);
+const PLUGINS: &str = "folkmoot::plugin";
 /// The output of plugins has a limit of its own, and an operator needs each loss of data.
-const UNLIMITED_TARGETS: [&str; 2] = ["folkmoot::plugin", "folkmoot_server::execution::losses"];
+const UNLIMITED_TARGETS: [&str; 2] = [PLUGINS, "folkmoot_server::execution::losses"];
 
 /// The failures of this process's server, among them those of the log.
 pub(crate) static PROBLEMS: LazyLock<Problems> = LazyLock::new(Problems::default);
@@ -238,7 +239,9 @@ impl MakeWriter<'_> for Events {
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> Event {
         if *event.level() > Level::WARN || UNLIMITED_TARGETS.contains(&event.target()) {
-            return self.make_writer();
+            let mut writer = self.make_writer();
+            writer.keeps_lines = event.target() == PLUGINS;
+            return writer;
         }
         let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let repeats = places.entry(event.callsite()).or_default();
@@ -278,12 +281,18 @@ struct Event {
     text: Vec<u8>,
     /// `None` if the event is left out.
     end: Option<String>,
+    /// Whether the text can be a traceback.
+    keeps_lines: bool,
 }
 
 impl Event {
     const fn ending_with(end: Option<String>) -> Self {
         let text = Vec::new();
-        Self { text, end }
+        Self {
+            text,
+            end,
+            keeps_lines: false,
+        }
     }
 }
 
@@ -304,6 +313,7 @@ impl Drop for Event {
             let text = text.strip_suffix('\n').unwrap_or(&text);
             match is_json() {
                 true => print(log_json::event(text, end)),
+                false if self.keeps_lines => print(escape::lines(text).join("\n")),
                 false => line(Level::INFO, &format!("{text}{end}")),
             }
         }

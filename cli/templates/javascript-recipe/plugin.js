@@ -1,5 +1,6 @@
 // A stock of items. `add` puts items in, and `take` takes them out, if there are enough.
 
+import { write as log } from 'folkmoot:plugin/log@0.1.0';
 import { create, get, set, statOf } from 'folkmoot:plugin/tree@0.1.0';
 
 // The node below the mount that holds the number of items. Clients can read and watch it.
@@ -30,26 +31,27 @@ export const guest = {
   },
 
   configure(configuration) {
-    if (configuration.length > 0) {
-      throw rejection('bad-configuration', 'this plugin has no configuration');
-    }
+    withTraceback(() => {
+      if (configuration.length > 0) {
+        throw rejection('bad-configuration', 'this plugin has no configuration');
+      }
+    });
   },
 
   invoke(context, operation, payload) {
-    try {
+    return withTraceback(() => {
       const reply = execute(operation, JSON.parse(decode(payload)));
       return { tag: 'reply', val: encode(JSON.stringify(reply)) };
-    } catch (error) {
-      if (error instanceof Error) {
-        throw rejection('exception', `${error}\n${error.stack}`);
-      }
-      throw error;
-    }
+    });
   },
 
-  onEvent(context, event) {},
+  onEvent(context, event) {
+    withTraceback(() => {});
+  },
 
-  migrate(context, fromStateVersion) {},
+  migrate(context, fromStateVersion) {
+    withTraceback(() => {});
+  },
 };
 
 function execute(operation, { amount }) {
@@ -74,6 +76,20 @@ function execute(operation, { amount }) {
 // Creates a rejection to throw. The caller gets it, and nothing that the call has written remains.
 function rejection(code, message) {
   return { code, message, details: [] };
+}
+
+// Calls a function, turns its exceptions into rejections, and logs them for `folkmoot plugin logs`.
+function withTraceback(call) {
+  try {
+    return call();
+  } catch (error) {
+    if (!(error instanceof Error)) {
+      throw error;
+    }
+    const text = `${error}\n${error.stack}`;
+    log(text);
+    throw rejection('exception', text);
+  }
 }
 
 // Returns the number in a node, or 0 if the node does not exist.

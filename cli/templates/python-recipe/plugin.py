@@ -1,11 +1,12 @@
 """A stock of items. `add` puts items in, and `take` takes them out, if there are enough."""
 
 import json
+from types import TracebackType
 
 from componentize_py_types import Err
 from wit_world import exports
 from wit_world.exports.guest import Context, Event, Outcome, Outcome_Reply
-from wit_world.imports import tree
+from wit_world.imports import log, tree
 from wit_world.imports.types import Rejection
 
 # The node below the mount that holds the number of items. Clients can read and watch it.
@@ -40,23 +41,22 @@ class Guest(exports.Guest):
         })
 
     def configure(self, configuration: bytes) -> None:
-        if configuration:
-            raise reject("bad-configuration", "this plugin has no configuration")
+        with Tracebacks():
+            if configuration:
+                raise reject("bad-configuration", "this plugin has no configuration")
 
     def invoke(self, context: Context, operation: str, payload: bytes) -> Outcome:
-        try:
+        with Tracebacks():
             reply = execute(operation, json.loads(payload))
-        except Err:
-            raise
-        except Exception as error:
-            raise reject("exception", describe_exception(error))
-        return Outcome_Reply(json.dumps(reply).encode())
+            return Outcome_Reply(json.dumps(reply).encode())
 
     def on_event(self, context: Context, event: Event) -> None:
-        pass
+        with Tracebacks():
+            pass
 
     def migrate(self, context: Context, from_state_version: int) -> None:
-        pass
+        with Tracebacks():
+            pass
 
 
 def execute(operation: str, arguments: dict) -> int:
@@ -83,13 +83,22 @@ def reject(code: str, message: str) -> Err:
     return Err(Rejection(code, message, []))
 
 
-def describe_exception(error: Exception) -> str:
-    """Returns the exception and its traceback. The module `traceback` would need files."""
-    text, at = f"{type(error).__name__}: {error}", error.__traceback__
-    while at:
-        text += f"\n  {at.tb_frame.f_code.co_name}, line {at.tb_lineno}"
-        at = at.tb_next
-    return text
+class Tracebacks:
+    """Turns an exception into a rejection, and logs it for `folkmoot plugin logs`."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, at: TracebackType | None) -> None:
+        if error is None or (isinstance(error, Err) and isinstance(error.value, Rejection)):
+            return
+        # The module `traceback` would need files.
+        text = f"{type(error).__name__}: {error}"
+        while at:
+            text += f"\n  {at.tb_frame.f_code.co_name}, line {at.tb_lineno}"
+            at = at.tb_next
+        log.write(text)
+        raise reject("exception", text)
 
 
 def read(path: str) -> int:

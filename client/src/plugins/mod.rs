@@ -2,6 +2,7 @@
 
 pub(crate) mod call;
 mod history;
+pub(crate) mod logs;
 pub(crate) mod recording;
 mod replacement;
 

@@ -32,6 +32,8 @@ pub(crate) fn query(query: &Query) -> Result<(), ReadRefusal> {
         Query::Children { path, after, .. } => (path, after.as_deref()),
         Query::Ttl(query) => (&query.path, query.after.as_deref()),
         Query::Loads(query) => (&query.group, None),
+        Query::PluginLog(query) => (&query.place, None),
+        Query::PolicyReason(query) => (&query.0, None),
         Query::Recording(part) => (&part.mount, None),
         Query::ZooKeeper(read) => (&read.path, None),
         Query::Sessions(_) | Query::Access(_) => return Ok(()),

@@ -491,6 +491,14 @@ fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
     if attachment.stream.version() < Version::V4 {
         frame.replace_samples_and_reads_of_loads();
     }
+    // An earlier release would close the connection. It answers this read for any identity.
+    if let ClientFrame::Read(read) = frame
+        && matches!(read.query, Query::PluginLog(_) | Query::PolicyReason(_))
+        && attachment.stream.version() < Version::V5
+    {
+        let path = "/".to_owned();
+        read.query = Query::Exists { path };
+    }
     match frame {
         _ if attachment.link.is_local() => frame.name_process(|mut process| {
             process.program = Some(folkmoot_proto::session::ClientProcess::HTTP_API.to_owned());

@@ -64,6 +64,8 @@ pub enum ExecutionInput {
     ComponentReady(Digest),
     /// The answer of a policy.
     Policy(PolicyCallId, PolicyAnswer),
+    /// The lines that a policy has logged. They precede its answer.
+    PolicyLines(PolicyCallId, Vec<String>),
 }
 
 impl ExecutionInput {
@@ -189,6 +191,7 @@ pub fn execution_turn_with_permits<P: core::fmt::Debug + Send + Sync + 'static>(
             }
             ExecutionInput::ComponentReady(digest) => execution.component_ready(now, digest),
             ExecutionInput::Policy(id, answer) => execution.handle_policy(now, id, answer),
+            ExecutionInput::PolicyLines(id, lines) => execution.handle_policy_lines(now, id, lines),
         }
         inputs_left -= 1;
     }

@@ -79,8 +79,8 @@ fn write_backtrace(message: &mut String, backtrace: &WasmBacktrace) {
         ];
         (!machinery.iter().any(|prefix| name.starts_with(prefix))).then_some(name)
     });
-    for (place, name) in names.take(FRAMES_MAX).enumerate() {
-        message.push_str(if place == 0 { "; in " } else { " < " });
+    for name in names.take(FRAMES_MAX) {
+        message.push_str("\n  in ");
         message.push_str(&name);
     }
 }

@@ -47,6 +47,8 @@ pub struct Policies {
     stop: Arc<AtomicBool>,
     /// The least recently used instance comes first.
     warm: VecDeque<(Identity, Policy)>,
+    /// The lines of the last call.
+    lines: Vec<String>,
 }
 
 /// Instances with the same identity return the same results.
@@ -71,6 +73,7 @@ enum Exports {
 }
 
 struct PolicyState {
+    lines: Vec<String>,
     meter: Meter,
     team: Option<Team>,
     stop: Arc<AtomicBool>,
@@ -87,6 +90,7 @@ impl Policies {
             limits,
             stop,
             warm: VecDeque::new(),
+            lines: Vec::new(),
         }
     }
 
@@ -106,10 +110,12 @@ impl Policies {
             digest: call.digest,
             configuration: call.configuration,
         };
+        self.lines.clear();
         let mut policy = self.warm_or_fresh(&identity)?;
         let answer = call
             .tables
             .map_or_else(|| Ok(Vec::new()), |tables| policy.answer(tables));
+        self.lines.append(&mut policy.store.data_mut().lines);
         let faulted = matches!(answer, Err(PolicyFailure::Fault { .. }));
         if !faulted && policy.memory_bytes() <= WARM_BYTES_MAX {
             if self.warm.len() >= WARM_POLICIES_MAX as usize {
@@ -118,6 +124,11 @@ impl Policies {
             self.warm.push_back((identity, policy));
         }
         answer
+    }
+
+    /// Takes the lines that the policy has logged in the last call.
+    pub fn take_lines(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.lines)
     }
 
     /// Discards all warm instances, and frees their memory.
@@ -150,8 +161,9 @@ impl Policies {
         let mut policy =
             Policy::instantiate(&self.linker, identity.world, &component, limits, stop)
                 .map_err(failure_of)?;
-        policy.configure(&identity.configuration)?;
-        Ok(policy)
+        let configured = policy.configure(&identity.configuration);
+        self.lines.append(&mut policy.store.data_mut().lines);
+        configured.map(|()| policy)
     }
 }
 
@@ -219,7 +231,13 @@ impl Policy {
         stop: Arc<AtomicBool>,
     ) -> Result<Self, PluginFault> {
         let meter = Meter::new(limits.millis, limits.memory_bytes, limits.log_lines);
-        let mut store = Store::new(linker.engine(), PolicyState { meter, team, stop });
+        let state = PolicyState {
+            lines: Vec::new(),
+            meter,
+            team,
+            stop,
+        };
+        let mut store = Store::new(linker.engine(), state);
         meter::limit(&mut store, limits.output_bytes);
         let exports = match world {
             PolicyWorld::Rebalancer => {
@@ -339,6 +357,7 @@ impl Metered for PolicyState {
 impl log::Host for PolicyState {
     fn write(&mut self, message: String) -> wasmtime::Result<()> {
         let line = self.meter.take_line(message)?;
+        self.lines.push(line.to_owned());
         if may_log(self.team.as_ref()) {
             tracing::info!(target: "folkmoot::plugin", "{line}");
         }

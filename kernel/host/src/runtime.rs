@@ -109,12 +109,12 @@ impl WasmRuntime {
         key: InstanceKey,
         config: &[u8],
         call: GuestCall,
-        view: TxnView,
+        mut view: TxnView,
     ) -> (TxnView, CallResult) {
         let sandbox = self.guests.sandbox.clone();
         let _ticks = sandbox.tick_during_call();
         self.calls += 1;
-        let mut instance = match self.warm_or_fresh(key, config) {
+        let mut instance = match self.warm_or_fresh(key, config, &mut view) {
             Ok(Ok(instance)) => instance,
             Ok(Err(rejection))
                 if matches!(call, GuestCall::Configure | GuestCall::Migrate { .. }) =>
@@ -163,6 +163,7 @@ impl WasmRuntime {
         &mut self,
         key: InstanceKey,
         config: &[u8],
+        view: &mut TxnView,
     ) -> Result<Result<Instance, Rejection>, PluginFault> {
         if let Some(warm) = self.warm.remove(&key) {
             // The time covers the whole call. For a fresh instance, it starts before the instance
@@ -181,7 +182,11 @@ impl WasmRuntime {
             self.warm.retain(|key, _| self.components.has(key.digest));
         }
         let mut instance = self.guests.instantiate(key.digest, &component)?;
-        Ok(instance.configure(config)?.map(|()| instance))
+        let configured = instance.configure(config);
+        for line in std::mem::take(&mut instance.store.data_mut().lines) {
+            view.log(&line);
+        }
+        Ok(configured?.map(|()| instance))
     }
 
     fn keep_warm(&mut self, key: InstanceKey, instance: Instance) {
@@ -336,6 +341,9 @@ impl Instance {
         self.begin(None);
         let guest = self.recipe.folkmoot_plugin_guest();
         let described = guest.call_describe(&mut self.store);
+        for line in self.store.data_mut().lines.drain(..) {
+            tracing::info!(target: "folkmoot::plugin", "{line}");
+        }
         described.map_err(|error| fault_of(&error, &self.store.data().meter))
     }
 

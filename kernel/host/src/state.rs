@@ -1,6 +1,6 @@
 //! The data in an instance's store: the view of the current call, and what the call has used.
 
-use folkmoot_core::plugin::{FaultKind, TxnView};
+use folkmoot_core::plugin::{FaultKind, HOST_CALLS_MAX, TxnView};
 
 use crate::limits::CallLimits;
 use crate::meter::{Meter, Metered};
@@ -8,6 +8,8 @@ use crate::meter::{Meter, Metered};
 pub(crate) struct CallState {
     /// `None` in `describe` and `configure`.
     view: Option<TxnView>,
+    /// The lines that were logged without a view.
+    pub(crate) lines: Vec<String>,
     write_bytes_max: usize,
     written_bytes: usize,
     pub(crate) meter: Meter,
@@ -39,6 +41,7 @@ impl CallState {
     pub(crate) fn new(limits: CallLimits) -> Self {
         Self {
             view: None,
+            lines: Vec::new(),
             write_bytes_max: limits.write_bytes,
             written_bytes: 0,
             meter: Meter::new(limits.millis, limits.memory_bytes, limits.host_calls),
@@ -76,7 +79,8 @@ impl CallState {
         let line = self.meter.take_line(message)?;
         match &mut self.view {
             Some(view) => view.log(line),
-            None => tracing::info!(target: "folkmoot::plugin", "{line}"),
+            None if self.lines.len() < HOST_CALLS_MAX as usize => self.lines.push(line.to_owned()),
+            None => {}
         }
         Ok(())
     }

@@ -18,6 +18,17 @@ pub fn line(text: &str) -> Cow<'_, str> {
     escaped.into()
 }
 
+/// Returns the lines of a text such as a traceback, each as [`line`] does. All but the first one
+/// begin with a bar, so that none can pass for a message of its own.
+#[must_use]
+pub fn lines(text: &str) -> Vec<String> {
+    let bars = std::iter::once("").chain(std::iter::repeat("  | "));
+    let parts = bars.zip(text.trim_end_matches('\n').split('\n'));
+    parts
+        .map(|(bar, part)| format!("{bar}{}", line(part)))
+        .collect()
+}
+
 /// Returns compact JSON with the same value, which [`line`] does not change.
 #[must_use]
 pub fn json(document: &str) -> String {

@@ -474,6 +474,10 @@ mutations! {
     ReaderCountsAsClient = "R54",
     /// A restarted server serves streams without a session from its checkpoint, with an old document.
     ReadFromCheckpoint = "R54",
+    /// A read of the logs of all plugins shows places that the reader does not manage.
+    LogsWithoutRight = "R54",
+    /// The lines of one team's plugins displace those of all teams.
+    LogsUnshared = "R55",
     /// The state grows beyond the room that the servers have reported.
     StateOutgrowsRoom = "R51",
     /// A transaction grows a usage beyond its quota.

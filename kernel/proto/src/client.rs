@@ -5,6 +5,7 @@
 //! its own, which carries its replies, completions and events in order (rule R28).
 
 mod kernel;
+mod logs;
 mod refusals;
 mod request;
 mod status;
@@ -12,7 +13,9 @@ mod ttl;
 
 use crate::access::AccessQuery;
 use crate::health::ServerHealth;
-use crate::partition::{LoadsPage, LoadsQuery, MapDetail, MapUpdate, PartitionLoad, RangeSamples};
+use crate::partition::{
+    LoadsPage, LoadsQuery, MapDetail, MapUpdate, PartitionId, PartitionLoad, RangeSamples,
+};
 use crate::reply::Reply;
 use crate::servers::{ChangeRefused, ServerChange};
 use crate::session::{ClientProcess, SessionInfo, SessionQuery};
@@ -23,6 +26,9 @@ use crate::{
 };
 
 pub use self::kernel::KernelOperation;
+pub use self::logs::{
+    PluginLine, PluginLineKind, PluginLogPage, PluginLogQuery, log_place, log_target,
+};
 pub use self::refusals::{
     AttachRefused, Closure, MapRefusal, NotAdmitted, ReadRefusal, RecordingEnd, WatchEnd,
 };
@@ -296,6 +302,10 @@ pub enum Query {
     Ttl(Box<TtlQuery>),
     /// The loads of partitions, which only the leader has. Since version 4.
     Loads(Box<LoadsQuery>),
+    /// The lines of plugins, which only the leader has. Since version 5.
+    PluginLog(Box<PluginLogQuery>),
+    /// The policy's reason for the place of a group's partition. Since version 5.
+    PolicyReason(Box<(String, PartitionId)>),
 }
 
 /// A part of a recording. It is boxed in frames, whose encoding would otherwise change.
@@ -379,6 +389,10 @@ pub enum ReadOutcome {
     Ttl(Box<TtlPage>),
     /// The reply to `Loads`.
     Loads(Box<LoadsPage>),
+    /// The reply to `PluginLog`.
+    PluginLog(Box<PluginLogPage>),
+    /// The reply to `PolicyReason`. Empty if the server has none.
+    PolicyReason(String),
 }
 
 /// The nodes whose changes a watch delivers.

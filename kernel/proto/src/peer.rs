@@ -6,7 +6,9 @@
 //! connection.
 
 use crate::access::Credential;
-use crate::client::{NotAdmitted, ReadOutcome, ReadRefusal, RecordingPart, Request, ServerStatus};
+use crate::client::{
+    NotAdmitted, PluginLogQuery, ReadOutcome, ReadRefusal, RecordingPart, Request, ServerStatus,
+};
 use crate::entry::Entry;
 use crate::health::ServerHealth;
 use crate::partition::{LoadsQuery, PartitionLoad, RangeSamples};
@@ -377,6 +379,8 @@ pub enum LeaderMessage {
         term: Term,
         sessions: Vec<(SessionId, u64)>,
     },
+    /// A client reads the lines of plugins (`Query::PluginLog`). Since feature level 4.
+    ReadPluginLog(Box<(RecordingReader, PluginLogQuery)>),
 }
 
 /// The fields of [`LeaderMessage::OpenSession`], and the client.
@@ -461,7 +465,7 @@ pub enum FrontendMessage {
         /// leader had applied when the round began (rule R35).
         revoked: Zxid,
     },
-    /// The reply to `ReadRecording` and `ReadLoads`.
+    /// The reply to `ReadRecording`, `ReadLoads` and `ReadPluginLog`.
     Recording(Box<(RecordingReader, Result<ReadOutcome, ReadRefusal>)>),
 }
 

@@ -1,6 +1,6 @@
-//! Recording the calls of a mount, and replaying them without the cluster.
+//! Reading a mount's log, recording its calls, and replaying them without the cluster.
 
-use folkmoot_e2e::{Cluster, Signal, guest};
+use folkmoot_e2e::{Cluster, Process, Signal, guest, wait_until};
 
 #[test]
 fn recorded_calls_are_replayed_with_any_recipe() {
@@ -46,4 +46,40 @@ fn recorded_calls_are_replayed_with_any_recipe() {
     assert_eq!(other.code, Some(5), "{other}");
     let other = other.json();
     assert_eq!(other["differences"][0]["call"]["operation"], "acquire");
+}
+
+#[test]
+fn a_log_shows_tracebacks_across_a_change_of_leader() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.install("for-tests/hostile");
+    cli.run_ok(&["mount", "add", "/hostile", "hostile"]);
+    let logs = || cli.run(&["plugin", "logs", "/hostile"]);
+    wait_until(
+        "feature level 4",
+        || logs().code.filter(|code| *code == 0),
+        || logs().stderr,
+    );
+    cli.run(&["plugin", "logs", "/nothing"])
+        .failed(1, "unknown-mount", "/nothing");
+    let follow = ["--output", "text", "plugin", "logs", "hostile", "--follow"];
+    let following = Process::start(&mut cli.command(&follow));
+    // The command is repeated, because an election on a busy machine can lose its lines.
+    let shows = |command: &[&str], text: &str| {
+        let look = || {
+            let _ = cli.run(command);
+            following.stdout().find(text)
+        };
+        wait_until(text, look, || following.stdout() + &following.stderr());
+    };
+    shows(
+        &["call", "/hostile", "panic", "{}"],
+        "\n  | it was asked to panic\n",
+    );
+    cli.run_ok(&["cluster", "transfer"]);
+    following.note("the new leader", |line| line.contains("leader has changed"));
+    shows(
+        &["call", "/hostile", "log-forever", "{}"],
+        "further lines of this call",
+    );
 }

@@ -25,6 +25,7 @@ mod log;
 mod map_copies;
 mod maps;
 mod outages;
+mod plugin_logs;
 mod plugins;
 mod previous;
 mod readers;
@@ -285,6 +286,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R54" => access::the_end_of_a_session_is_no_denial,
     "R54" => readers::a_reader_without_a_session_has_its_own_rights,
     "R54" => readers::a_restarted_server_serves_no_reader,
+    "R54" => plugin_logs::only_a_manager_reads_the_log_of_a_plugin,
+    "R55" => plugin_logs::a_team_displaces_only_its_own_lines,
     "R54" => joins::only_the_first_claim_gets_a_certificate,
     "R54" => joins::a_released_token_reads_its_secret_and_nothing_else_until_its_use,
     "R54" => identities::each_connection_of_a_sasl_user_logs_in,

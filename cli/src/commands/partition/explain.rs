@@ -23,6 +23,8 @@ use crate::ui::Output;
 struct Explained {
     #[serde(flatten)]
     explanation: Explanation,
+    /// The policy's own words for the move in progress, or else for the place.
+    policy_reason: Option<String>,
     /// What the partition waits for, and the options that limit the wait.
     waits: Vec<String>,
     awaited: Vec<AwaitedData>,
@@ -87,6 +89,7 @@ pub(super) async fn explain(
     }
     let explained = Explained {
         explanation,
+        policy_reason: map.policy_reason(partition).await?,
         waits,
         awaited,
         replica_states: changes.read(|full| Some(states(full, partition).unwrap_or_default()))?,
@@ -137,6 +140,9 @@ fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec
             true => format!("dropping  {status}"),
             false => format!("moving    to {to}: {status}"),
         });
+    }
+    if let Some(reason) = &explained.policy_reason {
+        lines.push(format!("policy    {reason}"));
     }
     let headings = std::iter::once("waits")
         .chain(std::iter::repeat(""))

@@ -48,6 +48,11 @@ pub(crate) enum Plugin {
     },
     /// Show the calls of each plugin and what they use, as measured by the leader.
     Top(super::top::Top),
+    /// Show the lines that plugins have logged, and their faults with tracebacks.
+    ///
+    /// The leader keeps the last lines since its election. You need the right `manage` on the mount
+    /// or the group.
+    Logs(super::logs::Logs),
     /// Compare a candidate with the active plugin, on live calls and without any effect.
     ///
     /// A recipe is compared with that of a mount. The leader makes each call with the candidate

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 mod check;
+mod logs;
 pub(crate) mod project;
 mod record;
 mod shadow;
@@ -70,6 +71,7 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
             out.print(&text, &Done::Checked { plugin, digest })
         }
         Plugin::Top(options) => top::run(session, &connect::config(global)?, &options, out).await,
+        Plugin::Logs(options) => logs::run(session, &options, out).await,
         Plugin::Shadow(options) => shadow::run(session, &options, out).await,
         Plugin::Record(options) => record::run(session, &options, out).await,
         Plugin::List => list(session, out).await,

@@ -46,6 +46,24 @@ impl PartitionMap {
         Ok(loads)
     }
 
+    /// Returns the policy's reason for a partition's move in progress, or else for its place.
+    ///
+    /// There is none if the policy has not chosen the place, or if the move is not in the recent history
+    /// of the connected server.
+    ///
+    /// # Errors
+    ///
+    /// The session may not read the group, or gets no reply.
+    pub async fn policy_reason(&self, partition: PartitionId) -> Result<Option<String>, ReadError> {
+        let query = Query::PolicyReason(Box::new((self.group.name().to_owned(), partition)));
+        match self.group.session().read(query).await?.1 {
+            ReadOutcome::PolicyReason(reason) => Ok(Some(reason).filter(|it| !it.is_empty())),
+            // The server has an earlier release.
+            ReadOutcome::Exists(_) => Ok(None),
+            other => Err(unexpected_reply(&other).into()),
+        }
+    }
+
     /// Lets the map's policy split and merge ranges within these numbers of partitions. `None` ends
     /// that. The limits do not bind operators.
     ///

@@ -11,7 +11,7 @@ use folkmoot_proto::access::{
 };
 use folkmoot_proto::client::{
     ClientFrame, MapRefusal, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, TtlQuery, Watch,
-    WatchEnd, WatchScope,
+    WatchEnd, WatchScope, log_target,
 };
 use folkmoot_proto::detector::{DETECTORS, detector_path};
 use folkmoot_proto::group::{GROUPS, group_path};
@@ -276,6 +276,10 @@ impl<'a, V: View> Reader<'a, V> {
                 self.needs(Right::Manage, Target::Path(mount))
             }
             Query::Loads(query) => self.check_map(&query.group).map(|()| Sight::All),
+            Query::PolicyReason(query) => self.check_map(&query.0).map(|()| Sight::All),
+            // The leader leaves out the places that the reader does not manage.
+            Query::PluginLog(query) if query.place.is_empty() => Ok(Sight::All),
+            Query::PluginLog(query) => self.needs(Right::Manage, log_target(&query.place)),
             Query::ZooKeeper(read) => self.zookeeper(read),
             Query::Ttl(query) => {
                 let TtlQuery {

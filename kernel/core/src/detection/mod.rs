@@ -464,6 +464,12 @@ fn team_on(view: &impl View, group: &str) -> Option<Team> {
 }
 
 impl Detection {
+    /// Returns the group that has chosen a detector. The name is empty for the default one.
+    pub(crate) fn group_with(&self, detector: Zxid) -> Option<&str> {
+        let mut groups = self.by_group.iter();
+        groups.find_map(|(group, chosen)| (*chosen == detector).then_some(group.as_str()))
+    }
+
     /// Returns whether the next poll is due.
     pub(crate) fn is_due(&self, now: Tick) -> bool {
         now >= self.next_poll

@@ -14,6 +14,7 @@ use super::memory_limit::MemoryLimit;
 use super::quotas::Quotas;
 use super::{Bug, ExecutionAction, ExecutionConfig, StreamId, results};
 use crate::fairness::Pool;
+use crate::inspection::PluginLogs;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Discard, PluginRuntime};
 use crate::policy::client::Questions;
@@ -35,6 +36,7 @@ pub(super) struct Context {
     speculative: Option<Box<Speculative>>,
     lender: Lender,
     pub(super) questions: Questions,
+    pub(super) plugin_logs: PluginLogs,
     /// Components that are being compiled.
     not_ready: BTreeSet<Digest>,
     /// The examinations that this server has begun, in any term, while their requests wait. Each can
@@ -73,6 +75,7 @@ impl Context {
             speculative: Some(Box::new(Speculative::new(state))),
             lender: Lender::default(),
             questions: Questions::default(),
+            plugin_logs: PluginLogs::default(),
             not_ready: BTreeSet::new(),
             examined: BTreeSet::new(),
             discards: Vec::new(),
@@ -477,6 +480,13 @@ pub(super) fn read_bytes(outcome: &ReadOutcome) -> usize {
         }
         ReadOutcome::Access(json) => json.len(),
         ReadOutcome::Loads(page) => size_of_val(page.loads.as_slice()),
+        ReadOutcome::PluginLog(page) => {
+            let lines = page.lines.iter();
+            lines
+                .map(|(_, line)| size_of_val(line) + line.place.len() + line.text.len())
+                .sum()
+        }
+        ReadOutcome::PolicyReason(reason) => reason.len(),
         ReadOutcome::Ttl(page) => {
             let nodes = page.nodes.iter();
             nodes.map(|node| size_of_val(node) + node.path.len()).sum()

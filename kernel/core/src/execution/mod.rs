@@ -29,6 +29,7 @@ mod tests;
 mod watch;
 
 use folkmoot_proto::access::{Credential, Usages};
+use folkmoot_proto::client::PluginLineKind;
 use folkmoot_proto::entry::Entry;
 use folkmoot_proto::intent::{Intent, Refused};
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
@@ -325,6 +326,16 @@ impl Execution {
             && let Some(leader) = &mut self.leader
         {
             leader.examined(upload, result);
+        }
+    }
+
+    /// Passes in the lines that a policy has logged, before its answer.
+    pub fn handle_policy_lines(&mut self, now: Now, id: PolicyCallId, lines: Vec<String>) {
+        if self.begin(now)
+            && let Some(question) = self.cx.questions.get(id)
+            && let Some(leader) = &self.leader
+        {
+            leader.keep_policy_lines(&mut self.cx, &question, PluginLineKind::Log, lines);
         }
     }
 

@@ -5,10 +5,12 @@
 //! - [`replay()`]: the same calls with another component, without a cluster.
 //! - `done`: the result and the effects of a call, which all of them compare.
 //! - `migration`: the nodes for a candidate of another state version. `parts`: the fields that differ.
+//! - `logs`: the last lines of each plugin.
 //! - `inspector`: the owner of a recording or a shadow.
 
 mod done;
 mod inspector;
+mod logs;
 mod migration;
 mod parts;
 mod policy_shadow;
@@ -18,6 +20,7 @@ mod replay;
 mod shadow;
 
 pub(crate) use self::done::Done;
+pub use self::logs::PluginLogs;
 pub use self::parts::mark_difference;
 pub(crate) use self::recorder::Recorder;
 pub use self::recording::BadRecording;

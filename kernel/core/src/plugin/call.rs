@@ -35,6 +35,8 @@ pub(crate) struct Called {
     pub(crate) wrote: bool,
     /// The lines that the recipe has logged.
     pub(crate) lines: Vec<String>,
+    /// The number of further lines, beyond the limit of a call.
+    pub(crate) dropped_lines: u32,
     /// The open sessions that the recipe has asked about.
     pub(crate) seen: BTreeSet<SessionId>,
 }
@@ -70,6 +72,7 @@ impl Call<'_> {
         let (view, result) = plugins.call(key, &mount.config, self.function, view);
         let (wrote, host_calls) = (view.wrote(), view.host_calls());
         let ended_waits = view.written().1.len() > ended_before;
+        let dropped_lines = view.dropped_lines();
         let (draft, lines, seen) = view.into_parts();
         let fault = |kind, message| Err(PluginFault { kind, message });
         let result = match result {
@@ -86,6 +89,7 @@ impl Call<'_> {
             host_calls,
             wrote,
             lines,
+            dropped_lines,
             seen,
         };
         (draft, called)

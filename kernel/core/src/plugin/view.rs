@@ -38,6 +38,7 @@ struct TxnViewInner {
     sessions: Sessions,
     randoms: u64,
     log: Vec<String>,
+    dropped_lines: u32,
     wrote: bool,
     host_calls: u32,
 }
@@ -61,6 +62,7 @@ impl TxnView {
             sessions,
             randoms: 0,
             log: Vec::new(),
+            dropped_lines: 0,
             wrote: false,
             host_calls: 0,
         }))
@@ -332,7 +334,13 @@ impl TxnView {
             self.0
                 .log
                 .push(message.get(..end).unwrap_or_default().to_owned());
+        } else {
+            self.0.dropped_lines += 1;
         }
+    }
+
+    pub(super) fn dropped_lines(&self) -> u32 {
+        self.0.dropped_lines
     }
 
     fn begin_write(&mut self) -> Result<(), TreeError> {

@@ -112,6 +112,10 @@ impl Questions {
         self.open.insert(question.id, question);
     }
 
+    pub(crate) fn get(&self, id: PolicyCallId) -> Option<Question> {
+        self.open.get(&id).copied()
+    }
+
     /// Removes the question that an answer belongs to. Returns none if it was asked too long ago.
     pub(crate) fn answered(
         &mut self,

@@ -53,6 +53,8 @@ pub(crate) const LEVEL_OF_IMPORT_RECORDS: u32 = 3;
 pub(crate) const LEVEL_OF_REPLICA_STATES: u32 = 4;
 /// The level that adds the nodes of previous plugins, and of later installations.
 pub(crate) const LEVEL_OF_PLUGIN_HISTORY: u32 = 4;
+/// The level from which servers forward reads of the logs of plugins.
+pub(crate) const LEVEL_OF_PLUGIN_LOGS: u32 = 4;
 /// The level from which a deposed leader passes the silence of sessions on.
 pub(crate) const LEVEL_OF_CEILINGS: u32 = 4;
 /// The feature level from which the recipe of a removed mount is recorded.

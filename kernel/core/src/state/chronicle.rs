@@ -277,6 +277,29 @@ impl Chronicle {
     pub fn moves(&self, map: MapId, partition: PartitionId) -> Vec<MoveStep> {
         self.moves.get(&(map, partition))
     }
+
+    /// Returns the policy's reason for the move in progress, or else for the present place. There is
+    /// none if an operator or the kernel has chosen that.
+    #[must_use]
+    pub fn policy_reason(&self, map: MapId, partition: PartitionId) -> Option<String> {
+        let (mut placed, mut moving) = (None, None::<MoveStep>);
+        for step in self.moves(map, partition).into_iter().rev() {
+            match step.step {
+                Step::Began if step.reason != MoveReason::Rejoin => moving = Some(step),
+                Step::Began | Step::DataLost => {}
+                Step::Cancelled => moving = None,
+                Step::Ended => placed = moving.take().or(placed),
+                Step::Promoted if step.says.is_some() => (placed, moving) = (Some(step), None),
+                Step::Promoted => {
+                    let has_owner = |it: &MoveStep| it.to.first() == step.to.first();
+                    placed = moving
+                        .take_if(|it| has_owner(it))
+                        .or(placed.filter(has_owner));
+                }
+            }
+        }
+        moving.or(placed)?.says
+    }
 }
 
 /// The last values of each key.
@@ -380,6 +403,31 @@ mod tests {
         assert_eq!(step(&cancelled, &moving), Some((Step::Began, Balance)));
         assert_eq!(step(&cancelled, &done), None);
         assert_eq!(step(&done, &calm), Some((Step::Ended, Rejoin)));
+    }
+
+    #[test]
+    fn a_reason_lasts_as_long_as_its_place() {
+        let (mut chronicle, map, partition) = (Chronicle::default(), MapId(1), PartitionId(0));
+        for (step, to, says, expected) in [
+            (Step::Began, "a", Some("near"), Some("near")),
+            (Step::Promoted, "a", None, Some("near")),
+            (Step::Began, "b", Some("idle"), Some("idle")),
+            (Step::Cancelled, "b", None, Some("near")),
+            (Step::Promoted, "a", None, Some("near")),
+            (Step::Promoted, "c", None, None),
+        ] {
+            let step = MoveStep {
+                zxid: Zxid(1),
+                at_ms: WallTime(1),
+                step,
+                from: None,
+                to: vec![to.to_owned()],
+                reason: MoveReason::Balance,
+                says: says.map(str::to_owned),
+            };
+            chronicle.add(Happened::Moved((map, partition), step));
+            assert_eq!(chronicle.policy_reason(map, partition).as_deref(), expected);
+        }
     }
 
     #[test]

@@ -92,6 +92,7 @@ fn golden_frames() {
                 operations.map(|(it, _)| ClientFrame::Request(crate::released::request(it.into()))),
             );
             add_frames_of_slow_disks(&mut lines);
+            add_frames_of_plugin_logs(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
@@ -212,6 +213,38 @@ fn an_earlier_server_gets_no_samples_and_no_read_of_loads() {
     read.replace_samples_and_reads_of_loads();
     assert!(matches!(samples, ClientFrame::Loads { loads, .. } if loads.is_empty()));
     assert!(matches!(read, ClientFrame::Read(it) if matches!(it.query, Query::Get { .. })));
+}
+
+fn add_frames_of_plugin_logs(lines: &mut Lines) {
+    use folkmoot_proto::client::{PluginLine, PluginLineKind, PluginLogPage, PluginLogQuery};
+    let (mut query, mut page) = (PluginLogQuery::default(), PluginLogPage::default());
+    let digest = Digest([1; 32]);
+    (query.place, query.digests, query.after) = (path(), vec![digest], (Term(2), 3));
+    let line = PluginLine::new(WallTime(4), (path(), digest), PluginLineKind::Fault, text());
+    (page.lines, page.end, page.last) = (vec![(5, line)], (Term(2), 6), 7);
+    let forwarded = LeaderMessage::ReadPluginLog(Box::new((READER, query.clone())));
+    lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(
+        forwarded,
+    ))]);
+    for (query, outcome) in [
+        (
+            Query::PluginLog(Box::new(query)),
+            ReadOutcome::PluginLog(Box::new(page)),
+        ),
+        (
+            Query::PolicyReason(Box::new((text(), PARTITION))),
+            ReadOutcome::PolicyReason(text()),
+        ),
+    ] {
+        let (id, zxid, result) = (ReadId(6), Zxid(7), Ok(outcome));
+        lines.extend([ClientFrame::Read(Read {
+            id,
+            after: RequestId(7),
+            linearizable: false,
+            query,
+        })]);
+        lines.extend([ServerFrame::ReadReply { id, zxid, result }]);
+    }
 }
 
 fn add_frames_of_joins(lines: &mut Lines) {

@@ -101,13 +101,14 @@ impl Drop for PolicyThreads {
 
 /// Runs policies: the plugin host, or a test.
 trait PolicyRunner {
-    fn ask(&mut self, call: PolicyCall) -> PolicyAnswer;
+    /// Returns the answer, and the logged lines.
+    fn ask(&mut self, call: PolicyCall) -> (PolicyAnswer, Vec<String>);
     fn discard_instances(&mut self);
 }
 
 impl PolicyRunner for Policies {
-    fn ask(&mut self, call: PolicyCall) -> PolicyAnswer {
-        Policies::ask(self, call)
+    fn ask(&mut self, call: PolicyCall) -> (PolicyAnswer, Vec<String>) {
+        (Policies::ask(self, call), self.take_lines())
     }
 
     fn discard_instances(&mut self) {
@@ -133,7 +134,11 @@ fn serve(
         let Some((id, call)) = request else {
             return;
         };
-        answers.send(answer(id, policies.ask(call)));
+        let (result, lines) = policies.ask(call);
+        if !lines.is_empty() {
+            answers.send(vec![ExecutionInput::PolicyLines(id, lines).into()]);
+        }
+        answers.send(answer(id, result));
     }
 }
 
@@ -161,8 +166,8 @@ mod tests {
     struct Echo(Option<Sender<Request>>);
 
     impl PolicyRunner for Echo {
-        fn ask(&mut self, call: PolicyCall) -> PolicyAnswer {
-            Ok(call.tables.unwrap_or_default())
+        fn ask(&mut self, call: PolicyCall) -> (PolicyAnswer, Vec<String>) {
+            (Ok(call.tables.unwrap_or_default()), Vec::new())
         }
 
         fn discard_instances(&mut self) {

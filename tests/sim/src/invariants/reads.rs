@@ -46,7 +46,9 @@ pub(crate) fn check(
             | Query::ZooKeeper(_)
             | Query::Access(_)
             | Query::Ttl(_)
-            | Query::Loads(_),
+            | Query::Loads(_)
+            | Query::PluginLog(_)
+            | Query::PolicyReason(_),
             Err(refusal),
         ) if refusal.is_access_denied() => true,
         (Query::ZooKeeper(read), _) => inquiry.zookeeper(read, result),
@@ -59,6 +61,11 @@ pub(crate) fn check(
         }
         (Query::Access(query), Ok(ReadOutcome::Access(reply))) => {
             inquiry.access(query, reply) == Some(true)
+        }
+        // Each server has its own history of moves, and each leader its own lines.
+        (Query::PolicyReason(_), Ok(ReadOutcome::PolicyReason(_))) => true,
+        (Query::PluginLog(query), Ok(ReadOutcome::PluginLog(page))) => {
+            page.lines.iter().all(|(_, line)| line.place == query.place)
         }
         // Loads are not in the log.
         (Query::Loads(query), Ok(ReadOutcome::Loads(page))) => {
@@ -116,7 +123,12 @@ fn path_of(query: &Query) -> Option<&String> {
         Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => Some(path),
         Query::ZooKeeper(read) => Some(&read.path),
         Query::Ttl(query) => Some(&query.path),
-        Query::Recording(_) | Query::Sessions(_) | Query::Access(_) | Query::Loads(_) => None,
+        Query::Recording(_)
+        | Query::Sessions(_)
+        | Query::Access(_)
+        | Query::Loads(_)
+        | Query::PluginLog(_)
+        | Query::PolicyReason(_) => None,
     }
 }
 

@@ -155,6 +155,8 @@ kinds!(QueryKind of Query {
     Access = Query::Access(_),
     Ttl = Query::Ttl(_),
     Loads = Query::Loads(_),
+    PluginLog = Query::PluginLog(_),
+    PolicyReason = Query::PolicyReason(_),
 });
 
 kinds!(ZooKeeperReadKind of ReadKind {

@@ -481,6 +481,7 @@ impl Frontend {
             streams: self.connections.streams(),
             writes: &self.parts.writes,
             watching: &self.parts.watching,
+            chronicle: &self.chronicle,
             announcements: &mut self.announcements,
         };
         with(&mut self.parts.reads, &mut env);

@@ -35,7 +35,8 @@ use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::fairness::{FairQueue, Pool};
 use crate::mutation::planted::{self, Site};
-use crate::state::{LEVEL_OF_SAMPLES, View, ViewId};
+use crate::state::chronicle::Chronicle;
+use crate::state::{LEVEL_OF_PLUGIN_LOGS, LEVEL_OF_SAMPLES, View, ViewId};
 
 /// Reads that can wait on one server.
 const WAITING_MAX: u64 = 16 * 1024;
@@ -63,6 +64,7 @@ pub(super) struct ReadEnv<'a> {
     pub(super) streams: &'a Streams,
     pub(super) writes: &'a Writes,
     pub(super) watching: &'a Watching,
+    pub(super) chronicle: &'a Chronicle,
     /// Some reads, and their denials, go into the audit log (rule R57).
     pub(super) announcements: &'a mut Announcements,
 }
@@ -368,13 +370,9 @@ impl Reads {
         let intent = rights::intent(&read.query);
         let result = match read.query {
             _ if is_full => Err(ReadRefusal::TooManyReads),
-            Query::Loads(query)
-                if cx.state().feature_level() >= LEVEL_OF_SAMPLES
-                    && session != SessionId::ZERO
-                    && check_name("group", &query.group).is_ok() =>
-            {
+            query if session != SessionId::ZERO && is_for_leader(cx, &query) => {
                 let (leader, reader) = (env.leader, (stream, read.id));
-                match (self.recordings).read_loads(cx, leader, reader, (session, *query)) {
+                match (self.recordings).read_page(cx, leader, reader, (session, query)) {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
                 }
@@ -495,6 +493,20 @@ impl Reads {
     }
 }
 
+/// Returns whether a query is for a page that only the leader has, and can be sent there.
+fn is_for_leader(cx: &Context, query: &Query) -> bool {
+    /// Far below the limit of a frame between servers.
+    const QUERY_BYTES_MAX: usize = 128 * 1024;
+    let has_level = |level| cx.state().feature_level() >= level;
+    match query {
+        Query::Loads(it) => has_level(LEVEL_OF_SAMPLES) && check_name("group", &it.group).is_ok(),
+        Query::PluginLog(_) => {
+            has_level(LEVEL_OF_PLUGIN_LOGS) && query_bytes(query) <= QUERY_BYTES_MAX
+        }
+        _ => false,
+    }
+}
+
 /// Returns whether a stream without a session can send a frame.
 pub(super) fn needs_no_session(frame: &ClientFrame) -> bool {
     match frame {
@@ -504,8 +516,11 @@ pub(super) fn needs_no_session(frame: &ClientFrame) -> bool {
             | Query::Children { .. }
             | Query::Ttl(_)
             | Query::Sessions(_)
-            | Query::Loads(_) => true,
-            Query::Access(_) | Query::Recording(_) | Query::ZooKeeper(_) => false,
+            | Query::Loads(_)
+            | Query::PolicyReason(_) => true,
+            Query::Access(_) | Query::Recording(_) | Query::ZooKeeper(_) | Query::PluginLog(_) => {
+                false
+            }
         },
         ClientFrame::More { .. }
         | ClientFrame::Watch(_)

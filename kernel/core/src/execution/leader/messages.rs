@@ -1,7 +1,7 @@
 //! Passes the messages of frontends to the parts of the leader.
 
 use folkmoot_proto::ServerId;
-use folkmoot_proto::peer::LeaderMessage;
+use folkmoot_proto::peer::{FrontendMessage, LeaderMessage};
 
 use super::Leader;
 use super::requests::queue::{QueuedCommand, Sender};
@@ -140,6 +140,11 @@ impl Leader {
                     .maps
                     .read_loads(cx.state(), self.executor.active(), &read);
                 cx.send_to_frontend(from, reply);
+            }
+            LeaderMessage::ReadPluginLog(read) => {
+                let (reader, query) = *read;
+                let reply = Box::new((reader, self.read_log(cx, reader.session, &query)));
+                cx.send_to_frontend(from, FrontendMessage::Recording(reply));
             }
             LeaderMessage::ReadRecording(read) => {
                 let recorder = &mut self.executor.recorder;

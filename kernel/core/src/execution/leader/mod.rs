@@ -55,6 +55,7 @@ mod batch;
 mod containment;
 mod executor;
 mod jobs;
+mod logs;
 mod messages;
 mod mounts;
 mod requests;

@@ -1,7 +1,7 @@
 //! A tenant's reads, one generator for each kind.
 
 use folkmoot_proto::access::{AccessQuery, Right};
-use folkmoot_proto::client::{Query, RecordingPart, TtlQuery};
+use folkmoot_proto::client::{PluginLogQuery, Query, RecordingPart, TtlQuery};
 use folkmoot_proto::partition::LoadsQuery;
 use folkmoot_proto::session::SessionQuery;
 use folkmoot_proto::zookeeper::{self, ReadKind};
@@ -59,6 +59,14 @@ impl Tenant {
                 group: groups::group(dice),
                 from: groups::partition(dice),
             })),
+            QueryKind::PluginLog => {
+                let mut query = Box::<PluginLogQuery>::default();
+                query.place = dice.one_of(&[LOCKS, SPARE]).to_owned();
+                Query::PluginLog(query)
+            }
+            QueryKind::PolicyReason => {
+                Query::PolicyReason(Box::new((groups::group(dice), groups::partition(dice))))
+            }
             QueryKind::Ttl => Query::Ttl(Box::new(TtlQuery {
                 path,
                 recursive: dice.chance(700),

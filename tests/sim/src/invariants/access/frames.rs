@@ -53,8 +53,8 @@ enum Asked {
     Node(String),
     /// The calls of this mount, with the server's zxid at the arrival of the read.
     Recording(String, Zxid),
-    /// The same for the loads of a group.
-    Loads(String, Zxid),
+    /// The same for loads, reasons and lines, which need this right on their target.
+    Target(Right, String, Zxid),
     Sessions,
     /// A relay asks only about the session of the stream.
     OwnSession,
@@ -73,7 +73,17 @@ impl Asked {
             Query::ZooKeeper(read) => Self::Node(read.path.clone()),
             Query::Ttl(query) => Self::Node(query.path.clone()),
             Query::Recording(part) => Self::Recording(part.mount.clone(), arrival.applied),
-            Query::Loads(query) => Self::Loads(format!("group:{}", query.group), arrival.applied),
+            Query::Loads(query) => Self::Target(
+                Right::Read,
+                format!("group:{}", query.group),
+                arrival.applied,
+            ),
+            Query::PolicyReason(query) => {
+                Self::Target(Right::Read, format!("group:{}", query.0), arrival.applied)
+            }
+            Query::PluginLog(query) => {
+                Self::Target(Right::Manage, query.place.clone(), arrival.applied)
+            }
             Query::Sessions(_) if arrival.is_from_relay => Self::OwnSession,
             Query::Sessions(_) => Self::Sessions,
             Query::Access(query) => match &**query {
@@ -306,11 +316,11 @@ impl Reader<'_> {
                         .any(|may| may)
                 })
             }
-            (Asked::Loads(group, _), Err(refusal)) if refusal.is_access_denied() => {
-                !rules.permits(identity, Right::Read, group)
+            (Asked::Target(right, target, _), Err(refusal)) if refusal.is_access_denied() => {
+                !rules.permits(identity, *right, target)
             }
-            (Asked::Loads(group, arrived), Ok(_)) => {
-                self.since(*arrived, |rules| self.has(rules, Right::Read, group))
+            (Asked::Target(right, target, arrived), Ok(_)) => {
+                self.since(*arrived, |rules| self.has(rules, *right, target))
             }
             (Asked::Document, Err(refusal)) if refusal.is_access_denied() => !sees_all,
             (_, Err(refusal)) => !refusal.is_access_denied(),

@@ -94,6 +94,12 @@ impl Reads {
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
             // The group cannot exist, the stream has no session, or the leader may have an earlier release.
             Query::Loads(_) => Ok(ReadOutcome::Loads(Box::default())),
+            Query::PluginLog(_) => Ok(ReadOutcome::PluginLog(Box::default())),
+            Query::PolicyReason(query) => {
+                let map = state.map_of(&query.0);
+                let reason = map.and_then(|(map, _)| env.chronicle.policy_reason(map, query.1));
+                Ok(ReadOutcome::PolicyReason(reason.unwrap_or_default()))
+            }
         }
     }
 }
@@ -130,6 +136,8 @@ pub(super) fn query_bytes(query: &Query) -> usize {
         Query::Ttl(query) => query.path.len() + optional(&query.after),
         Query::Recording(part) => part.mount.len(),
         Query::Loads(query) => query.group.len(),
+        Query::PluginLog(query) => query.place.len() + size_of_val(query.digests.as_slice()),
+        Query::PolicyReason(query) => query.0.len(),
         Query::ZooKeeper(read) => {
             let identities = read.identities.iter();
             let sizes = identities.map(|one| size_of_val(one) + one.scheme.len() + one.id.len());

@@ -1,4 +1,4 @@
-//! Forwards reads of recordings and of loads to the leader, which alone has them, and its replies to
+//! Forwards reads of recordings, loads and logs to the leader, which alone has them, and its replies to
 //! the clients.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use folkmoot_proto::access::{CLIENT, Credential};
 use folkmoot_proto::client::{Query, ReadOutcome, ReadRefusal, RecordingPart};
 use folkmoot_proto::intent::{Intent, Refused};
-use folkmoot_proto::partition::LoadsQuery;
 use folkmoot_proto::peer::{LeaderMessage, RecordingReader};
 use folkmoot_proto::{ReadId, ServerId, SessionId, Tick};
 
@@ -19,8 +18,8 @@ use crate::state::View;
 /// Reads of a stream that can wait. A client needs two: it can give up one and send the next.
 const OF_STREAM_MAX: usize = 4;
 
-/// The leader's work for a page of loads, as bytes of reads. It counts at the reader's server (rule R55).
-const LOADS_PAGE_BYTES: usize = 256 * 1024;
+/// The leader's work for a page of loads or lines, as bytes of reads. It counts at the reader's server (rule R55).
+const PAGE_BYTES: usize = 256 * 1024;
 
 /// The time after which an announcement counts as lost, in milliseconds. A leader whose queue is
 /// full drops it without an answer.
@@ -90,23 +89,24 @@ impl Recordings {
         cx.send_to_leader(leader, LeaderMessage::ReadRecording(read));
     }
 
-    /// Checks a read of loads, and forwards it to the leader.
-    pub(super) fn read_loads(
+    /// Checks a read of loads or lines, and forwards it to the leader.
+    pub(super) fn read_page(
         &mut self,
         cx: &mut Context,
         leader: Option<ServerId>,
         read: (StreamId, ReadId),
-        (session, query): (SessionId, LoadsQuery),
+        (session, query): (SessionId, Query),
     ) -> Result<(), ReadRefusal> {
-        access::read(
-            cx.state(),
-            session.into(),
-            Query::Loads(Box::new(query.clone())),
-        )?;
+        let (query, _) = access::read(cx.state(), session.into(), query)?.into_inner();
         let (leader, reader) = self.admit(leader, read, session)?;
+        let message = match query {
+            Query::Loads(query) => LeaderMessage::ReadLoads(Box::new((reader, *query))),
+            Query::PluginLog(query) => LeaderMessage::ReadPluginLog(Box::new((reader, *query))),
+            other => unreachable!("{other:?} is not for the leader"),
+        };
         self.0.insert(reader, None);
-        cx.search_bytes += LOADS_PAGE_BYTES;
-        cx.send_to_leader(leader, LeaderMessage::ReadLoads(Box::new((reader, query))));
+        cx.search_bytes += PAGE_BYTES;
+        cx.send_to_leader(leader, message);
         Ok(())
     }
 

@@ -1,14 +1,15 @@
 //! Sends the questions of other jobs to policies, and returns the answers.
 
 use folkmoot_proto::Tick;
+use folkmoot_proto::client::PluginLineKind;
 
 use super::Job;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
-use crate::policy::PolicyAnswer;
 use crate::policy::client::{Asker, Question};
+use crate::policy::{PolicyAnswer, PolicyFailure};
 use crate::turn::Work;
 
 #[derive(Debug, Default)]
@@ -40,6 +41,16 @@ impl Leader {
         }
         let nanos = cx.tick().0.saturating_sub(question.began.0) * 1000;
         self.mounts.policy_answered(cx, &question, &answer, nanos);
+        if let Err(failure) = &answer
+            && *failure != PolicyFailure::NotReady
+        {
+            self.keep_policy_lines(
+                cx,
+                &question,
+                PluginLineKind::Fault,
+                vec![failure.to_string()],
+            );
+        }
         let work = match question.asker {
             Asker::Detector(_) => Work::FailureDetection,
             Asker::Map(map) => Work::Map { map },

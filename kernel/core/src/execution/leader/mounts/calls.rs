@@ -282,7 +282,9 @@ pub(super) fn call_and_log(
     plugins: &mut dyn PluginRuntime,
 ) -> (TransactionBuilder, Called) {
     let path = &call.mount.path;
+    let callee = (call.term, call.mount);
     let (draft, mut called) = call.make(draft, plugins);
+    crate::execution::leader::logs::keep_call(cx, draft.view(), callee, &called);
     // The caller gets the fault too, but a fault in the handler of an event has no caller.
     if let Err(fault) = &called.result {
         let mut line = format!("plugin fault: {fault}");

@@ -116,6 +116,8 @@ fn a_follower_remembers_the_steps_of_a_move_with_the_reason_of_its_policy() {
         let steps = chronicle.moves(map, PartitionId(partition));
         let (first, last) = (steps.last().unwrap(), steps.first().unwrap());
         assert_eq!(first.says.as_deref(), Some(says), "{steps:?}");
+        let reason = chronicle.policy_reason(map, PartitionId(partition));
+        assert_eq!(reason.as_deref(), Some(says));
         assert_eq!(
             (last.step, &last.to[..]),
             (Step::Promoted, &["a".to_owned()][..])
