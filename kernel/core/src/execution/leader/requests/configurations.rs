@@ -1,6 +1,6 @@
 //! Checks the configuration in a request against its plugin's schema, before it is applied (rule R31).
 
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, ErrorKind};
@@ -16,10 +16,20 @@ const KEYS_PER_CHECK_STEP: usize = 4;
 const BYTES_PER_KEY: usize = 4;
 
 /// Returns the plugin and the configuration that an operation applies or tries.
-fn chosen(operation: &Operation) -> Option<(Digest, &[u8])> {
+fn chosen<'a>(view: &'a impl View, operation: &'a Operation) -> Option<(Digest, &'a [u8])> {
     let policy = match operation {
         Operation::Mount { digest, config, .. } | Operation::CheckMount { digest, config, .. } => {
             return Some((*digest, config.as_slice()));
+        }
+        Operation::Kernel(operation) => {
+            let KernelOperation::ReplacePlugin(call) = &**operation else {
+                return None;
+            };
+            let config = match &call.replacement.config {
+                Some(config) => config.as_bytes(),
+                None => view.mount_at(&call.mount)?.config.as_slice(),
+            };
+            return Some((call.replacement.digest, config));
         }
         Operation::CheckPolicy { choice } => choice,
         Operation::SetDetector { choice, .. } => choice.as_ref()?,
@@ -42,7 +52,7 @@ pub(super) fn to_check<'a>(
     view: &'a impl View,
     operation: &'a Operation,
 ) -> Option<(Digest, &'a str, &'a [u8])> {
-    let (digest, config) = chosen(operation).filter(|(_, config)| !config.is_empty())?;
+    let (digest, config) = chosen(view, operation).filter(|(_, config)| !config.is_empty())?;
     let description = view.component(digest)?.description.as_str();
     let fields: serde_json::Value = serde_json::from_str(description).ok()?;
     let is_checked = fields.get(CHECKS_CONFIGURATION)?.as_bool()?;
