@@ -267,6 +267,8 @@ fn a_dropped_proposal_shows_its_reason() {
          --policy-config {\"merge_after_ms\":1,\"reports\":1} --min-partitions 1 --max-partitions 8 \
          --balance-per-minute 0",
     ));
+    let unplaced = cli.text(&words("partition explain workers 0"));
+    assert!(unplaced.contains("\npolicy    no reason in"), "{unplaced}");
     let reports = r#"while read -r event id rest <&3; do
         [ "$event" != assigned ] || echo "load $id 1" >&4
     done"#;

@@ -19,6 +19,8 @@ use crate::failure::Failure;
 use crate::renamed::with_former_key;
 use crate::ui::Output;
 
+const NO_REASON: &str = "no reason in this server's recent history, which a restart clears";
+
 #[derive(Serialize)]
 struct Explained {
     #[serde(flatten)]
@@ -143,6 +145,8 @@ fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec
     }
     if let Some(reason) = &explained.policy_reason {
         lines.push(format!("policy    {reason}"));
+    } else if has_policy {
+        lines.push(format!("policy    {NO_REASON}"));
     }
     let headings = std::iter::once("waits")
         .chain(std::iter::repeat(""))
