@@ -478,6 +478,8 @@ mutations! {
     LogsWithoutRight = "R54",
     /// The lines of one team's plugins displace those of all teams.
     LogsUnshared = "R55",
+    /// The new managers of a mount read the lines from the time of the former ones.
+    LogsInherited = "R54",
     /// The state grows beyond the room that the servers have reported.
     StateOutgrowsRoom = "R51",
     /// A transaction grows a usage beyond its quota.

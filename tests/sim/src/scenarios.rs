@@ -287,6 +287,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R54" => readers::a_reader_without_a_session_has_its_own_rights,
     "R54" => readers::a_restarted_server_serves_no_reader,
     "R54" => plugin_logs::only_a_manager_reads_the_log_of_a_plugin,
+    "R54" => plugin_logs::a_later_manager_reads_no_earlier_lines,
     "R55" => plugin_logs::a_team_displaces_only_its_own_lines,
     "R54" => joins::only_the_first_claim_gets_a_certificate,
     "R54" => joins::a_released_token_reads_its_secret_and_nothing_else_until_its_use,

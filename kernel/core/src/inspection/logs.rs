@@ -28,9 +28,19 @@ pub struct PluginLogs {
     logs: BTreeMap<(String, Digest), Log>,
 }
 
+/// The roles at a place when a line is logged.
+#[derive(Debug, Default)]
+pub struct LogOwners {
+    /// Its share holds the line.
+    pub team: Option<Team>,
+    /// Nobody reads the line while the place has other managers (rule R54).
+    pub managers: Option<Team>,
+}
+
 #[derive(Debug, Default)]
 struct Log {
     team: Option<Team>,
+    managers: Option<Team>,
     /// With their positions. Never empty, so that a reader can count the dropped ones.
     lines: VecDeque<(u64, PluginLine)>,
     dropped: u64,
@@ -39,7 +49,7 @@ struct Log {
 
 impl PluginLogs {
     /// Adds a line at the expense of a team.
-    pub fn add(&mut self, term: Term, team: Option<Team>, mut line: PluginLine) {
+    pub fn add(&mut self, term: Term, owners: &LogOwners, mut line: PluginLine) {
         // A reader would get the lines of an earlier term a second time.
         if self.term != term {
             *self = Self {
@@ -56,7 +66,15 @@ impl PluginLogs {
             .entry((line.place.clone(), line.digest))
             .or_default();
         self.bytes -= log.bytes;
-        log.team = team.filter(|_| !mutation::is_on(Mutation::LogsUnshared));
+        if log.managers != owners.managers && !mutation::is_on(Mutation::LogsInherited) {
+            (0..log.lines.len()).for_each(|_| log.drop_oldest());
+            log.lines.shrink_to_fit();
+        }
+        log.managers.clone_from(&owners.managers);
+        log.team = owners
+            .team
+            .clone()
+            .filter(|_| !mutation::is_on(Mutation::LogsUnshared));
         log.push(self.last, line);
         self.bytes += log.bytes;
         while self.bytes > ALL_BYTES_MAX {
@@ -64,12 +82,12 @@ impl PluginLogs {
         }
     }
 
-    /// Returns the next lines of the places that the reader `may_read`.
+    /// Returns the next lines that the reader `may_read`, by their place and its managers at the time.
     pub fn read(
         &self,
         term: Term,
         query: &PluginLogQuery,
-        may_read: impl Fn(&str) -> bool,
+        may_read: impl Fn(&str, Option<&Team>) -> bool,
     ) -> PluginLogPage {
         let (mut page, mut bytes) = (PluginLogPage::default(), 0);
         page.end.0 = term;
@@ -87,7 +105,8 @@ impl PluginLogs {
             if log.last() > after
                 && (query.place.is_empty() || query.place == *place)
                 && (digests.is_empty() || digests.contains(digest))
-                && (may_read(place) || mutation::is_on(Mutation::LogsWithoutRight))
+                && (may_read(place, log.managers.as_ref())
+                    || mutation::is_on(Mutation::LogsWithoutRight))
             {
                 let numbered = (log.dropped..).zip(&log.lines);
                 unread.extend(numbered.filter(|(_, (position, _))| *position > after));
@@ -186,10 +205,10 @@ mod tests {
     fn pages_have_each_kept_line_once_and_a_new_term_begins_anew() {
         let (mut logs, mut query) = (PluginLogs::default(), PluginLogQuery::default());
         let plain = line(PluginLineKind::Log, "a\nb");
-        (0..2000).for_each(|_| logs.add(Term(1), None, plain.clone()));
+        (0..2000).for_each(|_| logs.add(Term(1), &LogOwners::default(), plain.clone()));
         let mut numbers = Vec::new();
         for _ in 0..3 {
-            let page = logs.read(Term(1), &query, |_| true);
+            let page = logs.read(Term(1), &query, |_, _| true);
             query.after = page.end;
             numbers.extend(page.lines.iter().map(|(number, _)| *number));
         }
@@ -197,10 +216,10 @@ mod tests {
         assert_eq!(numbers, Vec::from_iter(2000 - kept as u64..2000));
 
         let fault = line(PluginLineKind::Fault, "trap: a\nb");
-        logs.add(Term(2), None, plain);
-        logs.add(Term(2), None, fault.clone());
-        assert_eq!(logs.read(Term(2), &query, |_| true).lines, [(0, fault)]);
+        logs.add(Term(2), &LogOwners::default(), plain);
+        logs.add(Term(2), &LogOwners::default(), fault.clone());
+        assert_eq!(logs.read(Term(2), &query, |_, _| true).lines, [(0, fault)]);
         query.digests = vec![Digest([2; 32])];
-        assert!(logs.read(Term(2), &query, |_| true).lines.is_empty());
+        assert!(logs.read(Term(2), &query, |_, _| true).lines.is_empty());
     }
 }

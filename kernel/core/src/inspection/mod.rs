@@ -20,7 +20,7 @@ mod replay;
 mod shadow;
 
 pub(crate) use self::done::Done;
-pub use self::logs::PluginLogs;
+pub use self::logs::{LogOwners, PluginLogs};
 pub use self::parts::mark_difference;
 pub(crate) use self::recorder::Recorder;
 pub use self::recording::BadRecording;

@@ -361,6 +361,21 @@ impl Access {
         Team::with_roles(self.writers.matching(&target.text()).cloned())
     }
 
+    /// Returns those roles of [`Access::target_team`] that manage the target.
+    #[must_use]
+    pub fn target_managers(&self, target: Target<'_>) -> Option<Team> {
+        let text = target.text();
+        let managers = self.writers.matching(&text).filter_map(|name| {
+            let at = self
+                .roles
+                .binary_search_by(|role| role.name.as_str().cmp(name));
+            let mut grants = self.roles.get(at.ok()?)?.grants.matching(&text);
+            let manages = grants.any(|(right, _)| *right == Right::Manage);
+            manages.then(|| Arc::clone(name))
+        });
+        Team::with_roles(managers)
+    }
+
     /// Returns the name of [`Access::identity_team`], for programs that use `folkmoot-admin`.
     #[must_use]
     pub fn team_of(&self, identity: &str) -> Option<Arc<str>> {

@@ -9,6 +9,7 @@ use folkmoot_proto::{Digest, SessionId, Term};
 use super::Leader;
 use crate::access::rights_of;
 use crate::execution::context::Context;
+use crate::inspection::LogOwners;
 use crate::plugin::Called;
 use crate::policy::client::{Asker, Question};
 use crate::state::{Mount, View};
@@ -39,24 +40,33 @@ pub(super) fn keep_call(
     let fault = fault.map(|text| (PluginLineKind::Fault, text));
     let lines = Vec::from_iter(own.chain(dropped).chain(fault));
     if !lines.is_empty() {
-        let team = team_at(view, &mount.path);
-        keep(cx, (term, team), (mount.path.as_str(), mount.digest), lines);
+        let owners = owners_at(view, &mount.path);
+        keep(
+            cx,
+            (term, &owners),
+            (mount.path.as_str(), mount.digest),
+            lines,
+        );
     }
 }
 
-fn team_at(view: &impl View, place: &str) -> Option<Team> {
-    view.access()?.target_team(log_target(place))
+fn owners_at(view: &impl View, place: &str) -> LogOwners {
+    let (access, target) = (view.access(), log_target(place));
+    LogOwners {
+        team: access.and_then(|it| it.target_team(target)),
+        managers: access.and_then(|it| it.target_managers(target)),
+    }
 }
 
 fn keep(
     cx: &mut Context,
-    (term, team): (Term, Option<Team>),
+    (term, owners): (Term, &LogOwners),
     (place, digest): (&str, Digest),
     lines: impl IntoIterator<Item = (PluginLineKind, String)>,
 ) {
     for (kind, text) in lines {
         let line = PluginLine::new(cx.now().wall, (place.to_owned(), digest), kind, text);
-        cx.plugin_logs.add(term, team.clone(), line);
+        cx.plugin_logs.add(term, owners, line);
     }
 }
 
@@ -75,11 +85,11 @@ impl Leader {
             Asker::Request(_) | Asker::Shadow(_) => None,
         };
         if let Some(place) = group.map(log_place) {
-            let team = team_at(cx.overlay(), &place);
+            let owners = owners_at(cx.overlay(), &place);
             let lines = lines.into_iter().map(|text| (kind, text));
             keep(
                 cx,
-                (self.term(), team),
+                (self.term(), &owners),
                 (place.as_str(), question.digest),
                 lines,
             );
@@ -96,7 +106,10 @@ impl Leader {
         // A session that has ended, or is not applied here yet, would count as `client`.
         cx.state().session(session).ok_or(ReadRefusal::NoLeader)?;
         let rights = rights_of(cx.state(), session);
-        let may_read = |place: &str| rights.has(Right::Manage, log_target(place));
+        let may_read = |place: &str, managers: Option<&Team>| {
+            rights.has(Right::Manage, log_target(place))
+                && owners_at(cx.state(), place).managers.as_ref() == managers
+        };
         let page = cx.plugin_logs.read(self.term(), query, may_read);
         Ok(ReadOutcome::PluginLog(Box::new(page)))
     }
