@@ -105,6 +105,14 @@ fn a_panic_is_reported_with_its_message_and_location() {
 }
 
 #[test]
+fn the_lines_of_a_call_outlast_its_fault_but_not_the_next_call() {
+    let mut asked = Asked::new("hostile-policy");
+    assert!(asked.ask("panic", Vec::new()).is_err());
+    assert!(asked.ask("log-forever", Vec::new()).is_err());
+    assert_eq!(asked.policies.take_lines().len(), 100);
+}
+
+#[test]
 fn a_stack_overflow_is_a_trap() {
     faults("overflow-stack", "trap", "recurse");
 }

@@ -17,7 +17,7 @@ pub(super) mod verdicts;
 
 use super::clients::{Client, member_write};
 use super::cluster::{Cluster, assert_same_state, server};
-use super::policies::{policy_config, strings, table, u32s, u64s};
+use super::policies::{assert_logs_at, policy_config, strings, table, u32s, u64s};
 use crate::policy::{
     Cells, PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld, Table,
 };
@@ -228,5 +228,17 @@ impl Watched {
         let path = format!("/folkmoot/groups/{group}/members/{id}");
         let node = self.cluster.state(server(3)).node(&path);
         node.expect("a record").stat.version
+    }
+}
+
+#[test]
+fn the_lines_and_faults_of_a_detector_are_in_the_log_of_its_choice() {
+    for (group, place) in [("", "cluster:detector"), ("g", "group:g")] {
+        let mut watched = Watched::without_choice();
+        let member = watched.join("g", "a", 3000);
+        assert_eq!(watched.choose(group, "", Some(watched.digest)), CHOSEN);
+        watched.beat(&member);
+        let question = watched.next_question();
+        assert_logs_at(&mut watched.cluster, question.at, question.id, place);
     }
 }

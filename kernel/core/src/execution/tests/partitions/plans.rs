@@ -126,6 +126,14 @@ fn a_follower_remembers_the_steps_of_a_move_with_the_reason_of_its_policy() {
 }
 
 #[test]
+fn the_lines_and_faults_of_a_policy_are_in_the_log_of_its_group() {
+    let mut shards = with_policy(config(), 4, 2);
+    shards.pass(200);
+    let (at, id, _) = shards.cluster.questions().pop().expect("a question");
+    policies::assert_logs_at(&mut shards.cluster, at, id, "group:shards");
+}
+
+#[test]
 fn a_policy_sees_members_and_partitions_and_gives_targets() {
     let mut shards = with_policy(config(), 4, 2);
     shards.pass(200);
