@@ -500,6 +500,8 @@ mutations! {
     RemoveForeignNames = "R56",
     /// A deployment that changes nothing records the present plugin as the previous one.
     RepeatErasesPrevious = "R71",
+    /// A full quota refuses the return to a previous plugin.
+    QuotaRefusesRollback = "R71",
     /// A component without a name is removed although a rollback needs it.
     RemovePrevious = "R71",
     /// A transaction whose effects do not show the request is logged without its intent.

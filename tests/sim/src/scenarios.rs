@@ -262,6 +262,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R22" => log::a_recovered_entry_survives_a_power_failure,
     "R31" => components::a_call_waits_for_the_compiler,
     "R71" => previous::a_repeated_deployment_keeps_the_way_back,
+    "R71" => previous::a_full_quota_leaves_the_way_back,
     "R71" => previous::a_previous_plugin_outlasts_its_last_name,
     "R31" => configurations::a_configuration_must_match_its_schema,
     "R37" => maps::a_plan_for_a_former_incarnation_moves_nothing,

@@ -5,7 +5,7 @@ use folkmoot_client::{PluginUser, Session};
 use super::upgrade::{How, Verb, replace};
 use crate::components::previous;
 use crate::failure::{Code, Failure};
-use crate::ui::Output;
+use crate::ui::{Output, note};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rollback {
@@ -37,6 +37,12 @@ pub(super) async fn run(
     let subject = format!("the mount at {path}");
     let (choice, _) = previous::find(session, PluginUser::Mount(mount.id), &subject).await?;
     let choice = choice.ok_or_else(|| previous::unrecorded(&subject))?;
+    if choice.digest == mount.digest {
+        note(format!(
+            "only the configuration goes back, because it changed last: for an earlier plugin, run \
+             `folkmoot mount upgrade {path} NAME@VERSION`"
+        ));
+    }
     let how = How {
         verb: Verb::RollBack,
         dry_run: arguments.dry_run,

@@ -228,7 +228,8 @@ impl Context {
         reply: &Reply,
     ) -> Result<(), Refusal> {
         if reply.is_ok() {
-            self.quotas.check(draft, Some(session), false)?;
+            self.quotas
+                .check(draft, Some(session), draft.restores_plugin)?;
             results::check_write(self.memory, draft, session)?;
         }
         self.memory.check_request(draft, reply)

@@ -33,6 +33,7 @@ pub(super) struct Quotas {
 impl Quotas {
     /// Checks the transaction of a session, or of an event's handler. One that `drains` can exceed
     /// a limit by a tenth, because a full queue must drain, although taking an item moves it.
+    /// A rollback counts as one, because the faulty plugin may have filled the quota.
     pub(super) fn check(
         &mut self,
         draft: &TransactionBuilder,

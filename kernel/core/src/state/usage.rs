@@ -254,7 +254,8 @@ fn target_of_node<'a>(owners: &'a impl Owners, path: &'a str) -> Option<Target<'
 
 fn node_space(path: &str, data: Option<&[u8]>) -> Space {
     Space {
-        nodes: data.is_some().into(),
+        // A team cannot delete the record of a previous plugin, and has only one for each owner.
+        nodes: (data.is_some() && !is_within(path, PREVIOUS)).into(),
         bytes: data.map_or(0, |data| node_bytes(path, data)),
         mounts: 0,
     }

@@ -49,6 +49,8 @@ pub(crate) struct TransactionBuilder {
     overflowed: bool,
     /// The size of the state before the transaction.
     state_bytes: u64,
+    /// Whether its request returns to a previous plugin (rule R71).
+    pub(crate) restores_plugin: bool,
 }
 
 /// A point to which a transaction can be rolled back.
@@ -73,6 +75,7 @@ impl TransactionBuilder {
             completions: Vec::new(),
             bytes: 0,
             overflowed: false,
+            restores_plugin: false,
         }
     }
 

@@ -45,7 +45,14 @@ fn remember(
     if draft.view().node(PREVIOUS).is_none() {
         put(draft, PREVIOUS, Vec::new(), None)?;
     }
-    put(draft, &user.previous_path(), present.encode(), None)
+    let path = user.previous_path();
+    let recorded = draft
+        .view()
+        .node(&path)
+        .map(|it| PreviousPlugin::decode(it.data));
+    draft.restores_plugin =
+        recorded == Some(next) && !mutation::is_on(Mutation::QuotaRefusesRollback);
+    put(draft, &path, present.encode(), None)
 }
 
 /// Deletes the record of a user that ends. A mount must still exist, because its path decides the quota.

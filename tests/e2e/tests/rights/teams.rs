@@ -123,6 +123,23 @@ fn a_caller_takes_a_lock_but_cannot_remove_its_holder() {
     cluster.cli().install("lock");
     let (pay, shop) = teams(&cluster);
     permitted(&pay, &["mount add /teams/pay/locks lock"]);
+
+    // Only the mount's team sees its previous configuration.
+    permitted(
+        &pay,
+        &[r#"mount add /teams/pay/locks lock --config {"reentrant":true}"#],
+    );
+    let back = run(&pay, "mount rollback /teams/pay/locks").succeeded();
+    assert!(back.stderr.contains("only the configuration"), "{back}");
+    assert_eq!(listed(&pay, "mount list", "config"), json!([""]));
+    let record = pay.children("/folkmoot/previous").concat();
+    assert!(record.starts_with("mount-"), "{record}");
+    assert!(shop.children("/folkmoot/previous").is_empty());
+    denied(
+        &shop,
+        &[(&format!("get /folkmoot/previous/{record}"), "read")],
+    );
+
     permitted(
         &shop,
         &[

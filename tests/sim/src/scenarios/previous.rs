@@ -5,6 +5,7 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PolicyConfig};
 use folkmoot_proto::plugin_history::{PREVIOUS, PreviousPlugin};
+use folkmoot_proto::reply::Refusal;
 use serde_json::json;
 
 use super::access::{open_as, with_document};
@@ -90,6 +91,43 @@ pub(super) fn a_repeated_deployment_keeps_the_way_back() -> Result<(), String> {
         leader.call_ok(&mut root, removal)?;
     }
     check_records(&leader, &[])
+}
+
+/// At its limit of nodes, a team can replace a plugin, and add a node only by a rollback.
+pub(super) fn a_full_quota_leaves_the_way_back() -> Result<(), String> {
+    let (mut leader, mut root) = with_document(&json!({
+        "role": {"a": {"members": ["a"], "manage": ["/b", "group:g"]}},
+        "quota": {"b": {"on": ["/b", "group:g"], "nodes": 1}},
+    }))?;
+    for bytes in [
+        Detector::Fixed.bytes(),
+        Known::Lock.bytes(),
+        Known::Election.bytes(),
+    ] {
+        leader.install(&mut root, bytes)?;
+    }
+    let detect = |text: Option<&str>| Operation::SetDetector {
+        group: "g".to_owned(),
+        choice: text.map(|text| PolicyConfig {
+            digest: Detector::Fixed.digest(),
+            configuration: text.to_owned(),
+        }),
+    };
+    let (config, layout) = (MapConfig::default(), Layout::Ranges(1));
+    let create = Operation::Map {
+        group: "g".to_owned(),
+        operation: MapOperation::Create { config, layout },
+    };
+    for step in [create, mount(Known::Lock), detect(Some(""))] {
+        leader.call_ok(&mut root, step)?;
+    }
+    let mut team = open_as(&mut leader, 2, "a")?;
+    leader.call_ok(&mut team, mount(Known::Election))?;
+    leader.call_ok(&mut team, detect(None))?;
+    match leader.call(&mut team, detect(Some("{}")))? {
+        Err(Refusal::QuotaExceeded { .. }) => leader.call_ok(&mut team, detect(Some(""))),
+        other => Err(format!("another detector gets {other:?}")),
+    }
 }
 
 /// Neither its removal by another team nor the next upload takes a mount's previous plugin away.
