@@ -14,7 +14,7 @@ use crate::ids::{LogTime, SessionId, Ticket};
 use crate::operation::{Outcome, to_json};
 use crate::rejection::Rejection;
 
-pub use grant::{Grant, TimedGrant, with_parent};
+pub use grant::{Grant, Release, TimedGrant, with_parent};
 pub use name::QueueName;
 use name::{Position, SEPARATOR};
 

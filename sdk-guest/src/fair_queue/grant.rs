@@ -31,6 +31,27 @@ pub struct TimedGrant {
     grant_duration_ms: u64,
 }
 
+/// The arguments of `release`, for a recipe that takes the outcome of the work.
+#[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Release<T> {
+    token: Zxid,
+    guard: String,
+    /// The outcome of the work, if the holder has sent one.
+    pub outcome: Option<T>,
+}
+
+impl<T> Release<T> {
+    /// Returns the grant, for [`FairQueue::release`](super::FairQueue::release).
+    #[must_use]
+    pub fn grant(&self) -> Grant {
+        let (token, guard) = (self.token, self.guard.clone());
+        Grant { token, guard }
+    }
+}
+
 impl Grant {
     /// Returns a reply that makes the holder stop before `end`. Set a timer that deletes the grant's
     /// node then.
@@ -158,5 +179,22 @@ pub fn with_parent<T>(
             create(cx)
         }
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outcome_can_be_missing_but_not_misspelt() {
+        let parse = |more: &str| {
+            let arguments = format!(r#"{{"token":9,"guard":"a"{more}}}"#);
+            let release: Release<u8> = serde_json::from_str(&arguments).ok()?;
+            Some((release.grant().token, release.outcome))
+        };
+        assert_eq!(parse(""), Some((Zxid(9), None)));
+        assert_eq!(parse(r#","outcome":7"#), Some((Zxid(9), Some(7))));
+        assert_eq!(parse(r#","outcom":7"#), None);
     }
 }
