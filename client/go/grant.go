@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 )
 
@@ -252,7 +251,7 @@ func (g *Grant) Release(ctx context.Context) error {
 // `outcome`. Only the first release of a Grant counts, and among nested Grants only the last one.
 //
 // If the outcome cannot be sent, or the recipe rejects it or keeps failing, the grant is released without
-// it, and the error has the reason. It is no error if a recipe of the SDK takes no outcome at all.
+// it, and the error has the reason.
 func (g *Grant) ReleaseWith(ctx context.Context, outcome any) error {
 	// The release can outlast this call, and the caller can then change the value.
 	encoded, err := marshal(outcome)
@@ -268,8 +267,6 @@ const (
 	outcomeKey = "outcome"
 	// outcomeFaultsMax is the number of plugin faults after which the outcome counts as their cause.
 	outcomeFaultsMax = 5
-	// takesNoOutcome is how every release of the SDK rejects an outcome for a recipe that takes none.
-	takesNoOutcome = "unknown field `outcome`"
 )
 
 func (g *Grant) finish(ctx context.Context, with object) error {
@@ -327,9 +324,7 @@ func (s *Session) releaseFully(wanted context.Context, c claim, r receipt, with 
 	first := s.settle(wanted, c.mount, c.release, r, with, onReply)
 	var refusal *Error
 	if with[outcomeKey] != nil && first != nil && first.Code != ErrNotHolder && !first.OutcomeUnknown {
-		if !strings.Contains(first.Message, takesNoOutcome) {
-			refusal = first
-		}
+		refusal = first
 		first = s.settle(wanted, c.mount, c.release, r, c.releaseWith, onReply)
 	}
 	for err := first; ; err = s.settle(wanted, c.mount, c.release, r, c.releaseWith, nil) {

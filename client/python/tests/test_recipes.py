@@ -30,8 +30,9 @@ def test_a_lock_excludes_and_fences(session: Session, other: Session, name: str)
 
 
 def test_no_outcome_keeps_a_lock_held(session: Session, other: Session, name: str) -> None:
-    with session.lock(name) as grant:
+    with session.lock(name) as grant, pytest.raises(folkmoot.FolkmootError) as refused:
         grant.release(outcome={"ok": True})
+    assert refused.value.code == "bad-arguments"
     assert grant.reply["token"] == grant.token
     with pytest.raises(TypeError):
         other.lock(name).acquire(PATIENCE).release(outcome=object())

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use folkmoot_admin::inspect::mounts::MountedName;
 use folkmoot_client::{
-    CallError, ErrorKind, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
+    CallError, ErrorKind, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session,
+    SessionState, Zxid,
 };
 use folkmoot_sdk::fair_queue::QueueName;
 use folkmoot_sdk::rejection::Rejection;
@@ -20,7 +21,7 @@ use crate::args::{Global, for_plugin};
 use crate::commands::node::call::Call;
 use crate::commands::usage::paths::incomplete_lock;
 use crate::components::standard;
-use crate::connect::{Interrupts, retry_transient, with_session};
+use crate::connect::{CLOSE_WITHIN, Interrupts, retry_transient, with_session};
 use crate::failure::{Code, Failure};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
 use crate::ui::{Output, json, note};
@@ -76,12 +77,8 @@ async fn hold(supervisor: &mut Supervisor, arguments: Hold) -> Result<u8, Failur
         times_out: false,
     };
     let held = "nothing was granted by the end of --wait, and the request was cancelled";
-    // These reads come first, so that they take nothing from the time of the grant.
-    let session = supervisor.session().clone();
-    let is_wanted = outcome::is_wanted(&session, &call.mount);
-    let takes_outcome = supervisor.wait(is_wanted).await?;
     let mut grant = acquire(supervisor, &call, held).await?;
-    grant.takes_outcome = takes_outcome;
+    grant.sends_outcome = true;
     run_job(supervisor, grant, &arguments.run).await
 }
 
@@ -207,7 +204,7 @@ impl EnclosingLock {
 struct Grant {
     guard: GrantGuard,
     variables: Vec<(&'static str, String)>,
-    takes_outcome: bool,
+    sends_outcome: bool,
 }
 
 fn is_early(error: &CallError) -> bool {
@@ -275,7 +272,7 @@ async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result
     Ok(Grant {
         guard,
         variables,
-        takes_outcome: false,
+        sends_outcome: false,
     })
 }
 
@@ -288,7 +285,7 @@ async fn run_job(
     let Grant {
         guard,
         variables,
-        takes_outcome,
+        sends_outcome,
     } = grant;
     let job = Job {
         command: &arguments.command,
@@ -312,23 +309,31 @@ async fn run_job(
         return code;
     }
     let outcome = Outcome::new(code.as_ref().ok().copied(), was_told_to_stop);
-    let release: Pin<Box<dyn Future<Output = Result<(), GrantError>> + '_>> = match takes_outcome {
+    let release: Pin<Box<dyn Future<Output = Result<(), GrantError>> + '_>> = match sends_outcome {
         true => Box::pin(guard.release_with(&outcome)),
         false => Box::pin(guard.release()),
     };
-    // After a failure, the release continues in the background: the cluster may be unreachable.
-    let code = code?;
+    let Ok(code) = code else {
+        // The cluster may be unreachable. If it is not, the session must outlast a rejection of the
+        // outcome, because some grants end only with the release that follows it.
+        if sends_outcome && supervisor.session().state() == SessionState::Active {
+            let _ = tokio::time::timeout(CLOSE_WITHIN, release).await;
+        }
+        return code;
+    };
     match release.await {
         Ok(()) => {}
+        // Most recipes take no outcome, and are released without it.
+        Err(GrantError::Call(CallError::Rejected { code, .. }))
+            if sends_outcome && code == Rejection::BAD_ARGUMENTS => {}
         Err(GrantError::NotHeld { .. }) => {
             return Err(lost(&format!(
                 "the grant was lost before its release, and the command exited with {code}: check \
                  whether it ran beside another holder"
             )));
         }
-        Err(error) if takes_outcome => note(format!(
-            "the recipe has not confirmed the job's outcome, and the grant ends with the session at \
-             the latest: {error}"
+        Err(error) if sends_outcome => note(format!(
+            "the recipe has not confirmed the release with the job's outcome: {error}"
         )),
         Err(error) => note(format!(
             "the grant could not be released, and lasts until the session ends: {error}"

@@ -263,8 +263,7 @@ impl GrantGuard {
     /// # Errors
     ///
     /// Those of `release`. If the outcome cannot be sent, or the recipe rejects it or keeps failing,
-    /// the grant is released without it, and [`GrantError::Call`] has the reason. It is no error if a
-    /// recipe of the SDK takes no outcome at all.
+    /// the grant is released without it, and [`GrantError::Call`] has the reason.
     pub fn release_with(
         mut self,
         outcome: &impl Serialize,

@@ -11,8 +11,6 @@ use crate::session::check;
 
 /// The number of plugin faults after which the outcome counts as their cause.
 const FAULTS_MAX: u32 = 5;
-/// The words with which every release of the SDK rejects an outcome for a recipe that takes none.
-const TAKES_NONE: &str = "unknown field `outcome`";
 
 /// A release across its attempts.
 #[derive(Clone, Debug)]
@@ -22,7 +20,7 @@ pub(crate) struct Release {
     /// The release without the outcome, while `operation` has one.
     plain: Option<Operation>,
     faults: u32,
-    /// The reason that the outcome was left out, if the caller must get it.
+    /// The reason that the outcome was left out.
     pub(super) refusal: Option<CallError>,
 }
 
@@ -70,7 +68,7 @@ impl Release {
             return pause;
         };
         self.operation = plain;
-        self.refusal = (!error.to_string().contains(TAKES_NONE)).then(|| error.clone());
+        self.refusal = Some(error.clone());
         Some(Duration::ZERO)
     }
 }

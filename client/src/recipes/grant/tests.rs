@@ -599,10 +599,9 @@ async fn a_release_keeps_its_outcome_until_the_recipe_refuses_it() {
         let (kind, message) = ("panic".to_owned(), String::new());
         Err(Refusal::PluginFault { kind, message }.into())
     };
-    for (results, is_ok) in [
-        (vec![throttled(), rejected("unknown field `outcome`")], true),
-        (vec![rejected("invalid type")], false),
-        (std::iter::repeat_with(fault).take(5).collect(), false),
+    for results in [
+        vec![throttled(), rejected("unknown field `outcome`")],
+        std::iter::repeat_with(fault).take(5).collect(),
     ] {
         let (session, mut inbox) = unattended(None);
         let guard = acquired(&session, &mut inbox).await;
@@ -612,7 +611,7 @@ async fn a_release_keeps_its_outcome_until_the_recipe_refuses_it() {
             }
             serve(&mut inbox, PLAIN, released()).await;
         });
-        assert_eq!(result.is_ok(), is_ok, "{result:?}");
+        assert!(matches!(result, Err(GrantError::Call(_))), "{result:?}");
     }
 }
 

@@ -104,9 +104,8 @@ pub(super) fn reply_and_outcome(stage: &Stage) -> Verdict {
     let held = client.finish(grant)?;
     let reply = json!({"token": held["token"], "guard": "holders/a"});
     same("a grant has the recipe's reply", &held["reply"], &reply)?;
-    let command = client.begin(json!({"op": "release", "of": grant, "outcome": {"ok": true}}));
-    let result = client.reply(command)?;
-    ensure(RULE, result["error"].is_null(), result)?;
+    let release = json!({"op": "release", "of": grant, "outcome": {"ok": true}});
+    client.refused("a rejected outcome is reported", release, "bad-arguments")?;
     same(RULE, stage.created(&holder(&mount, "a")), None)
 }
 

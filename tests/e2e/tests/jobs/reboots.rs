@@ -76,6 +76,10 @@ fn a_permit_outlives_the_reboot_of_its_host() {
     let failed = on("broken", &upgrade).end();
     assert_eq!(failed.code, Some(1), "{failed}");
     assert_eq!(failed.json()["remaining_ms"], 1_800_000);
+    assert!(!failed.stderr.contains("outcome"), "{failed}");
+    assert!(holders().is_empty());
+    let missing = r#"hold /reboots acquire {"host":"a1","zone":"a"} -- /no/such/program"#;
+    assert_eq!(cli.run(&words(missing)).code, Some(127));
     assert!(holders().is_empty());
 
     goes_down(reboots("a1"), Signal::TERM);

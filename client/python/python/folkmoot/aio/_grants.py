@@ -113,7 +113,7 @@ class Grant(Scoped):
         """Releases the grant. A second call does nothing, nor does the end of its `with` block.
 
         The recipe gets `outcome` as JSON, if it is given. If it cannot be sent, or the recipe
-        rejects its value, the grant is released without it, and that error is raised.
+        rejects it, the grant is released without it, and that error is raised.
 
         Raises `GrantLost` if it had ended before. After any other error or a cancellation, the
         release continues in the background.
