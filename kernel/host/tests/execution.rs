@@ -104,8 +104,8 @@ fn r70_ten_thousand_nodes_migrate_and_return() {
             .expect("nodes");
     }
     for (digest, parent) in [(new, "/c/sum"), (old, "/c/total")] {
-        // A session pauses after a request that has touched many keys.
-        server.advance_millis(2_000);
+        // A session pauses after a request that has touched many keys, and a rest follows a migration.
+        server.advance_millis(100_000);
         let call = ReplacePlugin::new("/c", Replacement::new(digest));
         let reply = server.request(&mut client, Vec::new(), call.into());
         let Ok(Outcome::Invoked(reply)) = reply else {

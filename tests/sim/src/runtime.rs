@@ -29,7 +29,7 @@ use crate::invariants::rate_limits;
 use crate::yard::{Spare, TRAP};
 
 /// Components that are their own descriptions, and run as the lock: a successor, and a version whose
-/// migration fails after two seconds.
+/// migration fails at its time limit.
 pub(crate) const HEIR: &str = r#"{"name":"heir","state_version":1,"succeeds":["lock"]}"#;
 pub(crate) const ENDLESS: &str = r#"{"name":"lock","state_version":99}"#;
 
@@ -347,7 +347,7 @@ impl PluginRuntime for NativeRuntime {
         }
         self.last_call_micros = self.dice.delay(self.call_micros);
         if call.is_migration() && relative_of_lock(key.digest) == Some(ENDLESS) {
-            self.last_call_micros = 2_000_000;
+            self.last_call_micros = folkmoot_core::plugin::MIGRATION_MILLIS_MAX * 1000;
             return (view, Err(fault(FaultKind::Timeout, "simulated")));
         }
         let is_event = matches!(call, GuestCall::OnEvent { .. });

@@ -20,8 +20,9 @@ pub const MIGRATION_MILLIS_MAX: u64 = if cfg!(debug_assertions) { 8_000 } else {
 
 /// The share of time for the migrations of a team, in thousandths.
 const SHARE_PERMILLE: u64 = 20;
-/// The time by which a team can exceed its share: a dry run, the upgrade and the way back.
-const BURST_NANOS: u64 = 6_000_000_000;
+/// The time by which a team can exceed its share: it admits six of the longest migrations, which are two
+/// rounds of a dry run, the upgrade and the way back.
+const BURST_NANOS: u64 = 5 * MIGRATION_MILLIS_MAX * 1_000_000;
 /// The duration up to which a migration is like any call, and no rest follows it.
 const SHORT_NANOS: u64 = 10_000_000;
 
@@ -57,7 +58,7 @@ impl MigrationTime {
 
     /// Returns the same for a shadow, which leaves most of the time to the upgrade that follows it.
     pub(crate) fn admits_shadow(&self, view: &impl View, path: &str, now: Tick) -> bool {
-        !self.rests(now) && self.due(view, path, BURST_NANOS / 3) <= now
+        !self.rests(now) && self.due(view, path, BURST_NANOS / 5) <= now
     }
 
     fn due(&self, view: &impl View, path: &str, burst_nanos: u64) -> Tick {

@@ -1,5 +1,6 @@
 //! Scenarios in which a mount gets another plugin (rule R70).
 
+use folkmoot_core::plugin::MIGRATION_MILLIS_MAX;
 use folkmoot_core::state::View as _;
 use folkmoot_proto::client::{Operation, ServerFrame};
 use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
@@ -107,13 +108,14 @@ pub(super) fn endless_migrations_leave_time_for_others() -> Result<(), String> {
     {
         return Err(format!("a migration directly follows another: {frames:?}"));
     }
-    for _ in 0..3 {
-        operator.leader.pause(4_000);
+    // Two rounds of a dry run, an upgrade and a rollback fit.
+    for _ in 1..6 {
+        operator.leader.pause(2 * MIGRATION_MILLIS_MAX);
         operator.fails(endless.clone(), ErrorKind::PluginFault)?;
     }
-    operator.leader.pause(4_000);
+    operator.leader.pause(2 * MIGRATION_MILLIS_MAX);
     operator.fails(endless.clone(), ErrorKind::MountThrottled)?;
     operator.passes(mount(LOCKS, Known::Lock.digest()))?;
-    operator.leader.pause(100_000);
+    operator.leader.pause(50 * MIGRATION_MILLIS_MAX);
     operator.fails(endless, ErrorKind::PluginFault)
 }
