@@ -76,8 +76,7 @@ impl Meter {
     /// Returns whether the call has time left. Called at each tick of the engine.
     fn has_time_left(&mut self) -> bool {
         if self.is_migration {
-            // Its budget ends it, and it would take as long on the next leader (rule R69).
-            progress::advance();
+            progress::report_migration();
         }
         self.time.look(thread_time())
     }

@@ -609,6 +609,10 @@ mutations! {
     ForgetSpikes = "R69",
     /// The pause between voluntary transfers does not grow.
     TransferWithoutPause = "R69",
+    /// A migration within its budget counts as a stall.
+    MigrationIsStall = "R69",
+    /// A leader sends its clients away, because it applies no entry during a long transaction.
+    BusyLeaderIsBehind = "R69",
     /// Only the writes of clients record the log clock.
     ClockUnlogged = "R9",
     /// The leader records the log clock although no deadline is pending.

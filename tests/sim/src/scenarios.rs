@@ -314,6 +314,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R64" => relay::a_relay_shares_a_session_with_other_servers,
     "R64" => sessions::no_stream_shares_a_session_that_is_ending,
     "R58" => relay::a_relay_refuses_a_number_only_after_a_quorum_round,
+    "R69" => replacements::a_long_migration_is_no_fault_of_the_leader,
     "R69" => slow_disks::a_leader_whose_disk_alone_is_slow_gives_way,
     "R69" => slow_disks::clients_leave_a_follower_whose_disk_hangs,
     "R69" => slow_disks::a_server_that_each_commit_needs_keeps_its_place,

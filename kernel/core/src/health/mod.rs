@@ -228,13 +228,15 @@ impl Health {
         } else {
             Fault::Disk
         };
+        let mut behind_since = self.peers.ahead_since(own.applied, self.reviewed_at);
+        if vitals.leader == Some(self.own) && !mutation::is_on(Mutation::BusyLeaderIsBehind) {
+            // It applies nothing during a long transaction, for which the clients of all servers wait.
+            behind_since = behind_since.and(behind_since.max(own.executing_since));
+        }
         let delays = [
             (Fault::Execution, own.executing_since),
             (disk, vitals.unwritten_since),
-            (
-                Fault::Behind,
-                self.peers.ahead_since(own.applied, self.reviewed_at),
-            ),
+            (Fault::Behind, behind_since),
             // A leader whose followers cannot write would look well, but can attach no session.
             (Fault::NoCommit, Some(self.committed.1)),
         ];

@@ -6,6 +6,8 @@
 
 use core::cell::RefCell;
 
+use crate::mutation::{self, Mutation};
+
 /// The operations or effects between two reports, which take a few milliseconds.
 const ITEMS_PER_REPORT: usize = 512;
 
@@ -25,7 +27,13 @@ pub(crate) fn report(done: usize) {
     }
 }
 
-/// Records that work advances whose end is certain, such as a migration within its budget.
-pub fn advance() {
+/// Records that a migration still runs. Its budget ends it, and it would take as long on the next leader.
+pub fn report_migration() {
+    if !mutation::is_on(Mutation::MigrationIsStall) {
+        advance();
+    }
+}
+
+fn advance() {
     OBSERVER.with_borrow(|observer| observer.iter().for_each(|observer| observer()));
 }

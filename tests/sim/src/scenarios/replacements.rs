@@ -1,12 +1,18 @@
 //! Scenarios in which a mount gets another plugin (rule R70).
 
-use folkmoot_core::plugin::MIGRATION_MILLIS_MAX;
-use folkmoot_core::state::View as _;
-use folkmoot_proto::client::{Operation, ServerFrame};
-use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
-use folkmoot_proto::{Digest, ErrorKind};
+use std::cell::Cell;
+use std::rc::Rc;
 
-use super::leader::{Client, Leader, invoke};
+use folkmoot_core::health::{Health, Symptoms};
+use folkmoot_core::plugin::MIGRATION_MILLIS_MAX;
+use folkmoot_core::state::{View as _, progress};
+use folkmoot_proto::client::{Operation, ServerFrame};
+use folkmoot_proto::peer::{Fitness, PeerMessage};
+use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
+use folkmoot_proto::{Digest, ErrorKind, ServerId};
+
+use super::consensus;
+use super::leader::{Client, Leader, SERVER, invoke};
 use crate::runtime::{ENDLESS, HEIR, Known};
 
 const LOCKS: &str = "/locks";
@@ -118,4 +124,39 @@ pub(super) fn endless_migrations_leave_time_for_others() -> Result<(), String> {
     operator.passes(mount(LOCKS, Known::Lock.digest()))?;
     operator.leader.pause(50 * MIGRATION_MILLIS_MAX);
     operator.fails(endless, ErrorKind::PluginFault)
+}
+
+/// An earlier entry is committed during a migration, so only the followers can apply it.
+pub(super) fn a_long_migration_is_no_fault_of_the_leader() -> Result<(), String> {
+    let mut leader = consensus::leader()?;
+    leader.acknowledge(leader.consensus.status().last_index);
+    let report = PeerMessage::Fitness(Fitness {
+        commit: leader.commit(),
+        serves: true,
+        is_well: true,
+        is_loading: false,
+    });
+    let has_advanced = Rc::new(Cell::new(false));
+    let observed = Rc::clone(&has_advanced);
+    progress::observe(move || observed.set(true));
+    let mut health = Health::new(SERVER, leader.now);
+    let mut symptoms = Symptoms {
+        is_listed: true,
+        executing_since: Some(leader.now),
+        ..Symptoms::default()
+    };
+    for millis in (0..=MIGRATION_MILLIS_MAX).step_by(50) {
+        let now = leader.now.plus_millis(millis);
+        progress::report_migration();
+        if has_advanced.take() {
+            symptoms.executing_since = Some(now);
+        }
+        health.peers.received(ServerId(2), &report, now);
+        if let Some(fault) = health.review(now, &mut leader.consensus, symptoms).fault {
+            return Err(format!(
+                "after {millis} ms, the leader has the fault {fault:?}"
+            ));
+        }
+    }
+    Ok(())
 }
