@@ -345,7 +345,6 @@ fn node_changes(effects: &[Effect]) -> NodeChanges {
             nodes.entry(path).or_insert((existed, exists)).1 = exists;
         }
     }
-    nodes.retain(|path, _| !is_reserved(path));
     let count = |change| {
         let nodes = nodes.values().filter(|node| **node == change);
         u32::try_from(nodes.count()).unwrap_or(u32::MAX)
