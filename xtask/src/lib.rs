@@ -15,8 +15,6 @@ pub type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 const WASM: &str = "wasm32-unknown-unknown";
 /// The cargo profile of guests, in the workspace's `Cargo.toml`.
 const PROFILE: &str = "guest";
-/// The packages whose examples are the guests.
-const PACKAGES: [&str; 2] = ["folkmoot-components", "folkmoot-hostile"];
 /// The names of the guests. All are standard plugins, except those in the directories `examples` and
 /// `for-tests`.
 const GUESTS: &[&str] = &[
@@ -89,23 +87,20 @@ pub fn build_guests_in(
 ) -> Result<()> {
     add_target(root)?;
     let build = build_directory(root, target);
-    let guests = Vec::from_iter(GUESTS.iter().filter(|name| wanted(name)));
-    let example = |guest| name_of(guest).replace('-', "_");
-    let mut cargo = cargo(&["build", "--locked", "--target", WASM, "--profile", PROFILE]);
-    for name in &guests {
-        cargo.args(["--example", &example(name)]);
+    let guests = Vec::from_iter(GUESTS.iter().copied().filter(|name| wanted(name)));
+    for selection in selections(&guests) {
+        let mut cargo = cargo(&["build", "--locked", "--target", WASM, "--profile", PROFILE]);
+        cargo
+            .args(selection)
+            .current_dir(root)
+            .env("CARGO_TARGET_DIR", &build)
+            .env("CARGO_BUILD_BUILD_DIR", &build)
+            // The flags for the host, and clippy, must neither change the guests nor rebuild them.
+            .env("CARGO_ENCODED_RUSTFLAGS", "")
+            .env_remove("RUSTC_WORKSPACE_WRAPPER")
+            .env_remove("CARGO_INCREMENTAL");
+        run(&mut cargo)?;
     }
-    cargo
-        // With both packages, the libraries have the same features for any choice of guests.
-        .args(PACKAGES.iter().flat_map(|name| ["--package", name]))
-        .current_dir(root)
-        .env("CARGO_TARGET_DIR", &build)
-        .env("CARGO_BUILD_BUILD_DIR", &build)
-        // The flags for the host, and clippy, must neither change the guests nor rebuild them.
-        .env("CARGO_ENCODED_RUSTFLAGS", "")
-        .env_remove("RUSTC_WORKSPACE_WRAPPER")
-        .env_remove("CARGO_INCREMENTAL");
-    run(&mut cargo)?;
     let built = build.join(WASM).join(PROFILE).join("examples");
     for name in guests {
         let file = format!("{}.wasm", example(name));
@@ -116,6 +111,26 @@ pub fn build_guests_in(
         fs::rename(&partial, &component)?;
     }
     Ok(())
+}
+
+/// Returns the name of a guest's target.
+fn example(guest: &str) -> String {
+    name_of(guest).replace('-', "_")
+}
+
+/// Returns the flags that select these guests, for each run of cargo. The packages of one run share
+/// their features, and those of an example must not reach the standard plugins.
+fn selections(guests: &[&str]) -> Vec<Vec<String>> {
+    let mut runs = Vec::new();
+    for (package, standard) in [("folkmoot-components", true), ("folkmoot-hostile", false)] {
+        let own = guests.iter().filter(|name| is_standard(name) == standard);
+        let mut flags = Vec::from_iter(own.map(|name| format!("--example={}", example(name))));
+        if !flags.is_empty() {
+            flags.push(format!("--package={package}"));
+            runs.push(flags);
+        }
+    }
+    runs
 }
 
 /// Returns cargo's target directory for guests. They have their own, because the cargo that runs
@@ -226,4 +241,17 @@ pub fn target_directory_of(root: &Path) -> PathBuf {
 pub fn root() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.parent().unwrap_or(package)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standard_plugins_are_built_apart_from_other_guests() {
+        let lock = ["--example=lock", "--package=folkmoot-components"];
+        let other = ["--example=four_eyes", "--package=folkmoot-hostile"];
+        assert_eq!(selections(&["lock"]), [lock]);
+        assert_eq!(selections(&["examples/four-eyes", "lock"]), [lock, other]);
+    }
 }
