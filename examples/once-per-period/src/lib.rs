@@ -6,7 +6,7 @@
 
 use std::num::NonZeroU64;
 
-use folkmoot_sdk::fair_queue::with_parent;
+use folkmoot_sdk::fair_queue::{Release, with_parent};
 use folkmoot_sdk::policy;
 use folkmoot_sdk::prelude::*;
 use schemars::JsonSchema;
@@ -56,15 +56,6 @@ pub struct Run {
     pub attempt: u64,
 }
 
-/// The arguments of `release`.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Release {
-    token: u64,
-    guard: String,
-    outcome: Option<Report>,
-}
-
 /// The outcome of a run, as `folkmoot hold` sends it.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Report {
@@ -110,7 +101,7 @@ impl Recipe for OncePerPeriod {
                 "release",
                 "Ends a run, which has failed unless its `outcome` is ok.",
             )
-            .takes(schema::<Release>())
+            .takes(schema::<Release<Report>>())
             .replies(schema::<Status>())
             .rejects("not-holder")
             .operation(
@@ -188,9 +179,8 @@ impl FairQueue for OncePerPeriod {
 
 impl OncePerPeriod {
     /// Ends a run. It counts for the period in which it began.
-    fn finish(&self, cx: &mut Context, release: Release) -> Result<Outcome, Rejection> {
-        let (token, guard) = (Zxid(release.token), release.guard);
-        let name = Grant { token, guard }.delete(cx)?;
+    fn finish(&self, cx: &mut Context, release: Release<Report>) -> Result<Outcome, Rejection> {
+        let name = release.grant().delete(cx)?;
         let mut job = Job::read(cx, &name)?.unwrap_or(Job::new(1, cx.now()));
         job.status.done = release.outcome.is_some_and(|report| report.ok);
         job.write(cx, &name)?;
