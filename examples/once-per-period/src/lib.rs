@@ -163,6 +163,8 @@ impl FairQueue for OncePerPeriod {
             self.settle_at(cx, name, due)?;
             return Ok(None);
         }
+        // Without a timer, a change of leader loses the time for which the cluster was idle.
+        self.settle_at(cx, name, job.period_began.plus_millis(self.period_ms.get()))?;
         job.status.attempts += 1;
         job.attempt_began = now;
         // This comes first: an error can then leave a failed attempt, but no grant without a holder.
@@ -230,5 +232,25 @@ impl Job {
     fn write(&self, cx: &mut Context, name: &QueueName) -> Result<(), TreeError> {
         let path = format!("{JOBS}/{name}");
         with_parent(cx, JOBS, |cx| cx.tree_mut().write_json(&path, self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_test_kernel::Mount;
+    use serde_json::json;
+
+    use super::OncePerPeriod;
+
+    #[test]
+    fn a_period_has_a_timer_even_if_no_host_waits() {
+        let mut mount = Mount::configured::<OncePerPeriod>(br#"{"period_ms": 5000}"#);
+        let host = mount.open_session();
+        let run = mount.call(host, "acquire", json!({"name": "a", "wait_ms": 0}));
+        let end = mount.now().plus_millis(5000);
+        let done = json!({"token": run["token"], "guard": run["guard"], "outcome": {"ok": true}});
+        assert_eq!(mount.call(host, "release", done)["done"], true);
+        mount.close_session(host);
+        assert_eq!(mount.next_due(), Some(end));
     }
 }
