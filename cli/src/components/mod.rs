@@ -16,6 +16,7 @@ use wit_component::ComponentEncoder;
 
 use self::standard::Standard;
 use crate::failure::{Code, Failure};
+use crate::ui::note;
 
 /// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
 const TYPE_SECTION: &str = "component-type";
@@ -156,6 +157,30 @@ pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<D
             find(&installed, chosen.as_deref().unwrap_or(wanted))
         }
     }
+}
+
+/// Returns the present plugin of a mount or a detector that gets a configuration, if `wanted` is its plain
+/// name. The build for a rollback has that name too. Standard names keep their meaning.
+pub(crate) async fn kept_plugin(
+    session: &Session,
+    present: Option<Digest>,
+    wanted: &str,
+) -> Result<Option<Digest>, Failure> {
+    let Some(present) = present.filter(|_| Standard::named(wanted).is_none()) else {
+        return Ok(None);
+    };
+    let plugins = session.plugins().await?;
+    let mut named = plugins.iter().filter(|plugin| plugin.name == wanted);
+    let Some(kept) = named.find(|plugin| plugin.digest == present) else {
+        return Ok(None);
+    };
+    if let Some(later) = named.next_back() {
+        let (kept, later) = (label(kept), label(later));
+        note(format!(
+            "{kept} stays in use: to change to the later installation, name {later}"
+        ));
+    }
+    Ok(Some(present))
 }
 
 /// Returns the next step if a file was given instead of the name of a plugin.

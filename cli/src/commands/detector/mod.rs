@@ -121,8 +121,15 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
             configure,
         } => {
             let given = configure.as_deref().map(read_configuration).transpose()?;
-            let digest = components::find_or_install(session, &component).await?;
             let group = &group.unwrap_or_default();
+            let configured = match given {
+                Some(_) => present(session, group).await?.map(|it| it.digest),
+                None => None,
+            };
+            let digest = match components::kept_plugin(session, configured, &component).await? {
+                Some(kept) => kept,
+                None => components::find_or_install(session, &component).await?,
+            };
             let configuration = match given {
                 Some(given) => given,
                 None => {

@@ -6,7 +6,7 @@ mod show;
 mod upgrade;
 
 use clap::Subcommand;
-use folkmoot_client::Session;
+use folkmoot_client::{Digest, Session};
 
 use crate::args::{Global, plugin_text};
 use crate::components::{find_or_install, label, mount_or_force, with_digest};
@@ -89,7 +89,7 @@ pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> 
             config,
             force,
         } => {
-            let digest = find_or_install(session, &plugin).await?;
+            let digest = choose(session, &path, &plugin, config.is_some()).await?;
             let zxid = mount_or_force(session, &path, digest, config, force).await?;
             let (text, path) = (format!("mounted {plugin} at {path}"), &path);
             out.print_at(&text, zxid, Changed::Mount { path, digest })
@@ -118,4 +118,21 @@ pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> 
         }
     };
     with_session_or_stale(global, Interrupts::End, is_local_read, body).await
+}
+
+/// Finds the plugin for `mount add`.
+async fn choose(
+    session: &Session,
+    path: &str,
+    wanted: &str,
+    configures: bool,
+) -> Result<Digest, Failure> {
+    if configures {
+        let mounts = session.mounts().await?;
+        let present = mounts.iter().find(|it| it.path == path).map(|it| it.digest);
+        if let Some(kept) = crate::components::kept_plugin(session, present, wanted).await? {
+            return Ok(kept);
+        }
+    }
+    find_or_install(session, wanted).await
 }

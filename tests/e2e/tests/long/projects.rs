@@ -58,6 +58,8 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     let named = format!("development cluster at 127.0.0.1:{client}");
     assert!(mounted.contains(&named), "{mounted}");
     let by_hand = author.ask(&["plugin", "install", "counter", "--name", "stock"]);
+    let configured = author.ask(&["mount", "add", "/stock", "stock", "--config", ""]);
+    assert_eq!(configured["digest"], inspected["digest"], "{configured}");
     let amount = json!({"amount": 5}).to_string();
     assert_eq!(author.ask(&["call", "/stock", "add", &amount]), 5);
 
