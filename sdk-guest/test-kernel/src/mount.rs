@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use folkmoot_core::state::{View as _, Wait};
 use folkmoot_proto::client::{Guard, Operation, TreeOperation};
 use folkmoot_proto::released::{Refusal, Reply};
+use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{self as proto, Digest, MountId};
 use folkmoot_sdk::event::WaitEndCause;
@@ -137,11 +138,14 @@ impl Mount {
     /// If the kernel refuses the change, for example because of a plugin fault.
     #[track_caller]
     pub fn configure(&mut self, configuration: &[u8]) -> Result<(), Rejection> {
-        self.change(self.digest, configuration)
+        let (admin, digest) = (&mut self.admin, self.digest);
+        let reply = self.server.mount(admin, PATH, digest, configuration);
+        self.changed(reply, digest, configuration)
     }
 
     /// Replaces the recipe by another version of it, which can be an older one, and keeps the
-    /// configuration. If their state versions differ, the nodes are converted.
+    /// configuration. If their state versions differ, the nodes are converted. As with `--force`, the
+    /// recipe can have any name.
     ///
     /// # Errors
     ///
@@ -158,13 +162,22 @@ impl Mount {
         assert_eq!(installed, Ok(Outcome::Installed));
         let mount = self.server.state().mount_at(PATH);
         let configuration = mount.map_or_else(Vec::new, |mount| mount.config.clone());
-        self.change(Digest::sha256(&component), &configuration)
+        let digest = Digest::sha256(&component);
+        let replace = ReplacePlugin::new(PATH, Replacement::new(digest).force(true));
+        let reply = self
+            .server
+            .request(&mut self.admin, Vec::new(), replace.into());
+        self.changed(reply, digest, &configuration)
     }
 
     #[track_caller]
-    fn change(&mut self, digest: Digest, configuration: &[u8]) -> Result<(), Rejection> {
-        let admin = &mut self.admin;
-        match self.server.mount(admin, PATH, digest, configuration) {
+    fn changed(
+        &mut self,
+        reply: Reply,
+        digest: Digest,
+        configuration: &[u8],
+    ) -> Result<(), Rejection> {
+        match reply {
             Ok(_) => {
                 self.digest = digest;
                 self.transcript = transcript(&self.server, digest, configuration);

@@ -190,3 +190,28 @@ fn a_missing_parent_is_reported_with_the_path() {
     assert_eq!(rejection.code, "no-parent");
     assert!(rejection.message.contains("zones/a"), "{rejection}");
 }
+
+#[test]
+fn a_mount_in_use_is_upgraded_to_a_recipe_of_any_name() {
+    #[derive(Default)]
+    struct Renamed;
+
+    impl Recipe for Renamed {
+        fn describe() -> Description {
+            Description::new("renamed", "1")
+        }
+
+        fn invoke(&self, _cx: &mut Context, _operation: Operation) -> Result<Outcome, Rejection> {
+            Outcome::reply(&"renamed")
+        }
+    }
+
+    let mut mount = Mount::of::<Probe>();
+    let session = mount.open_session();
+    assert!(matches!(
+        mount.invoke(session, "wait", json!({})),
+        Answer::Waits(_)
+    ));
+    assert_eq!(mount.upgrade::<Renamed>(), Ok(()));
+    assert_eq!(mount.call(session, "greeting", json!({})), json!("renamed"));
+}
