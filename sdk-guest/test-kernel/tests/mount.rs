@@ -209,7 +209,7 @@ fn a_mount_in_use_is_upgraded_to_a_recipe_of_any_name() {
     let mut mount = Mount::of::<Probe>();
     let session = mount.open_session();
     assert!(matches!(
-        mount.invoke(session, "wait", json!({})),
+        mount.invoke(session, "wait", b"{}"),
         Answer::Waits(_)
     ));
     assert_eq!(mount.upgrade::<Renamed>(), Ok(()));
