@@ -229,7 +229,7 @@ impl Components {
             }
         };
         let manifest =
-            Manifest::of_component(world, level_of(bytes)?, is_marked(bytes), &description)?;
+            Manifest::for_component(world, level_of(bytes)?, is_marked(bytes), &description)?;
         if manifest.checks_configuration {
             self.schema(digest, &manifest.json)
                 .map_err(bad_description)?;

@@ -148,12 +148,12 @@ impl Manifest {
     /// Parses the description of a component, and checks that the kernel provides the columns that
     /// it requires.
     pub fn parse(world: World, json: &str) -> Result<Self, ExamineError> {
-        Self::of_component(world, None, false, json)
+        Self::for_component(world, None, false, json)
     }
 
     /// Does the same as [`Manifest::parse`], for a component whose imports can need a feature level,
     /// and which can have a [mark](crate::schemas::mark).
-    pub(crate) fn of_component(
+    pub(crate) fn for_component(
         world: World,
         level: Option<u32>,
         is_marked: bool,

@@ -43,7 +43,7 @@ pub struct Schemas {
 impl Schemas {
     /// Compiles all schemas of a description.
     pub fn new(description: &str) -> Result<Self, SchemaError> {
-        let mut schemas = Self::of_configuration(description)?;
+        let mut schemas = Self::for_configuration(description)?;
         let operations = field(description, "operations")?.unwrap_or_default();
         for operation in operations.as_array().into_iter().flatten() {
             let Some(name) = operation.get("name").and_then(Value::as_str) else {
@@ -63,10 +63,10 @@ impl Schemas {
     }
 
     /// Compiles only the schema of the configuration.
-    pub fn of_configuration(description: &str) -> Result<Self, SchemaError> {
+    pub fn for_configuration(description: &str) -> Result<Self, SchemaError> {
         let source = field(description, "configuration")?;
         Ok(Self {
-            configuration: source.map(Schema::of_configuration).transpose()?,
+            configuration: source.map(Schema::for_configuration).transpose()?,
             ..Self::default()
         })
     }
@@ -115,7 +115,7 @@ impl Bounded {
                 "servers cannot check the schema of the configuration: {reason}"
             ))
         })?;
-        let schema = Schema::of_configuration(source)?;
+        let schema = Schema::for_configuration(source)?;
         Ok(Self { cost, schema })
     }
 
@@ -141,7 +141,7 @@ struct Schema {
 }
 
 impl Schema {
-    fn of_configuration(source: Value) -> Result<Self, SchemaError> {
+    fn for_configuration(source: Value) -> Result<Self, SchemaError> {
         Self::new("configuration".to_owned(), source)
     }
 

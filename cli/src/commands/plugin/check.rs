@@ -17,7 +17,7 @@ pub(super) async fn run(
     let plugins = session.plugins().await?;
     if let Some(plugin) = with_digest(&plugins, digest) {
         // Servers do not check the components of earlier releases, whose schemas can be invalid.
-        match Schemas::of_configuration(&plugin.description) {
+        match Schemas::for_configuration(&plugin.description) {
             Ok(schemas) => schemas
                 .check_configuration(configuration.as_bytes())
                 .map_err(|error| Failure::rejected(BAD_CONFIGURATION, error))?,
