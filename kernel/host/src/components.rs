@@ -22,7 +22,7 @@ use wasmtime::component::Component;
 
 use crate::compile::{self, CompileError, Compiler, child_failed, file_failed, refused};
 use crate::engine::{Sandbox, compiling_engine};
-use crate::examine::{ExamineError, Manifest, bad_description, gate, level_of, world_of};
+use crate::examine::{ExamineError, Manifest, gate, level_of, world_of};
 use crate::limits::CallLimits;
 use crate::policies;
 use crate::runtime::Guests;
@@ -228,13 +228,10 @@ impl Components {
                 policies::describe(&self.sandbox, world, &component)?
             }
         };
-        let manifest =
-            Manifest::for_component(world, level_of(bytes)?, is_marked(bytes), &description)?;
-        if manifest.checks_configuration {
-            self.schema(digest, &manifest.json)
-                .map_err(bad_description)?;
-        }
-        Ok(manifest)
+        let compile = || self.schema(digest, &description).map(drop);
+        Manifest::for_component(world, level_of(bytes)?, &description, || {
+            is_marked(bytes).then(compile)
+        })
     }
 
     /// Returns the schema of a component's configuration. A server that has not examined the component

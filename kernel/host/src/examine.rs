@@ -13,6 +13,7 @@ use wasmparser::{Encoding, Parser, Payload};
 use crate::compile::CompileError;
 use crate::contents::Contents;
 use crate::limits::DESCRIPTION_BYTES_MAX;
+use crate::schemas::SchemaError;
 use crate::world::{World, WrongWorld};
 
 /// The package whose interfaces a plugin can import.
@@ -106,8 +107,9 @@ pub struct Manifest {
     /// The description that the cluster stores: the component's own, with the fields `world`,
     /// `needs_feature_level` and `checks_configuration` set by the host.
     pub json: String,
-    /// Whether servers check its configurations against its schema.
-    pub checks_configuration: bool,
+    /// Why servers do not check its configurations, although it asks for that. This refuses no component,
+    /// because sources for earlier releases can have any schema.
+    pub unusable_schema: Option<SchemaError>,
 }
 
 /// The description of an operation. The JSON can contain more, such as schemas.
@@ -148,16 +150,16 @@ impl Manifest {
     /// Parses the description of a component, and checks that the kernel provides the columns that
     /// it requires.
     pub fn parse(world: World, json: &str) -> Result<Self, ExamineError> {
-        Self::for_component(world, None, false, json)
+        Self::for_component(world, None, json, || None)
     }
 
-    /// Does the same as [`Manifest::parse`], for a component whose imports can need a feature level,
-    /// and which can have a [mark](crate::schemas::mark).
+    /// Does the same as [`Manifest::parse`], for a component whose imports can need a feature level.
+    /// `compile_schema` returns none for a component without a [mark](crate::schemas::mark).
     pub(crate) fn for_component(
         world: World,
         level: Option<u32>,
-        is_marked: bool,
         json: &str,
+        compile_schema: impl FnOnce() -> Option<Result<(), SchemaError>>,
     ) -> Result<Self, ExamineError> {
         if json.len() > DESCRIPTION_BYTES_MAX {
             return Err(bad_description(format_args!(
@@ -171,11 +173,11 @@ impl Manifest {
             Some(level) => fields.insert(NEEDS_FEATURE_LEVEL.to_owned(), level.into()),
             None => fields.remove(NEEDS_FEATURE_LEVEL),
         };
-        let checks_configuration =
-            is_marked && fields.get("configuration").is_some_and(|it| !it.is_null());
-        match checks_configuration {
-            true => fields.insert(CHECKS_CONFIGURATION.to_owned(), true.into()),
-            false => fields.remove(CHECKS_CONFIGURATION),
+        let schema = fields.get("configuration").filter(|it| !it.is_null());
+        let compiled = schema.and_then(|_| compile_schema());
+        match compiled {
+            Some(Ok(())) => fields.insert(CHECKS_CONFIGURATION.to_owned(), true.into()),
+            _ => fields.remove(CHECKS_CONFIGURATION),
         };
         let json = serde_json::Value::Object(fields).to_string();
         let Description { name, version } = read(&json)?;
@@ -190,7 +192,7 @@ impl Manifest {
             operations: Vec::new(),
             needs: Vec::new(),
             json,
-            checks_configuration,
+            unusable_schema: compiled.and_then(Result::err),
         };
         if let Some(policy) = world.policy() {
             let PolicyDescription { needs, wants } = read(&manifest.json)?;
@@ -220,7 +222,7 @@ fn read<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, ExamineError> {
     serde_json::from_str(json).map_err(bad_description)
 }
 
-pub(crate) fn bad_description(reason: impl fmt::Display) -> ExamineError {
+fn bad_description(reason: impl fmt::Display) -> ExamineError {
     ExamineError::BadDescription {
         reason: reason.to_string(),
     }

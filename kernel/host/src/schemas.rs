@@ -219,9 +219,11 @@ pub(crate) fn is_marked(component: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use folkmoot_core::plugin::CHECKS_CONFIGURATION;
     use serde_json::json;
 
     use super::*;
+    use crate::{Manifest, World};
 
     fn bounded(schema: &Value) -> Result<Bounded, SchemaError> {
         Bounded::new(&json!({"configuration": schema}).to_string())
@@ -236,7 +238,29 @@ mod tests {
     }
 
     #[test]
-    fn a_server_refuses_schemas_whose_work_it_cannot_limit() {
+    fn a_component_with_an_unusable_schema_is_accepted_without_checks() {
+        for (schema, is_usable) in [
+            (json!({"type": "integer"}), true),
+            (json!({"type": "int"}), false),
+            (json!({"$ref": "#/definitions/missing"}), false),
+            (json!({"pattern": "^(?!a)"}), false),
+            (json!("a number"), false),
+        ] {
+            let json = json!({"name": "a", "version": "1", "configuration": schema}).to_string();
+            let compile = || Some(Bounded::new(&json).map(drop));
+            let manifest =
+                Manifest::for_component(World::Rebalancer, None, &json, compile).unwrap();
+            assert_eq!(
+                manifest.json.contains(CHECKS_CONFIGURATION),
+                is_usable,
+                "{schema}"
+            );
+            assert_eq!(manifest.unusable_schema.is_none(), is_usable, "{schema}");
+        }
+    }
+
+    #[test]
+    fn a_server_uses_no_schema_whose_work_it_cannot_limit() {
         let deep = (0..40).fold(json!({}), |inner, _| json!({"not": inner}));
         for schema in [
             deep,

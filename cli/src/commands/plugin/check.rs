@@ -16,7 +16,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let plugins = session.plugins().await?;
     if let Some(plugin) = with_digest(&plugins, digest) {
-        // Servers do not check the components of earlier releases, whose schemas can be invalid.
+        // Servers install a component even if its schema is invalid.
         match Schemas::for_configuration(&plugin.description) {
             Ok(schemas) => schemas
                 .check_configuration(configuration.as_bytes())

@@ -298,6 +298,11 @@ impl Component {
         }
         let manifest = components.examine(Digest::sha256(bytes), bytes, bytes_max, &|| false);
         let manifest = manifest.map_err(|error| self.refused(error))?;
+        if let Some(error) = &manifest.unusable_schema {
+            note(format!(
+                "only the plugin will check its configurations, because {error}"
+            ));
+        }
         Ok(Examined {
             component: self,
             manifest,
