@@ -19,6 +19,8 @@ const MARK: &str = "folkmoot:checks-configuration";
 const URL: &str = "folkmoot:///schema";
 /// The number of mistakes in one message.
 const MISTAKES_MAX: usize = 3;
+/// The size of a configuration that a server parses. Its values can take a hundred times as much memory.
+const CHECKED_BYTES_MAX: usize = 256 * 1024;
 
 /// A schema is invalid, or a value does not match it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -119,15 +121,17 @@ impl Bounded {
         Ok(Self { cost, schema })
     }
 
+    /// Leaves a configuration to the plugin if it is too large or too deep: it can be right.
     pub(crate) fn check(&self, json: &[u8]) -> ConfigurationCheck {
         // On a new leader, any check can be the one that has compiled the schema.
-        let mut steps = self.cost.steps_to_compile();
+        let mut steps = self.cost.steps_to_compile;
+        if json.len() > CHECKED_BYTES_MAX {
+            return ConfigurationCheck::new(steps, None);
+        }
         let checked = self.schema.parse(json).and_then(|value| {
             let counted = self.cost.steps(&value);
             steps += counted.unwrap_or(STEPS_MAX);
-            let reason = "the configuration is too large or too deep for a check against its schema: simplify one of them";
-            counted.ok_or_else(|| SchemaError::new(reason.to_owned()))?;
-            self.schema.check(&value)
+            counted.map_or(Ok(()), |_| self.schema.check(&value))
         });
         ConfigurationCheck::new(steps, checked.err().map(|error| error.0))
     }
@@ -270,6 +274,7 @@ mod tests {
             json!({"$dynamicRef": "#"}),
             json!({"items": {"$id": "other"}}),
             json!({"pattern": "(a{300}){300}"}),
+            json!({"allOf": vec![json!({"pattern": r"\d".repeat(100)}); 2]}),
             json!({"patternProperties": {"(?i)a": true}}),
         ] {
             let error = bounded(&schema).unwrap_err();
@@ -286,7 +291,11 @@ mod tests {
         let nested = format!("{}{}", "[".repeat(15), "]".repeat(15));
         let branching = json!({"items": {"allOf": vec![json!({"$ref": "#"}); 9]}});
         for schema in [branching, json!({"$ref": "#"})] {
-            assert!(mistake(schema, &nested).unwrap().contains("too large"));
+            let checked = bounded(&schema).unwrap().check(nested.as_bytes());
+            assert_eq!(checked.mistake, None);
+            assert!(checked.steps > STEPS_MAX);
         }
+        assert!(mistake(json!({}), &"?".repeat(CHECKED_BYTES_MAX)).is_some());
+        assert_eq!(mistake(json!({}), &"?".repeat(CHECKED_BYTES_MAX + 1)), None);
     }
 }

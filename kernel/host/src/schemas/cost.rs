@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use regex::RegexBuilder;
 use serde_json::Value;
 
-/// The steps of one check.
+/// The steps of one check, and those of compiling a schema.
 pub(super) const STEPS_MAX: usize = 100_000;
 /// The subschemas of a schema, and the items of each list. Compiling compares them with each other.
 const PARTS_MAX: usize = 1_000;
@@ -18,8 +18,10 @@ const PATTERNS_MAX: usize = 16;
 const PATTERN_BYTES_MAX: usize = 256;
 /// The size of a compiled pattern for which each byte of text takes a step.
 const PATTERN_UNIT_BYTES: usize = 2048;
-/// How much longer it takes to compile a subschema than to apply it.
-const COMPILE_STEPS: usize = 20;
+/// The steps for compiling a subschema, or a unit of a pattern.
+const COMPILE_STEPS: usize = 50;
+/// The steps for compiling an escape in a pattern, which can stand for a large class.
+const ESCAPE_STEPS: usize = 200;
 /// The bytes that a step can compare or copy.
 const STEP_BYTES: usize = 32;
 
@@ -27,6 +29,7 @@ const STEP_BYTES: usize = 32;
 #[derive(Debug)]
 pub(super) struct Cost {
     parts: Vec<Part>,
+    pub(super) steps_to_compile: usize,
 }
 
 #[derive(Debug, Default)]
@@ -64,15 +67,8 @@ impl Cost {
         }
         Ok(Self {
             parts: reader.parts,
+            steps_to_compile: reader.steps,
         })
-    }
-
-    /// Returns about how many steps it takes to compile the schema.
-    pub(super) fn steps_to_compile(&self) -> usize {
-        let parts = self.parts.iter();
-        parts
-            .map(|part| COMPILE_STEPS * (1 + part.steps + part.steps_per_byte))
-            .sum()
     }
 
     /// Returns the steps for checking a value, unless they exceed a limit.
@@ -121,9 +117,15 @@ struct Reader {
     places: BTreeMap<String, usize>,
     references: Vec<(usize, String)>,
     patterns: usize,
+    steps: usize,
 }
 
 impl Reader {
+    fn spend(&mut self, steps: usize) -> Result<(), String> {
+        self.steps += steps;
+        limit(self.steps, STEPS_MAX, "steps of compilation")
+    }
+
     /// Adds a schema and its subschemas, and returns its number.
     fn read(&mut self, schema: &Value, pointer: &str, depth: usize) -> Result<usize, String> {
         let (number, mut part) = (self.parts.len(), Part::default());
@@ -184,6 +186,7 @@ impl Reader {
                 _ => {}
             }
         }
+        self.spend(pointer.len() + COMPILE_STEPS * (1 + part.steps + part.steps_per_byte))?;
         if let Some(place) = self.parts.get_mut(number) {
             *place = part;
         }
@@ -220,6 +223,9 @@ impl Reader {
         self.patterns += 1;
         limit(self.patterns, PATTERNS_MAX, "patterns")?;
         limit(pattern.len(), PATTERN_BYTES_MAX, "bytes in a pattern")?;
+        // The library parses a pattern again after each escape that it expands.
+        let escapes = pattern.matches('\\').count();
+        self.spend((1 + escapes) * (ESCAPE_STEPS + 2 * pattern.len()))?;
         let unsupported = || format!("the pattern {pattern:?} is unsupported or too complex");
         let narrow = with_narrow_classes(pattern).ok_or_else(unsupported)?;
         let fits = |units: &usize| {
