@@ -173,7 +173,7 @@ pub(crate) fn installation(bytes: &[u8], name: &str) -> [Operation; 2] {
 pub(crate) const WITH_SCHEMA: [&str; 2] = ["rebalancer", "failure-detector"];
 /// The only configuration that their schemas refuse.
 pub(crate) const AGAINST_SCHEMA: &str = "wrong";
-/// The steps of each check: enough to pause a team, but not a session.
+/// The steps of each check. Two pause a team, but no session.
 const SCHEMA_STEPS: usize = 10_000;
 
 /// Returns the description that an examination of a component finds, or why it is refused.

@@ -59,7 +59,7 @@ pub(super) fn a_configuration_must_match_its_schema() -> Result<(), String> {
     Ok(())
 }
 
-/// Another session buys a team no further check, and other teams do not wait.
+/// Another session buys a team no further check. An unchanged configuration and other teams do not wait.
 pub(super) fn a_team_pays_for_the_checks_of_its_schemas() -> Result<(), String> {
     let role = |team: &str| json!({"members": [team], "manage": [format!("group:{team}")]});
     let document = json!({"role": {"shop": role("shop"), "pay": role("pay")}});
@@ -68,9 +68,11 @@ pub(super) fn a_team_pays_for_the_checks_of_its_schemas() -> Result<(), String> 
     let mut first = open_as(&mut leader, 2, "shop")?;
     let mut second = open_as(&mut leader, 3, "shop")?;
     let mut other = open_as(&mut leader, 4, "pay")?;
+    leader.call_ok(&mut first, set_detector("shop", "[]"))?;
     leader.call_ok(&mut first, set_detector("shop", "{}"))?;
     leader.pass(10)?;
-    let id = leader.ask(&mut second, set_detector("shop", "{}"));
+    leader.call_ok(&mut second, set_detector("shop", "{}"))?;
+    let id = leader.ask(&mut second, set_detector("shop", "[]"));
     leader.run()?;
     let reason = NotAdmitted::Overloaded;
     if !leader

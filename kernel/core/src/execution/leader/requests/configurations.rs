@@ -6,9 +6,9 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, ErrorKind};
 
 use crate::mutation::{self, Mutation};
-use crate::plugin::{CHECKS_CONFIGURATION, PluginRuntime};
+use crate::plugin::PluginRuntime;
 use crate::state::View;
-use crate::transaction::TransactionBuilder;
+use crate::transaction::{TransactionBuilder, detectors};
 
 /// The keys that take as long as a step of a check.
 const KEYS_PER_CHECK_STEP: usize = 4;
@@ -54,9 +54,44 @@ pub(super) fn to_check<'a>(
 ) -> Option<(Digest, &'a str, &'a [u8])> {
     let (digest, config) = chosen(view, operation).filter(|(_, config)| !config.is_empty())?;
     let description = view.component(digest)?.description.as_str();
-    let fields: serde_json::Value = serde_json::from_str(description).ok()?;
-    let is_checked = fields.get(CHECKS_CONFIGURATION)?.as_bool()?;
-    is_checked.then_some((digest, description, config))
+    let marked: Marked = serde_json::from_str(description).ok()?;
+    (marked.checks_configuration && !is_unchanged(view, operation)).then_some((
+        digest,
+        description,
+        config,
+    ))
+}
+
+/// The field [`CHECKS_CONFIGURATION`](crate::plugin::CHECKS_CONFIGURATION). The others are skipped, because a
+/// paused request reads it too, without paying.
+#[derive(serde::Deserialize)]
+struct Marked {
+    checks_configuration: bool,
+}
+
+/// Returns whether an operation repeats the present plugin and configuration. The leader of an earlier
+/// release can have applied a wrong one, which must not block the other settings of a map.
+fn is_unchanged(view: &impl View, operation: &Operation) -> bool {
+    match operation {
+        Operation::Mount {
+            path,
+            digest,
+            config,
+        } => view
+            .mount_at(path)
+            .is_some_and(|it| it.digest == *digest && it.config == *config),
+        Operation::SetDetector {
+            group,
+            choice: Some(choice),
+        } => detectors::choice(view, group).as_ref() == Some(choice),
+        Operation::Map {
+            group,
+            operation: MapOperation::Create { config, .. } | MapOperation::Configure { config },
+        } => view
+            .map_of(group)
+            .is_some_and(|(_, it)| it.config.policy == config.policy),
+        _ => false,
+    }
 }
 
 /// The request pays for the check as for keys that it touches (rule R55).
