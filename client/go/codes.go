@@ -210,7 +210,7 @@ const (
 	ErrImportLoses Code = "import-loses"
 	// The copy differs from ZooKeeper: import again.
 	ErrTreesDiffer Code = "trees-differ"
-	// The mount's upgrade cannot be undone: add `--no-way-back`.
+	// The mount's upgrade cannot be undone: add `--no-way-back`. Or `rollback` finds no previous plugin.
 	ErrNoWayBack Code = "no-way-back"
 	// The policy produced no plan: see the message.
 	ErrNoPlan Code = "no-plan"
@@ -324,6 +324,10 @@ const (
 	ErrRevoked Code = "revoked"
 	// The program has released it.
 	ErrReleased Code = "released"
+	// The mount has holders or waiters, and the recipe is unrelated: wait, or add `--force`.
+	ErrMountInUse Code = "mount-in-use"
+	// Somebody else has changed the mount: look at it again.
+	ErrMountChanged Code = "mount-changed"
 )
 
 // curable are the errors that are not retryable, but can pass with a new session.

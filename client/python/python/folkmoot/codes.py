@@ -163,6 +163,8 @@ TOO_MANY: Final = "too-many"
 JEOPARDY: Final = "jeopardy"
 REVOKED: Final = "revoked"
 RELEASED: Final = "released"
+MOUNT_IN_USE: Final = "mount-in-use"
+MOUNT_CHANGED: Final = "mount-changed"
 
 # The errors that are not retryable, but can pass with a new session.
 _curable: Final = {
