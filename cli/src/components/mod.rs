@@ -175,7 +175,15 @@ pub(crate) async fn kept_plugin(
         return Ok(None);
     };
     if let Some(later) = named.next_back() {
-        let (kept, later) = (label(kept), label(later));
+        let [kept, later] = if label(kept) == label(later) {
+            let [old, new] = [kept, later].map(|plugin| plugin.digest.to_string());
+            [
+                format!("{} with the digest {old:.DIGEST_DIGITS$}", label(kept)),
+                format!("its digest {new:.DIGEST_DIGITS$}"),
+            ]
+        } else {
+            [label(kept), label(later)]
+        };
         note(format!(
             "{kept} stays in use: to change to the later installation, name {later}"
         ));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use folkmoot_client::{
     BudgetUse, Digest, ErrorKind, MountInfo, NodeChanges, PluginInfo, Refusal, Replaced,
-    Replacement, Session, Zxid,
+    Replacement, Session, WriteError, Zxid,
 };
 use serde::Serialize;
 
@@ -124,20 +124,24 @@ pub(super) async fn replace(
         .if_version(mount.version)
         .force(how.force)
         .dry_run(how.dry_run);
+    let configs = config_lines(&mount.config, &config);
     // The kernel keeps the exact bytes, even if they are not text.
     replacement.config = (config != mount.config).then_some(config);
+    let replaced = session.replace_plugin(path, replacement).await;
     let Replaced {
         zxid,
         nodes,
         budget,
         ..
-    } = session.replace_plugin(path, replacement).await?;
+    } = replaced.map_err(|error| change.failure(error))?;
     if !how.dry_run {
         let document = change.document(path, Effect::Zxid(zxid), budget);
-        return out.print_lines(change.lines(format!("{done} {path}")), &document);
+        let lines = [change.lines(format!("{done} {path}")), configs].concat();
+        return out.print_lines(lines, &document);
     }
     let (created, changed, deleted) = (nodes.created, nodes.changed, nodes.deleted);
     let mut lines = change.lines(format!("would {verb} {path}"));
+    lines.extend(configs);
     lines.push(format!(
         "  nodes: {created} created, {changed} changed, {deleted} deleted"
     ));
@@ -152,6 +156,18 @@ pub(super) async fn replace(
         lines.push(format!("  no way back: {}", change.obstacle()));
     }
     out.print_lines(lines, &change.document(path, Effect::Nodes(nodes), budget))
+}
+
+/// Returns a line for each configuration, if they differ.
+fn config_lines(from: &str, to: &str) -> Vec<String> {
+    if from == to {
+        return Vec::new();
+    }
+    let lines = [("from", from), ("to  ", to)].map(|(which, config)| {
+        let config = if config.is_empty() { "(empty)" } else { config };
+        format!("  configuration {which} {config}")
+    });
+    lines.into()
 }
 
 /// Installs a component under the first name of the present one that this identity manages.
@@ -207,6 +223,29 @@ impl Change<'_> {
             effect,
             budget,
         }
+    }
+
+    /// Converts the error of the replacement, with advice if a migration has exceeded its budget.
+    fn failure(&self, error: WriteError) -> Failure {
+        let limits = [
+            "too-large",
+            "host-calls",
+            "out-of-fuel",
+            "timeout",
+            "memory",
+        ];
+        let is_over_budget = matches!(
+            &error,
+            WriteError::Refused(Refusal::PluginFault { kind, .. }) if limits.contains(&kind.as_str())
+        );
+        let failure = Failure::from(error);
+        if !is_over_budget || self.from.state_version() == self.to.state_version() {
+            return failure;
+        }
+        failure.and(
+            "If the mount is too large for one migration, keep the state version, and convert each \
+             node when a call touches it: see \"Convert a large mount\" in docs/extend/plugins.md.",
+        )
     }
 
     /// Returns why there is no way back.

@@ -144,7 +144,7 @@ fn explanation_text(group: &str, explained: &Explained, has_policy: bool) -> Vec
         });
     }
     if let Some(reason) = &explained.policy_reason {
-        lines.push(format!("policy    {reason}"));
+        lines.push(format!("policy    at the time of the placement: {reason}"));
     } else if has_policy {
         lines.push(format!("policy    {NO_REASON}"));
     }

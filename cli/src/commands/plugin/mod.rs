@@ -171,7 +171,14 @@ async fn install(
     let name = name.unwrap_or_else(|| stem(file));
     let component = read(file)?;
     check(Digest::sha256(&component))?;
-    let digest = progress::install(session, &component, &name).await?;
+    let installed = progress::install(session, &component, &name).await;
+    let digest = installed.map_err(|failure| match failure.code == Code::AccessDenied {
+        true => failure.and(format!(
+            "As a team, pass --name with a name that your team manages, such as TEAM.{}.",
+            stem(file)
+        )),
+        false => failure,
+    })?;
     let plugins = session.plugins().await.unwrap_or_default();
     if let Some(first) = with_digest(&plugins, digest).filter(|first| first.name != name) {
         let first = &first.name;
