@@ -639,6 +639,8 @@ mutations! {
     OnlyEphemeralsHold = "R70",
     /// Any recipe can take over the holders of a removed mount.
     RemovalForgetsRecipe = "R70",
+    /// A recipe with another layout takes over the nodes of a removed mount, without a migration.
+    RemovalForgetsLayout = "R70",
     /// A replacement ignores the version that it requires.
     ReplaceAnyVersion = "R70",
 }

@@ -4,7 +4,7 @@
 //! thus passes, and no alarm has to be reset.
 
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::reply::{Refusal, Reply};
+use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
 
 use crate::mutation::{self, Mutation};
@@ -62,11 +62,10 @@ impl MemoryLimit {
             if path.starts_with(JOIN_SECRET_PREFIX) && data.len() as u64 <= SMALL_REPLY_BYTES)
         };
         let effects = draft.written().0;
-        self.check(
-            draft,
-            reply,
-            !effects.is_empty() && effects.iter().all(is_join_secret),
-        )
+        let joins = !effects.is_empty() && effects.iter().all(is_join_secret);
+        // The record of a removed mount must not keep the plugin that fills the memory.
+        let unmounts = matches!(reply, Ok(Outcome::Unmounted));
+        self.check(draft, reply, joins || unmounts)
     }
 
     /// The same for the call of a recipe, which drains the state if it deletes a node.

@@ -2,8 +2,10 @@
 
 use folkmoot_proto::Digest;
 use folkmoot_proto::reply::{KernelRefusal, Refusal};
+use serde::{Deserialize, Serialize};
 
 use super::TransactionBuilder;
+use super::groups::json;
 use super::tree::{delete_unchecked, put};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::UNMOUNTED;
@@ -12,13 +14,44 @@ use crate::state::{Component, LEVEL_OF_UNMOUNTED, Mount, View, progress};
 /// The number of removed mounts that are recorded. A further one replaces the oldest.
 const REMOVALS_MAX: usize = 1024;
 
+/// The recipe that has written the nodes which a removed mount leaves behind.
+#[derive(Serialize, Deserialize)]
+struct Removed {
+    name: String,
+    state_version: u64,
+}
+
+impl Removed {
+    /// Returns the record of a path, unless those nodes are gone.
+    fn at(view: &impl View, path: &str) -> Option<Self> {
+        let (record, node) = (view.node(&record_path(path))?, view.node(path)?);
+        let remain = node.stat.czxid < record.stat.mzxid && has_nodes(view, path);
+        serde_json::from_slice(record.data).ok().filter(|_| remain)
+    }
+
+    /// Refuses a related recipe with another layout, because only an existing mount migrates.
+    fn check_layout(&self, path: &str, recipe: &Component) -> Result<(), Refusal> {
+        let (name, from, to) = (
+            &self.name,
+            self.state_version,
+            recipe.layout().state_version,
+        );
+        if from == to || mutation::is_on(Mutation::RemovalForgetsLayout) {
+            return Ok(());
+        }
+        let reason = format!(
+            "{path} still has nodes of {name:?} in state version {from}, not {to}: mount the former \
+             version and upgrade it, delete the nodes, or add --force"
+        );
+        Err(KernelRefusal::MountInUse { reason }.into())
+    }
+}
+
 /// Checks that a mount's next recipe honours the grants at its path, or that there are none.
 pub(crate) fn check(view: &impl View, next: &Mount) -> Result<(), Refusal> {
-    let present = recipe_at(view, &next.path);
-    let former = present.map(Component::described_name).or_else(|| {
-        let record = view.node(&record_path(&next.path))?;
-        Some(String::from_utf8_lossy(record.data).into_owned())
-    });
+    let (present, removed) = (recipe_at(view, &next.path), Removed::at(view, &next.path));
+    let former = present.map(Component::described_name);
+    let former = former.or_else(|| Some(removed.as_ref()?.name.clone()));
     let (Some(former), Some(recipe)) = (former, view.component(next.digest)) else {
         return Ok(());
     };
@@ -26,7 +59,7 @@ pub(crate) fn check(view: &impl View, next: &Mount) -> Result<(), Refusal> {
     let is_related =
         name == former || recipe.succeeds(&former) || present.is_some_and(|it| it.succeeds(&name));
     if is_related || mutation::is_on(Mutation::AnyRecipeSucceeds) {
-        return Ok(());
+        return removed.map_or(Ok(()), |it| it.check_layout(&next.path, recipe));
     }
     let Some(users) = users(view, next) else {
         return Ok(());
@@ -55,10 +88,14 @@ fn users(view: &impl View, mount: &Mount) -> Option<&'static str> {
     }
 }
 
-/// Searches by session, because a mount can have far more nodes than a cluster has sessions.
-fn has_ephemerals(view: &impl View, path: &str) -> bool {
+fn has_nodes(view: &impl View, path: &str) -> bool {
     view.node(path)
         .is_some_and(|node| node.stat.num_children > 0)
+}
+
+/// Searches by session, because a mount can have far more nodes than a cluster has sessions.
+fn has_ephemerals(view: &impl View, path: &str) -> bool {
+    has_nodes(view, path)
         && view
             .sessions()
             .into_iter()
@@ -69,16 +106,19 @@ fn has_ephemerals(view: &impl View, path: &str) -> bool {
             })
 }
 
-/// Records the recipe of a mount that is about to be removed, if its holders keep their nodes.
+/// Records the recipe of a mount that is about to be removed, if it leaves nodes behind.
 pub(crate) fn record_removal(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
     let view = draft.view();
     let is_needed = view.feature_level() >= LEVEL_OF_UNMOUNTED
-        && has_ephemerals(view, path)
+        && has_nodes(view, path)
         && !mutation::is_on(Mutation::RemovalForgetsRecipe);
     let Some(recipe) = recipe_at(view, path).filter(|_| is_needed) else {
         return Ok(());
     };
-    let name = recipe.described_name();
+    let removed = Removed {
+        name: recipe.described_name(),
+        state_version: recipe.layout().state_version,
+    };
     let records = view.children(UNMOUNTED, None, REMOVALS_MAX);
     let paths = records.iter().map(|record| format!("{UNMOUNTED}/{record}"));
     let oldest = paths.min_by_key(|record| view.node(record).map(|node| node.stat.czxid));
@@ -88,7 +128,7 @@ pub(crate) fn record_removal(draft: &mut TransactionBuilder, path: &str) -> Resu
     if draft.view().node(UNMOUNTED).is_none() {
         put(draft, UNMOUNTED, Vec::new(), None)?;
     }
-    put(draft, &record_path(path), name.into_bytes(), None)
+    put(draft, &record_path(path), json(&removed), None)
 }
 
 /// Deletes that record, when the path gets a mount again.

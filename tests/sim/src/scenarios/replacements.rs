@@ -80,6 +80,8 @@ pub(super) fn only_a_related_recipe_takes_over_holders() -> Result<(), String> {
 
     let path = LOCKS.to_owned();
     operator.passes(Operation::Unmount { path })?;
+    let other_layout = operator.install(ENDLESS)?;
+    operator.fails(mount(LOCKS, other_layout), ErrorKind::MountInUse)?;
     operator.fails(mount(LOCKS, counter), ErrorKind::MountInUse)?;
     operator.passes(mount(LOCKS, lock))?;
     operator.passes(replace(Replacement::new(counter).force(true)))?;

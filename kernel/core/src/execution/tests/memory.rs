@@ -68,6 +68,8 @@ fn r51_a_state_beyond_its_limit_still_releases_locks_and_keeps_sessions() {
     cluster.heartbeat(&waiter, 1);
     cluster.pass_ms(100);
     assert_eq!(cluster.acknowledged(&waiter), [1]);
+    let path = "/locks".to_owned();
+    call(&mut cluster, &mut holder, Operation::Unmount { path }).expect("removed");
 }
 
 #[test]

@@ -378,6 +378,10 @@ impl Pair {
                 };
                 !target.is_some_and(|target| self.rights.has(Right::Manage, &target))
             }
+            ["folkmoot", "unmounted", ref record @ ..] => !managed.as_ref().is_some_and(|mount| {
+                let own = folkmoot_proto::Digest::sha256(mount.as_bytes()).to_string();
+                self.rights.has(Right::Manage, mount) && record.iter().all(|name| *name == own)
+            }),
             ["folkmoot", "plugins", _, "installations"] => !is_about_names,
             ["folkmoot", "revocations", ..] | ["zk"] => false,
             [name] if name.starts_with("folkmoot-join-") && manages_servers => false,
