@@ -16,7 +16,6 @@ use wit_component::ComponentEncoder;
 
 use self::standard::Standard;
 use crate::failure::{Code, Failure};
-use crate::ui::note;
 
 /// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
 const TYPE_SECTION: &str = "component-type";
@@ -159,8 +158,8 @@ pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<D
     }
 }
 
-/// Returns the present plugin of a mount or a detector that gets a configuration, if `wanted` is its plain
-/// name. The build for a rollback has that name too. Standard names keep their meaning.
+/// Returns the present plugin of a mount, map or detector, if `wanted` is its plain name. An earlier build
+/// with that name only waits for a rollback, but a later one could be meant. Standard names keep their meaning.
 pub(crate) async fn kept_plugin(
     session: &Session,
     present: Option<Digest>,
@@ -175,18 +174,10 @@ pub(crate) async fn kept_plugin(
         return Ok(None);
     };
     if let Some(later) = named.next_back() {
-        let [kept, later] = if label(kept) == label(later) {
-            let [old, new] = [kept, later].map(|plugin| plugin.digest.to_string());
-            [
-                format!("{} with the digest {old:.DIGEST_DIGITS$}", label(kept)),
-                format!("its digest {new:.DIGEST_DIGITS$}"),
-            ]
-        } else {
-            [label(kept), label(later)]
-        };
-        note(format!(
-            "{kept} stays in use: to change to the later installation, name {later}"
-        ));
+        let choices = [(kept, "in use"), (later, "installed later")]
+            .map(|(plugin, state)| format!("  {}  {}, {state}", plugin.digest, label(plugin)));
+        let text = format!("several plugins match {wanted:?}: choose one by its digest:");
+        return Err(Failure::configuration(text).and_all(choices));
     }
     Ok(Some(present))
 }
@@ -223,7 +214,10 @@ pub(crate) async fn find_policy(
             return Ok(before.digest);
         }
     }
-    find_or_install(session, wanted).await
+    match kept_plugin(session, before.map(|it| it.digest), wanted).await? {
+        Some(kept) => Ok(kept),
+        None => find_or_install(session, wanted).await,
+    }
 }
 
 /// Returns the configuration that a policy takes over from the one before it: that of any version of

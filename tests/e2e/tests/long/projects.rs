@@ -57,9 +57,12 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     assert!(mounted.contains("is mounted at /stock"), "{mounted}");
     let named = format!("development cluster at 127.0.0.1:{client}");
     assert!(mounted.contains(&named), "{mounted}");
+    let configure = ["mount", "add", "/stock", "stock", "--config", ""];
+    assert_eq!(author.ask(&configure)["digest"], inspected["digest"]);
     let by_hand = author.ask(&["plugin", "install", "counter", "--name", "stock"]);
-    let configured = author.ask(&["mount", "add", "/stock", "stock", "--config", ""]);
-    assert_eq!(configured["digest"], inspected["digest"], "{configured}");
+    author
+        .run(&configure)
+        .failed(2, "configuration", "several plugins match");
     let amount = json!({"amount": 5}).to_string();
     assert_eq!(author.ask(&["call", "/stock", "add", &amount]), 5);
 
@@ -79,6 +82,7 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     assert!(replaced.contains("is mounted at /stock"), "{replaced}");
     let plugins = author.ask(&["plugin", "list"]).to_string();
     assert!(plugins.contains(by_hand["digest"].as_str().unwrap()));
+    assert_ne!(author.ask(&configure)["digest"], inspected["digest"]);
     let crashed = author.run(&["call", "/stock", "crash", &amount]);
     assert_eq!(crashed.error()["error"], "plugin-fault", "{crashed}");
     dev.note("the panic", |line| line.contains("out of order"));
