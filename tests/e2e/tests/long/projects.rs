@@ -39,7 +39,10 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     let built = built.end_within(BUILD).succeeded().json();
     let operations = &built["description"]["operations"];
     assert_eq!(operations[0]["name"], "add", "{built}");
-    assert!(built["bytes"].as_u64().unwrap() < 200_000, "{built}");
+    // Only a plugin that derives its schemas pays for that code.
+    assert!(built["bytes"].as_u64().unwrap() < 250_000, "{built}");
+    let plain = author.ask(&["plugin", "inspect", "counter"]);
+    assert!(plain["bytes"].as_u64().unwrap() < 200_000, "{plain}");
 
     let inspected = author.ask(&["plugin", "inspect", "stock/target/stock.wasm"]);
     assert_eq!(&inspected["operations"], operations);
