@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [tests, checks, long]
+        job: [tests, checks, long, worlds]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # `.ci/run` installs Debian's packages as root, and its chaos test creates network namespaces.

@@ -120,8 +120,8 @@ fn skipped(records: &str, tiers: Tiers) -> String {
 fn prepare(selection: &Selection) -> Result<Vec<Command>> {
     let nextest = cargo(&["nextest", "--version"]).output();
     // Nextest does not have all options of `cargo test`.
-    let is_nextest =
-        selection.options.is_empty() && nextest.is_ok_and(|output| output.status.success());
+    let has_options = matches!(selection.options[..], [] | ["--", "--skip", _]);
+    let is_nextest = has_options && nextest.is_ok_and(|output| output.status.success());
     let runner: &[&str] = match is_nextest {
         true => &["nextest", "run", "--no-fail-fast"],
         false => &["test", "--no-fail-fast"],
