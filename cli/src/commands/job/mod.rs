@@ -324,8 +324,8 @@ async fn run_job(
     match release.await {
         Ok(()) => {}
         // Most recipes take no outcome, and are released without it.
-        Err(GrantError::Call(CallError::Rejected { code, message, .. }))
-            if code == Rejection::BAD_ARGUMENTS && message.contains("unknown field `outcome`") => {}
+        Err(GrantError::Call(CallError::Rejected { code, .. }))
+            if sends_outcome && code == Rejection::BAD_ARGUMENTS => {}
         Err(GrantError::NotHeld { .. }) => {
             return Err(lost(&format!(
                 "the grant was lost before its release, and the command exited with {code}: check \
