@@ -2,7 +2,7 @@
 
 use folkmoot_core::execution::StreamId;
 use folkmoot_core::state::View as _;
-use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, Operation, Query, ServerFrame};
 use folkmoot_proto::partition::{PartitionId, PartitionKey};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::{RequestId, Tick, Zxid};
@@ -94,6 +94,7 @@ pub(super) fn a_relay_refuses_a_number_only_after_a_quorum_round() -> Result<(),
 }
 
 /// The position in an acknowledgement would not cover what a member has given up through another server.
+/// A linearizable read would cover it, but waits for the disks.
 pub(super) fn a_relay_behind_its_client_holds_the_heartbeat() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;
@@ -116,6 +117,11 @@ pub(super) fn a_relay_behind_its_client_holds_the_heartbeat() -> Result<(), Stri
         }
         while let Some(output) = relay.poll_output() {
             match output {
+                Output::Send(_, ClientFrame::Read(read))
+                    if read.linearizable && matches!(read.query, Query::Get { .. }) =>
+                {
+                    return Err(format!("the heartbeat waits for {read:?}"));
+                }
                 Output::Send(_, frame) => leader.frame(STREAM, frame),
                 Output::Control(heartbeat) => return Err(format!("the relay sends {heartbeat:?}")),
                 _ => {}
