@@ -31,11 +31,13 @@ pub(crate) fn logged(
     txn: &Txn,
     request: Option<&Request>,
 ) -> Result<Events, Violation> {
+    let (decliner, declines) = request.and_then(declines).unwrap_or_default();
     let mut look = Look {
         oracle,
         zxid,
         reports: request.map_or(&[], reports),
-        declines: request.map_or(&[], declines),
+        declines,
+        decliner,
         moving: moving(oracle),
         events: Vec::new(),
     };
@@ -109,12 +111,12 @@ fn reports(request: &Request) -> &[PartitionReport] {
     }
 }
 
-fn declines(request: &Request) -> &[Decline] {
+fn declines(request: &Request) -> Option<(&str, &[Decline])> {
     match &request.operation {
         Operation::Kernel(call) if let KernelOperation::DeclinePartitions(call) = &**call => {
-            &call.declines
+            Some((&call.member, &call.declines))
         }
-        _ => &[],
+        _ => None,
     }
 }
 
@@ -146,6 +148,8 @@ struct Look<'a> {
     zxid: Zxid,
     reports: &'a [PartitionReport],
     declines: &'a [Decline],
+    /// The member that sends the declines.
+    decliner: &'a str,
     /// The partitions whose moves count. One transaction can assign a partition twice.
     moving: BTreeMap<PartitionId, u8>,
     events: Events,
@@ -234,7 +238,17 @@ impl Look<'_> {
                 .all(|it| !it.members.contains(&replica.member))
         };
         let goes = |replica: &Replica| after.replicas.iter().all(|it| it.member != replica.member);
-        if ready(oracle, before).any(|it| stays(it) && goes(it)) && !ready(oracle, after).any(stays)
+        // A surplus replica goes in the transaction in which its own member reports it as unready.
+        let is_unready = |replica: &Replica| {
+            let says = |it: &Decline| (it.partition, it.kind) == (partition, DeclineKind::Unready);
+            oracle
+                .maps
+                .name(replica.member)
+                .is_some_and(|name| name == self.decliner)
+                && self.declines.iter().any(says)
+        };
+        if ready(oracle, before).any(|it| stays(it) && goes(it) && !is_unready(it))
+            && !ready(oracle, after).any(stays)
         {
             return Err(format!("the last ready replica outside {permits:?} goes"));
         }
@@ -464,6 +478,7 @@ pub(crate) fn orphans(oracle: &Oracle) -> BTreeSet<PartitionId> {
         zxid: oracle.zxid,
         reports: &[],
         declines: &[],
+        decliner: "",
         moving: BTreeMap::new(),
         events: Vec::new(),
     };
