@@ -43,7 +43,8 @@ impl Default for CallLimits {
     fn default() -> Self {
         Self {
             fuel: 10_000_000,
-            millis: 10,
+            // Host calls are several times slower in a debug build, and the same calls must fit.
+            millis: if cfg!(debug_assertions) { 70 } else { 10 },
             host_calls: HOST_CALLS_MAX,
             memory_bytes: 16 * 1024 * 1024,
             output_bytes: 1024 * 1024,

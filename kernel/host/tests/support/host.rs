@@ -27,10 +27,14 @@ pub(crate) fn mount(name: &str) -> Mount {
     Mount::in_host(Box::new(Wasm::new()), &component(name), b"")
 }
 
-/// Mounts a guest whose calls have the time limit of a real server.
+/// Mounts a guest whose calls have the time limit of a server's release build.
 pub(crate) fn mount_with_clock(name: &str) -> Mount {
     let mut host = Wasm::new();
-    host.runtime = WasmRuntime::new(Arc::clone(&host.components), CallLimits::default());
+    let limits = CallLimits {
+        millis: 10,
+        ..CallLimits::default()
+    };
+    host.runtime = WasmRuntime::new(Arc::clone(&host.components), limits);
     Mount::in_host(Box::new(host), &component(name), b"")
 }
 
