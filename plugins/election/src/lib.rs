@@ -59,6 +59,24 @@ impl Recipe for Election {
             .takes(Grant::schema())
             .replies(json!({"type": "object"}))
             .rejects("not-holder")
+            .operation(
+                "proclaim",
+                "Takes the `token` and the `guard` of a leader, and replaces its `data`. The token \
+                 stays valid.",
+            )
+            .takes(json!({
+                "type": "object",
+                "properties": {
+                    "token": {"type": "integer", "minimum": 1},
+                    "guard": {"type": "string"},
+                    "data": {"type": "string"},
+                },
+                "required": ["token", "guard", "data"],
+                "additionalProperties": false,
+            }))
+            .replies(json!({"type": "object"}))
+            .rejects("not-holder")
+            .rejects("too-large")
     }
 
     fn invoke(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
@@ -77,6 +95,7 @@ impl Recipe for Election {
                     .or_rejection(|| Rejection::new("held", "another candidate leads or waits"))
             }
             "release" => self.release(cx, &operation.arguments()?),
+            "proclaim" => proclaim(cx, operation.arguments()?),
             _ => Err(operation.unknown()),
         }
     }
@@ -101,6 +120,14 @@ struct Acquire {
     wait_ms: MaxWait,
 }
 
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Proclaim {
+    token: Zxid,
+    guard: String,
+    data: String,
+}
+
 /// A waiting candidate.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct Candidate {
@@ -115,17 +142,37 @@ struct Leader {
     data: String,
 }
 
+impl Leader {
+    fn check_size(&self) -> Result<(), Rejection> {
+        if self.id.len() + self.data.len() <= CANDIDATE_BYTES_MAX {
+            return Ok(());
+        }
+        let message = format!("`id` and `data` have more than {CANDIDATE_BYTES_MAX} bytes");
+        Err(Rejection::new("too-large", message))
+    }
+}
+
+/// Changes the leader's node in place, which keeps its `czxid` and so the token.
+fn proclaim(cx: &mut Context, arguments: Proclaim) -> Result<Outcome, Rejection> {
+    let Proclaim { token, guard, data } = arguments;
+    let grant = Grant { token, guard };
+    grant.check(cx)?;
+    let leader: Option<Leader> = cx.tree().read_json(&grant.guard)?;
+    let leader = Leader {
+        data,
+        ..leader.ok_or(TreeError::NoNode)?
+    };
+    leader.check_size()?;
+    cx.tree_mut().set(&grant.guard, to_json(&leader)?)?;
+    Outcome::reply(&json!({}))
+}
+
 impl FairQueue for Election {
     type Request = Candidate;
     type Reply = Grant;
 
     fn check(&self, _: &QueueName, candidate: &Candidate) -> Result<(), Rejection> {
-        let Leader { id, data } = &candidate.leader;
-        if id.len() + data.len() <= CANDIDATE_BYTES_MAX {
-            return Ok(());
-        }
-        let message = format!("`id` and `data` have more than {CANDIDATE_BYTES_MAX} bytes");
-        Err(Rejection::new("too-large", message))
+        candidate.leader.check_size()
     }
 
     fn grant(

@@ -8,16 +8,22 @@ use crate::items::Item;
 use crate::{BYTES_MAX, ITEMS_MAX, Queue};
 
 /// The parent of all hidden items.
-const HIDDEN: &str = "hidden";
+pub(crate) const HIDDEN: &str = "hidden";
 /// The number of names that a call examines for those of an ended session.
 const NAMES_MAX: usize = 1000;
 /// The beginning of the name of a timer that starts or continues a search now. Without it, the timer
 /// for the next hidden item would replace it.
 const NOW: &str = "now/";
+/// The most digits of a time.
+const TIME_DIGITS: usize = 20;
+/// The spaces at the end of a delivery's value. An extension trades them for its timer (up to 231
+/// bytes of a quota) and for `until` (29), so that a full quota does not refuse it.
+const RESERVED_BYTES: usize = 260;
 
 /// A hidden item, as the value of its node.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Hidden {
+    /// It must come first: `length` reads no further.
     pub(crate) queue: String,
     /// Its place in the queue.
     pub(crate) place: String,
@@ -25,6 +31,9 @@ pub(crate) struct Hidden {
     /// the worker's right.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) until: Option<LogTime>,
+    /// Whether the item is delayed if this delivery fails.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) backoff: bool,
     pub(crate) item: Item,
 }
 
@@ -35,12 +44,14 @@ pub(crate) fn hide(
     session: Option<SessionId>,
     hidden: &Hidden,
 ) -> Result<Grant, Rejection> {
+    let mut data = to_json(hidden)?;
+    if session.is_some() {
+        data.extend_from_slice(&[b' '; RESERVED_BYTES]);
+    }
     let session = session.unwrap_or_default();
     let prefix = format!("{HIDDEN}/{:020}#{session}#", due.0);
-    let data = to_json(hidden)?;
     // The timer is set for the first item that is not due yet.
-    let first = cx.tree().children(HIDDEN, Some(&behind(cx.now())), 1)?;
-    if first.first().is_none_or(|first| due < parts_of(first).0) {
+    if next_due(cx)?.is_none_or(|next| due < next) {
         cx.timers().set(&Sweep::Due.timer(), due, "")?;
     }
     let created = with_parent(cx, HIDDEN, |cx| {
@@ -50,6 +61,12 @@ pub(crate) fn hide(
         token: created.zxid,
         guard: format!("{HIDDEN}/{}", created.name),
     })
+}
+
+/// Returns the time of the first item that is not due yet.
+fn next_due(cx: &Context) -> Result<Option<LogTime>, Rejection> {
+    let page = cx.tree().children(HIDDEN, Some(&behind(cx.now())), 1)?;
+    Ok(page.first().map(|name| parts_of(name).0))
 }
 
 /// Returns the number of hidden items.
@@ -85,12 +102,16 @@ pub(crate) fn extend(cx: &mut Context, guard: &str, until: LogTime) -> Result<()
     let Some(hidden) = read(cx, guard)? else {
         return Ok(());
     };
-    let until = hidden.until.map_or(until, |earlier| earlier.max(until));
+    let (due, _) = parts_of(name_of(guard));
+    let until = hidden.until.unwrap_or(due).max(until);
     let hidden = Hidden {
         until: Some(until),
         ..hidden
     };
-    cx.tree_mut().set(guard, to_json(&hidden)?)?;
+    let mut data = to_json(&hidden)?;
+    // The time of the next extension can have more digits.
+    data.resize(data.len() + TIME_DIGITS - until.to_string().len(), b' ');
+    cx.tree_mut().set(guard, data)?;
     let sweep = Sweep::Extended(name_of(guard).to_owned());
     Ok(cx.timers().set(&sweep.timer(), until, "")?)
 }
@@ -175,7 +196,11 @@ impl Queue {
         for name in &page {
             let (due, owner) = parts_of(name);
             match sweep {
-                Sweep::Due if due > now => return Ok(cx.timers().set(&sweep.timer(), due, "")?),
+                Sweep::Due if due > now => {
+                    // An item that this call has delayed can be due earlier.
+                    let next = next_due(cx)?.unwrap_or(due);
+                    return Ok(cx.timers().set(&sweep.timer(), next, "")?);
+                }
                 Sweep::Session(session) if owner != *session => {
                     after = name;
                     continue;
@@ -222,7 +247,7 @@ fn behind(now: LogTime) -> String {
 }
 
 /// Returns the time until which an item is hidden, and the session that has it.
-fn parts_of(name: &str) -> (LogTime, SessionId) {
+pub(crate) fn parts_of(name: &str) -> (LogTime, SessionId) {
     let mut parts = name.split('#').map(|part| part.parse().unwrap_or(0));
     let due = LogTime(parts.next().unwrap_or(0));
     (due, SessionId(parts.next().unwrap_or(0)))

@@ -6,7 +6,7 @@
 //! - `items/NAME/PLACE` is an item that can be taken. The places of a queue sort by priority, and
 //!   then by the order of arrival.
 //! - `hidden/TIME#SESSION#NUMBER` is an item that cannot be taken before that time: it was delivered
-//!   to that session, or was put with a delay (then the session is 0). The path and `czxid` of this
+//!   to that session, or is delayed (then the session is 0). The path and `czxid` of this
 //!   node are the right to acknowledge the item, and a guard for writes.
 //! - `queue/NAME#NUMBER` is a waiting request.
 //!
@@ -15,6 +15,7 @@
 
 mod hidden;
 mod items;
+mod length;
 
 use folkmoot_sdk::fair_queue::Entered;
 use folkmoot_sdk::policy;
@@ -40,6 +41,12 @@ pub struct Queue {
     deliveries_max: u32,
     /// The number of items that a queue can contain, and that can be hidden at the same time.
     length_max: u64,
+    /// Whether a failed attempt delays its item, unless `take` says otherwise.
+    backoff: bool,
+    /// The delay after the first attempt. It doubles with each further one.
+    backoff_ms: u64,
+    /// The longest such delay.
+    backoff_max_ms: u64,
 }
 
 impl Default for Queue {
@@ -48,6 +55,9 @@ impl Default for Queue {
             timeout_ms: 30_000,
             deliveries_max: 10,
             length_max: 100_000,
+            backoff: false,
+            backoff_ms: 1_000,
+            backoff_max_ms: 60_000,
         }
     }
 }
@@ -89,6 +99,7 @@ struct Take {
     #[serde(default)]
     wait_ms: MaxWait,
     ack: Option<Grant>,
+    backoff: Option<bool>,
 }
 
 #[derive(serde::Deserialize)]
@@ -112,6 +123,8 @@ struct Release {
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct Request {
     timeout_ms: u64,
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    backoff: bool,
     /// The number of items. It is not stored: a worker that has to wait gets one.
     #[serde(skip, default = "one")]
     max: u32,
@@ -128,6 +141,7 @@ impl Recipe for Queue {
         let timeout = json!({"type": ["integer", "null"], "minimum": 0});
         let token = json!({"type": "integer", "minimum": 1});
         let guard = json!({"type": "string"});
+        let count = json!({"type": "integer", "minimum": 0});
         let empty = json!({"type": "object"});
         Description::new("queue", env!("CARGO_PKG_VERSION"))
             .configured_by(json!({
@@ -135,7 +149,10 @@ impl Recipe for Queue {
                 "properties": {
                     "timeout_ms": {"type": "integer", "minimum": 1},
                     "deliveries_max": {"type": "integer", "minimum": 0, "maximum": u32::MAX},
-                    "length_max": {"type": "integer", "minimum": 0},
+                    "length_max": count,
+                    "backoff": {"type": "boolean"},
+                    "backoff_ms": millis,
+                    "backoff_max_ms": millis,
                 },
                 "additionalProperties": false,
             }))
@@ -167,7 +184,8 @@ impl Recipe for Queue {
                  to `max` if that many items are there. An item is delivered again unless it is \
                  acknowledged within `timeout_ms`, and when the session ends. `wait_ms` limits the \
                  wait: with 0, the reply can be empty. `ack` acknowledges an earlier delivery in \
-                 the same request.",
+                 the same request. With `backoff`, a failed attempt delays the item, for longer \
+                 each time.",
             )
             .takes(json!({
                 "type": "object",
@@ -177,6 +195,7 @@ impl Recipe for Queue {
                     "timeout_ms": timeout,
                     "wait_ms": {"type": ["integer", "null"], "minimum": 0},
                     "ack": {"anyOf": [receipt(&token, &guard, None), {"type": "null"}]},
+                    "backoff": {"type": ["boolean", "null"]},
                 },
                 "required": ["name"],
                 "additionalProperties": false,
@@ -216,7 +235,7 @@ impl Recipe for Queue {
             .operation(
                 "release",
                 "Takes the `token` and the `guard` of a delivery, and gives the item back, to be \
-                 delivered again after `delay_ms`.",
+                 delivered again after `delay_ms`. If that is 0, the backoff of its `take` applies.",
             )
             .takes(receipt(&token, &guard, Some(("delay_ms", &millis))))
             .replies(empty.clone())
@@ -246,6 +265,23 @@ impl Recipe for Queue {
                 "required": ["moved"],
             }))
             .rejects("bad-name")
+            .operation(
+                "length",
+                "Counts the items of the queue `name` that are `ready`, `delayed` or `taken`, and \
+                 its `dead` letters.",
+            )
+            .takes(json!({
+                "type": "object",
+                "properties": {"name": name},
+                "required": ["name"],
+            }))
+            .replies(json!({
+                "type": "object",
+                "properties": {"ready": count, "delayed": count, "taken": count, "dead": count},
+                "required": ["ready", "delayed", "taken", "dead"],
+            }))
+            .rejects("bad-name")
+            .may_wait()
     }
 
     fn configure(&mut self, configuration: &[u8]) -> Result<(), Rejection> {
@@ -268,6 +304,7 @@ impl Recipe for Queue {
             "extend" => self.extend(cx, operation.arguments()?),
             "release" | "return" => self.give_back(cx, &operation),
             "redrive" => self.redrive(cx, operation.argument("name")?),
+            "length" => length::begin(cx, operation.argument("name")?),
             _ => Err(operation.unknown()),
         }
     }
@@ -278,6 +315,9 @@ impl Recipe for Queue {
                 self.sweep(cx, &Sweep::Session(*session), "")?;
             }
             Event::Timer { name, payload, .. } => {
+                if name.starts_with(length::TIMER) {
+                    return length::go_on(cx, payload);
+                }
                 if let Some(sweep) = Sweep::of_timer(name) {
                     return self.sweep(cx, &sweep, &String::from_utf8_lossy(payload));
                 }
@@ -341,6 +381,7 @@ impl FairQueue for Queue {
                 queue: name.to_string(),
                 place,
                 until: None,
+                backoff: request.backoff,
                 item: Item {
                     attempts: item.attempts + 1,
                     ..item
@@ -398,6 +439,7 @@ impl Queue {
                     queue: name.to_string(),
                     place,
                     until: None,
+                    backoff: false,
                     item,
                 };
                 hidden::hide(cx, due, None, &hidden)?;
@@ -414,6 +456,7 @@ impl Queue {
         }
         let request = Request {
             timeout_ms: take.timeout_ms.unwrap_or(self.timeout_ms).max(1),
+            backoff: take.backoff.unwrap_or(self.backoff),
             max: take.max.clamp(1, ITEMS_MAX as u32),
         };
         match self.enter(cx, &name, &request, take.wait_ms)? {
@@ -440,6 +483,7 @@ impl Queue {
         if let Some(mut hidden) = hidden::read(cx, &receipt.guard)? {
             if operation.name() == "return" {
                 hidden.item.attempts = hidden.item.attempts.saturating_sub(1);
+                hidden.backoff = false;
             }
             let name = self.reveal(cx, &receipt.guard, hidden, release.delay_ms)?;
             self.settle(cx, &name)?;
@@ -467,10 +511,15 @@ impl Queue {
             items::add(cx, &dead_letters, priority, &hidden.item)?;
             return Ok(dead_letters);
         }
+        let delay_ms = match delay_ms {
+            0 if hidden.backoff => self.backoff_after(hidden.item.attempts),
+            chosen => chosen,
+        };
         if delay_ms > 0 {
             let due = cx.now().plus_millis(delay_ms);
             let hidden = Hidden {
                 until: None,
+                backoff: false,
                 ..hidden
             };
             hidden::hide(cx, due, None, &hidden)?;
@@ -478,6 +527,14 @@ impl Queue {
             items::put_back(cx, &name, &hidden.place, &hidden.item)?;
         }
         Ok(name)
+    }
+
+    /// Returns the delay after this number of failed attempts.
+    fn backoff_after(&self, attempts: u32) -> u64 {
+        let factor = 2_u64.saturating_pow(attempts.saturating_sub(1));
+        self.backoff_ms
+            .saturating_mul(factor)
+            .min(self.backoff_max_ms)
     }
 
     fn redrive(&self, cx: &mut Context, name: String) -> Result<Outcome, Rejection> {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 pub(crate) fn run_all(mount: impl Fn() -> Mount) {
     for scenario in [
         observers_can_read_the_leader,
+        only_the_leader_changes_its_data_and_keeps_its_token,
         candidates_lead_in_the_order_of_their_campaigns,
         preferred_candidates_lead_first_but_replace_nobody,
         the_next_candidate_leads_after_the_end_of_a_session,
@@ -31,6 +32,29 @@ fn observers_can_read_the_leader(mut mount: Mount) {
     assert_eq!(value, json!({"id": "alice", "data": "10.0.0.7:80"}));
     mount.call(session, "release", grant);
     assert_eq!(mount.node("leaders/reports"), None);
+}
+
+fn only_the_leader_changes_its_data_and_keeps_its_token(mut mount: Mount) {
+    let (one, two) = (mount.open_session(), mount.open_session());
+    let grant = lead(&mut mount, one, "a");
+    let with = |data: &str| json!({"token": grant["token"], "guard": grant["guard"], "data": data});
+    mount.call(one, "proclaim", with("web:80"));
+    let large = "x".repeat(16 * 1024);
+    for (session, data, code) in [(two, "", "not-holder"), (one, large.as_str(), "too-large")] {
+        assert_eq!(
+            mount.call_rejected(session, "proclaim", with(data)).code,
+            code
+        );
+    }
+    let node = mount.node("leaders/reports").expect("the leader's node");
+    assert_eq!(node.data, br#"{"id":"a","data":"web:80"}"#);
+    assert_eq!(json!(node.stat.czxid), grant["token"]);
+    mount.call(one, "release", grant.clone());
+    lead(&mut mount, one, "a");
+    assert_eq!(
+        mount.call_rejected(one, "proclaim", with("late")).code,
+        "not-holder"
+    );
 }
 
 fn candidates_lead_in_the_order_of_their_campaigns(mut mount: Mount) {

@@ -22,6 +22,12 @@ pub(crate) fn run_all(mount: impl Fn() -> Mount) {
         a_released_item_keeps_its_place,
         a_released_item_can_be_delayed,
         an_item_that_always_fails_becomes_a_dead_letter,
+        backoff_spreads_the_attempts_over_minutes,
+        backoff_follows_timeouts_and_sessions,
+        a_worker_can_overrule_the_backoff_of_the_mount,
+        the_length_counts_the_items_of_one_queue,
+        many_items_are_counted_in_steps,
+        an_extension_needs_no_space,
         a_full_queue_rejects_items,
         a_waiting_worker_that_gives_up_loses_no_item,
         late_events_lose_no_item,
@@ -302,6 +308,101 @@ fn an_item_that_always_fails_becomes_a_dead_letter(mut mount: Mount) {
     assert_eq!(take(&mut mount, session)["attempt"], 1);
 }
 
+fn backoff_spreads_the_attempts_over_minutes(mut mount: Mount) {
+    let session = mount.open_session();
+    put(&mut mount, session, json!(["a"]));
+    let arguments = json!({"name": "mail", "backoff": true});
+    let mut delivery = only(mount.call(session, "take", arguments.clone()));
+    for seconds in [1, 2, 4, 8, 16, 32, 60, 60, 60] {
+        mount.call(session, "release", receipt_of(&delivery));
+        let ticket = mount.call_and_wait(session, "take", arguments.clone());
+        delivery = delivered_after(&mut mount, ticket, seconds * 1_000);
+    }
+    mount.call(session, "release", receipt_of(&delivery));
+    assert_eq!(mount.children("items/mail.dead").len(), 1);
+}
+
+fn backoff_follows_timeouts_and_sessions(mut mount: Mount) {
+    configure(&mut mount, br#"{"backoff": true, "backoff_ms": 200}"#);
+    let (one, two) = (mount.open_session(), mount.open_session());
+    put(&mut mount, one, json!(["a", "b"]));
+    take_for(&mut mount, one, 100);
+    // The timer must not wait for this delivery.
+    take(&mut mount, two);
+    let ticket = wait(&mut mount, one);
+    assert_delivers(&delivered_after(&mut mount, ticket, 300), "a", 2);
+    mount.close_session(one);
+    let ticket = wait(&mut mount, two);
+    assert_delivers(&delivered_after(&mut mount, ticket, 400), "a", 3);
+}
+
+fn a_worker_can_overrule_the_backoff_of_the_mount(mut mount: Mount) {
+    configure(&mut mount, br#"{"backoff": true}"#);
+    let session = mount.open_session();
+    put(&mut mount, session, json!(["a"]));
+    let delivery = take(&mut mount, session);
+    mount.call(session, "return", receipt_of(&delivery));
+    let delivery = only(mount.call(session, "take", json!({"name": "mail", "backoff": false})));
+    mount.call(session, "release", receipt_of(&delivery));
+    let mut arguments = receipt_of(&take(&mut mount, session));
+    arguments["delay_ms"] = json!(50);
+    mount.call(session, "release", arguments);
+    let ticket = wait(&mut mount, session);
+    assert_delivers(&delivered_after(&mut mount, ticket, 50), "a", 3);
+}
+
+fn the_length_counts_the_items_of_one_queue(mut mount: Mount) {
+    configure(&mut mount, br#"{"deliveries_max": 1}"#);
+    let session = mount.open_session();
+    for name in ["mail2", "mail", "mail/\"eu\""] {
+        let named = json!({"name": name});
+        mount.call(session, "put", json!({"name": name, "items": vec![0; 7]}));
+        mount.call(
+            session,
+            "put",
+            json!({"name": name, "items": [1, 2, 3], "delay_ms": 500}),
+        );
+        mount.call(session, "take", json!({"name": name, "max": 2}));
+        let delivery = only(mount.call(session, "take", named.clone()));
+        mount.call(session, "release", receipt_of(&delivery));
+        let length = json!({"ready": 4, "delayed": 3, "taken": 2, "dead": 1});
+        assert_eq!(mount.call(session, "length", named), length);
+    }
+}
+
+fn many_items_are_counted_in_steps(mut mount: Mount) {
+    configure(&mut mount, br#"{"backoff": true}"#);
+    let (one, two) = (mount.open_session(), mount.open_session());
+    for _ in 0..11 {
+        put(&mut mount, one, json!(vec![0; 50]));
+    }
+    take(&mut mount, two);
+    assert_eq!(take_all(&mut mount, one), 549);
+    mount.close_session(one);
+    mount.advance_millis(100);
+    let ticket = mount.call_and_wait(two, "length", json!({"name": "mail"}));
+    mount.advance_millis(10);
+    let length = json!({"ready": 0, "delayed": 549, "taken": 1, "dead": 0});
+    assert_eq!(mount.completion(ticket), Some(Completion::Reply(length)));
+}
+
+/// A full quota refuses only what grows.
+fn an_extension_needs_no_space(mut mount: Mount) {
+    let session = mount.open_session();
+    put(&mut mount, session, json!(["a"]));
+    let delivery = take(&mut mount, session);
+    let guard = delivery["guard"].as_str().expect("a path");
+    let size = |mount: &Mount| mount.node(guard).expect("the delivery").data.len();
+    let reserved = size(&mount);
+    extend(&mut mount, session, &delivery, 40_000);
+    let extended = size(&mount);
+    // A quota counts a timer as its name and 160 bytes.
+    let timer = guard.replace("hidden", "extended").len() + 160;
+    assert!(extended + timer <= reserved);
+    extend(&mut mount, session, &delivery, 4_000_000_000);
+    assert_eq!(size(&mount), extended);
+}
+
 fn a_full_queue_rejects_items(mut mount: Mount) {
     configure(&mut mount, br#"{"length_max": 3}"#);
     let session = mount.open_session();
@@ -519,6 +620,7 @@ fn bad_arguments_are_rejected(mut mount: Mount) {
         ("ack", json!({"token": 1, "guard": "hidden"}), "not-holder"),
         ("ack", json!({"token": 1, "guard": "items/a"}), "not-holder"),
         ("redrive", json!({"name": "a.dead"}), "bad-name"),
+        ("length", json!({"name": ""}), "bad-name"),
         ("steal", json!({"name": "a"}), "unknown-operation"),
     ] {
         let rejection = mount.call_rejected(session, operation, arguments);
@@ -575,6 +677,14 @@ fn delivered(mount: &Mount, ticket: Ticket) -> Value {
         Some(Completion::Reply(reply)) => only(reply),
         other => panic!("the wait should end with an item, but is {other:?}"),
     }
+}
+
+#[track_caller]
+fn delivered_after(mount: &mut Mount, ticket: Ticket, millis: u64) -> Value {
+    mount.advance_millis(millis - 1);
+    assert!(mount.waits(ticket));
+    mount.advance_millis(5);
+    delivered(mount, ticket)
 }
 
 #[track_caller]
