@@ -1,5 +1,7 @@
 //! Clients of both protocols meet their quotas (rule R55).
 
+use std::time::Duration;
+
 use folkmoot_client::{Client, Queue};
 use folkmoot_e2e::{Cluster, wait_until};
 
@@ -65,7 +67,11 @@ fn r55_each_limit_has_its_error_and_a_full_queue_drains() {
                quota.queues = { on = ["/queues"], nodes = 0, bytes = 0 }"#,
         );
         let delivery = queue.take().await.unwrap();
-        delivery.release(std::time::Duration::ZERO).await.unwrap();
+        // The second time has more digits.
+        for timeout in [100, 4_000_001].map(Duration::from_secs) {
+            delivery.extend(timeout).await.unwrap();
+        }
+        delivery.release(Duration::ZERO).await.unwrap();
         for _ in 0..items {
             queue.take().await.unwrap().ack().await.unwrap();
         }

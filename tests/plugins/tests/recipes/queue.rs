@@ -27,7 +27,6 @@ pub(crate) fn run_all(mount: impl Fn() -> Mount) {
         a_worker_can_overrule_the_backoff_of_the_mount,
         the_length_counts_the_items_of_one_queue,
         many_items_are_counted_in_steps,
-        an_extension_needs_no_space,
         a_full_queue_rejects_items,
         a_waiting_worker_that_gives_up_loses_no_item,
         late_events_lose_no_item,
@@ -384,23 +383,6 @@ fn many_items_are_counted_in_steps(mut mount: Mount) {
     mount.advance_millis(10);
     let length = json!({"ready": 0, "delayed": 549, "taken": 1, "dead": 0});
     assert_eq!(mount.completion(ticket), Some(Completion::Reply(length)));
-}
-
-/// A full quota refuses only what grows.
-fn an_extension_needs_no_space(mut mount: Mount) {
-    let session = mount.open_session();
-    put(&mut mount, session, json!(["a"]));
-    let delivery = take(&mut mount, session);
-    let guard = delivery["guard"].as_str().expect("a path");
-    let size = |mount: &Mount| mount.node(guard).expect("the delivery").data.len();
-    let reserved = size(&mount);
-    extend(&mut mount, session, &delivery, 40_000);
-    let extended = size(&mount);
-    // A quota counts a timer as its name and 160 bytes.
-    let timer = guard.replace("hidden", "extended").len() + 160;
-    assert!(extended + timer <= reserved);
-    extend(&mut mount, session, &delivery, 4_000_000_000);
-    assert_eq!(size(&mount), extended);
 }
 
 fn a_full_queue_rejects_items(mut mount: Mount) {
