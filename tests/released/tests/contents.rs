@@ -73,7 +73,7 @@ fn check_contents(release: &Release, config: &ClientConfig, cli: &Cli, gateway: 
     });
 }
 
-fn block_on(test: impl Future<Output = ()>) {
+pub(crate) fn block_on(test: impl Future<Output = ()>) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let bounded = async { tokio::time::timeout(2 * PATIENCE, test).await };
     let runtime = runtime.enable_all().build().unwrap();

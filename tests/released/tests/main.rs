@@ -4,6 +4,7 @@
 
 mod contents;
 mod interfaces;
+mod plugins_52391498;
 mod programs_52391498;
 mod quota_drift;
 mod release_52391498;
