@@ -1,11 +1,13 @@
 //! Accepts connections, and ends those that are slow, idle or too many.
 
+use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::task::Poll;
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::response::Response;
@@ -21,8 +23,8 @@ use rustls::pki_types::CertificateDer;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::timeout;
+use tokio::sync::{Notify, SetOnce, oneshot, watch};
+use tokio::time::{sleep, timeout};
 
 use crate::unsent::keep_until_sent;
 
@@ -63,6 +65,7 @@ struct PeerState {
     has_credential: AtomicBool,
     admitted: Notify,
     refused: Notify,
+    expiry: SetOnce<SystemTime>,
 }
 
 impl Peer {
@@ -82,10 +85,33 @@ impl Peer {
                     .handshakes
                     .as_deref()
                     .inspect(|all| all.refused_team());
-                state.refused.notify_one();
+                self.refuse();
             }
         }
         assigned
+    }
+
+    /// Ends the connection after its responses.
+    pub(crate) fn refuse(&self) {
+        self.state.refused.notify_one();
+    }
+
+    /// Breaks the connection when its certificate expires. The client then resumes its streams and waits
+    /// with a renewed one, whereas a refusal would be final.
+    pub(crate) fn close_at(&self, expiry: SystemTime) {
+        let _ = self.state.expiry.set(expiry);
+    }
+
+    async fn expired(&self) {
+        let expiry = *self.state.expiry.wait().await;
+        let left = || expiry.duration_since(SystemTime::now()).unwrap_or_default();
+        let mut timer = pin!(sleep(left()));
+        // The kernel's refusal can wake the connection before this timer does.
+        let passed = poll_fn(|context| match left().is_zero() {
+            true => Poll::Ready(()),
+            false => timer.as_mut().poll(context),
+        });
+        passed.await;
     }
 
     /// Counts a response on a connection with HTTP/2. An error resets its stream.
@@ -246,7 +272,11 @@ async fn connect(
     })?;
     let chain = stream.get_ref().1.peer_certificates();
     peer.certificate = chain.and_then(<[_]>::first).cloned().map(Arc::new);
-    answer(stream, peer, router).await
+    tokio::select! {
+        biased;
+        () = peer.expired() => Ok(()),
+        ended = answer(stream, peer.clone(), router) => ended,
+    }
 }
 
 async fn answer(

@@ -241,10 +241,18 @@ fn authenticate(callers: &Callers, parts: &Parts) -> Result<Caller, ApiError> {
         }
     };
     let from = peer.address;
+    // A client can replace a token with its next request, but a certificate only on a new connection.
+    let is_certificate = matches!(proof, Presented::Certificate(_));
     let admitted = callers.entrance.admit(proof, from).map_err(|refusal| {
         tracing::warn!(%from, "refused an HTTP request: {refusal}");
+        if is_certificate {
+            peer.refuse();
+        }
         not_admitted(refusal)
     })?;
+    if let Some(expiry) = admitted.expires().filter(|_| is_certificate) {
+        peer.close_at(expiry);
+    }
     match is_vital(parts) {
         // Beyond the share, the connection ends after the response.
         true => _ = peer.admit(admitted.team(), Urgency::Resuming),

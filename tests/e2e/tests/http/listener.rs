@@ -87,6 +87,39 @@ fn certificates_and_tokens_prove_identities_until_they_are_revoked() {
 }
 
 #[test]
+fn a_connection_ends_with_its_certificate() {
+    let cluster = Cluster::init(1);
+    let port = free_ports(1)[0];
+    cluster.serve_http(&format!("tls.listen = '127.0.0.1:{port}'"));
+    let cluster = cluster.start_all();
+    apply(&cluster, PAY);
+    let curl = |user: &str, path: &str| {
+        let host = format!("server.folkmoot.internal:{port}");
+        let line = format!(
+            "-q -si --http1.1 --noproxy * --cacert cluster/ca.pem --resolve {host}:127.0.0.1 \
+             --cert {user}/client.pem --key {user}/client.key https://{host}{path}"
+        );
+        let mut curl = Command::new("curl");
+        curl.current_dir(cluster.folder().with_file_name(""));
+        Process::start(curl.args(words(&line))).end().stdout
+    };
+    user(&cluster, "shop/web", "web");
+    let refused = curl("web", WHOAMI);
+    assert!(refused.contains("connection: close"), "{refused}");
+
+    // On a busy machine, a certificate can expire before the watch begins.
+    let watched = [3, 8, 20].into_iter().find_map(|seconds| {
+        let out = format!("api-{seconds}");
+        let issue = format!("certificate client --name pay/api --valid-for {seconds}s --out {out}");
+        cluster.cli().run_ok(&words(&issue));
+        let text = curl(&out, "/v1/watch/teams/pay?snapshot=true");
+        text.contains("event: snapshot").then_some(text)
+    });
+    let watched = watched.unwrap();
+    assert!(!watched.contains("event: end"), "{watched}");
+}
+
+#[test]
 fn r54_a_read_that_has_begun_ends_with_the_revocation() {
     let cluster = Cluster::init(1);
     cluster.serve_http("");

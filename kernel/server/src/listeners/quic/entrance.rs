@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::SystemTime;
 
 use folkmoot_core::state::chronicle::{FormerHolder, MoveStep};
 use folkmoot_io::pipes;
@@ -38,6 +39,7 @@ pub enum Presented<'a> {
 pub struct Admitted {
     team: Option<Team>,
     authenticated: Authenticated,
+    expires: Option<SystemTime>,
     from: SocketAddr,
 }
 
@@ -50,6 +52,12 @@ impl Admitted {
     #[must_use]
     pub fn credential(&self) -> &Credential {
         &self.authenticated.credential
+    }
+
+    /// Returns the time from which the server refuses the credential.
+    #[must_use]
+    pub fn expires(&self) -> Option<SystemTime> {
+        self.expires
     }
 }
 
@@ -140,15 +148,16 @@ impl Entrance {
         let checked = authenticated.and_then(|client| {
             let services = &self.context.services;
             let log = |reason: &_| audit::log_rejection(reason, &client.credential, services);
-            client
+            let expires = client
                 .check_use(&gate, &services.expiring)
                 .inspect_err(log)?;
-            Ok(client)
+            Ok((client, expires))
         });
-        let authenticated = checked.map_err(|reason| self.refusal(&reason))?;
+        let (authenticated, expires) = checked.map_err(|reason| self.refusal(&reason))?;
         Ok(Admitted {
             team: authenticated.team(&gate),
             authenticated,
+            expires,
             from,
         })
     }
