@@ -3,25 +3,33 @@
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 use std::{env, fs, thread};
 
-use folkmoot_e2e::{Cluster, PATIENCE, Process, free_ports, network, wait_until};
+use folkmoot_e2e::{Cluster, PATIENCE, Process, Signal, free_ports, network, wait_until};
 use folkmoot_test_needs::{Need, available, path_with_sbin};
 use serde_json::{Value, json};
 
 use super::sessions::{LONG_MS, Session, with_lock};
-use super::support::Http;
+use super::support::{Http, RUNTIME, block};
 
+const MANUAL: &str = include_str!("../../../../docs/operate/http.md");
 const ISOLATED: &str = "FOLKMOOT_TEST_IS_ISOLATED";
 
-/// Starts nginx with its default settings for a proxy, but with files of its own. The second address stands
+/// Starts nginx with the configuration of the manual, but with files of its own. The second address stands
 /// for another balancer: its requests reach the servers from another IP address.
 fn nginx(cluster: &Cluster, folder: &Path) -> (Process, [Http; 2]) {
     let ports = free_ports(2);
     let [one, other] = [0, 1].map(|place| format!("127.0.0.1:{}", ports[place]));
-    let servers = [1, 2, 3]
-        .map(|id| format!("server {};", cluster.endpoint(id)))
-        .concat();
+    let addresses = [
+        ("listen 8080", format!("listen {one}")),
+        ("10.0.0.1:7201", cluster.endpoint(1)),
+        ("10.0.0.2:7201", cluster.endpoint(2)),
+        ("10.0.0.3:7201", cluster.endpoint(3)),
+    ];
+    let manual = block(MANUAL, "nginx", &addresses);
+    let server = &manual[manual.find("server {").unwrap()..];
+    let second = server.replace(&one, &format!("{other}; proxy_bind 127.0.0.2"));
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let paths = kinds
         .map(|kind| format!("{kind}_temp_path {kind};"))
@@ -30,9 +38,8 @@ fn nginx(cluster: &Cluster, folder: &Path) -> (Process, [Http; 2]) {
         "daemon off; master_process off; user root; pid nginx.pid; events {{}}
         http {{
             access_log off; {paths}
-            upstream folkmoot {{ {servers} }}
-            server {{ listen {one}; location / {{ proxy_pass http://folkmoot; }} }}
-            server {{ listen {other}; location / {{ proxy_pass http://folkmoot; proxy_bind 127.0.0.2; }} }}
+            {manual}
+            {second}
         }}"
     );
     fs::write(folder.join("nginx.conf"), config).unwrap();
@@ -141,7 +148,39 @@ fn behind_nginx() {
     survive(second);
     network::run("nft delete table inet cut", "").unwrap();
     cluster.wait_for_agreement();
-    let _ = cluster.kill(cluster.leader());
+    let killed = cluster.leader();
+    let _ = cluster.kill(killed);
     survive(third);
     assert_eq!(cluster.cli().children("/jobs").len(), 12 + 3 + 3);
+
+    // A rolling restart. If nginx still avoids the servers that have returned, it answers with 502.
+    let token = holder.lock("acquire", json!({"name": "d"})).ok()["reply"]["token"].take();
+    let held = json!({"grants": [{"path": "/locks/holders/d", "token": token}]});
+    cluster.start_server(killed);
+    for id in [1, 2, 3] {
+        cluster.wait_for_agreement();
+        let _ = cluster.stop(id);
+        for _ in 0..3 {
+            assert_eq!(holder.heartbeat(held.clone())["lost"], json!([]));
+        }
+        cluster.start_server(id);
+    }
+
+    // A paused server still accepts connections, so only the client's next attempt avoids it.
+    cluster.wait_for_agreement();
+    let paused = cluster.leader() % 3 + 1;
+    cluster.process(paused).signal(Signal::STOP);
+    let renew = || {
+        let request = holder
+            .http()
+            .request("POST", "/v1/session/heartbeat", &held);
+        let request = request.timeout(Duration::from_secs(1));
+        let response = RUNTIME.block_on(async { request.send().await }).ok()?;
+        response.status().is_success().then_some(())
+    };
+    for _ in 0..3 {
+        wait_until("a heartbeat", renew, String::new);
+    }
+    cluster.process(paused).signal(Signal::CONT);
+    assert_eq!(holder.heartbeat(held)["lost"], json!([]));
 }

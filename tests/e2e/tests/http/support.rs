@@ -18,3 +18,14 @@ pub(crate) fn token(cluster: &Cluster, identity: &str) -> String {
     cluster.wait_for_agreement();
     ran["token"].as_str().unwrap().to_owned()
 }
+
+/// Returns a page's first block in a language, with the test's own addresses in place of the page's.
+pub(crate) fn block(page: &str, language: &str, addresses: &[(&str, String)]) -> String {
+    let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap();
+    let mut text = rest.split_once("```").unwrap().0.to_owned();
+    for (shown, own) in addresses {
+        assert!(text.contains(*shown), "{shown} is missing in {text}");
+        text = text.replace(*shown, own);
+    }
+    text
+}
