@@ -76,6 +76,7 @@ def calls(session: str) -> list[Call]:
         Call("showMount", {"path": "locks/own"}),
         Call("listPlugins"),
         Call("listGroups"),
+        Call("listTargets", {**group, "address_key": "rack"}),
         Call("getGroup", group),
         Call("getMap", group),
         Call("getMapOverview", group),

@@ -59,7 +59,8 @@ def check_python(tools: Path, url: str, document: Any, planned: list[Call]) -> N
         assert response.status_code == call.status, (call, response.content)
         assert response.parsed is not None, call
         if response.headers["content-type"] == "application/json":
-            assert response.parsed.to_dict() == json.loads(response.content), call
+            parsed = json.dumps(response.parsed, default=lambda value: value.to_dict())
+            assert json.loads(parsed) == json.loads(response.content), call
 
 
 def check_typescript(tools: Path, url: str, document: Any, planned: list[Call]) -> None:

@@ -18,6 +18,7 @@ pub enum Need {
     Helm,
     Groff,
     Promtool,
+    Prometheus,
     /// It can be outside the user's `PATH`: see [`path_with_sbin`].
     Nginx,
     /// The programs `flock`, `setpriv` and `setsid`, and an `env` that sets the actions of signals.
@@ -58,6 +59,7 @@ impl Need {
             Self::Helm => ("Helm 3 or later", "helm version --short | grep '^v[3-9]'"),
             Self::Groff => ("groff", "groff -man -Tutf8 /dev/null"),
             Self::Promtool => ("promtool, of Prometheus", "promtool --version"),
+            Self::Prometheus => ("Prometheus 2.28 or later", "prometheus --version"),
             Self::Nginx => ("nginx 1.19.5 or later", "nginx -e stderr -v"),
             Self::UtilLinux => (
                 "flock, setpriv and setsid of util-linux, and coreutils 8.31 or later",

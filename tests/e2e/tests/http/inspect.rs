@@ -299,8 +299,7 @@ fn a_team_sees_its_own_part() {
     team.get("/v1/mounts/shop").refused(403, "access-denied");
 
     let is_denied = |group: &str| {
-        let routes =
-            "/map /map/overview /map/ranges /map/events /route?key=a /explain?partition=0 ";
+        let routes = "/map /map/overview /map/ranges /map/events /route?key=a /explain?partition=0 /targets ";
         for route in routes.split(' ') {
             let path = format!("/v1/groups/{group}{route}");
             team.get(&path).refused(403, "access-denied");

@@ -9,4 +9,5 @@ mod nodes;
 mod sessions;
 mod shares;
 mod support;
+mod targets;
 mod watches;

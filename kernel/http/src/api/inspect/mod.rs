@@ -9,6 +9,7 @@ mod mounts;
 mod plugins;
 mod sessions;
 mod status;
+mod targets;
 
 use std::time::SystemTime;
 
@@ -34,6 +35,7 @@ pub(super) fn routes() -> Router {
         .route("/v1/groups/{group}/map/ranges", get(maps::ranges))
         .route("/v1/groups/{group}/route", get(maps::route))
         .route("/v1/groups/{group}/explain", get(maps::explain))
+        .route("/v1/groups/{group}/targets", get(targets::list))
         .route_layer(middleware::from_fn(leaderless::always))
         // The status needs no session, and the events need a leader.
         .route("/v1/status", get(status::get))
@@ -55,6 +57,7 @@ pub(super) fn describe(schemas: &mut super::schemas::Schemas) {
     schemas.named::<plugins::Plugins>("Plugins");
     schemas.response::<groups::Groups>("get", "/v1/groups", 200);
     schemas.extension::<groups::Detail>("GroupDetail", "GroupSummary");
+    schemas.response::<Vec<targets::Target>>("get", "/v1/groups/{group}/targets", 200);
     schemas.named::<maps::Aged<inspect::maps::Changes>>("MapPage");
     schemas.extension::<maps::Aged<inspect::overview::Overview>>("MapOverview", "MapSummary");
     schemas.named::<inspect::ranges::Ranges>("MapRanges");
