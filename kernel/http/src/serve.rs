@@ -274,7 +274,10 @@ async fn connect(
     peer.certificate = chain.and_then(<[_]>::first).cloned().map(Arc::new);
     tokio::select! {
         biased;
-        () = peer.expired() => Ok(()),
+        () = peer.expired() => {
+            tracing::warn!(from = %address, "closed an HTTP connection: its client certificate has expired");
+            Ok(())
+        }
         ended = answer(stream, peer.clone(), router) => ended,
     }
 }

@@ -91,7 +91,7 @@ fn a_connection_ends_with_its_certificate() {
     let cluster = Cluster::init(1);
     let port = free_ports(1)[0];
     cluster.serve_http(&format!("tls.listen = '127.0.0.1:{port}'"));
-    let cluster = cluster.start_all();
+    let mut cluster = cluster.start_all();
     apply(&cluster, PAY);
     let curl = |user: &str, path: &str| {
         let host = format!("server.folkmoot.internal:{port}");
@@ -106,6 +106,7 @@ fn a_connection_ends_with_its_certificate() {
     user(&cluster, "shop/web", "web");
     let refused = curl("web", WHOAMI);
     assert!(refused.contains("connection: close"), "{refused}");
+    assert!(refused.contains("has no role"), "{refused}");
 
     // On a busy machine, a certificate can expire before the watch begins.
     let watched = [3, 8, 20].into_iter().find_map(|seconds| {
@@ -113,10 +114,18 @@ fn a_connection_ends_with_its_certificate() {
         let issue = format!("certificate client --name pay/api --valid-for {seconds}s --out {out}");
         cluster.cli().run_ok(&words(&issue));
         let text = curl(&out, "/v1/watch/teams/pay?snapshot=true");
-        text.contains("event: snapshot").then_some(text)
+        text.contains("event: snapshot").then_some((out, text))
     });
-    let watched = watched.unwrap();
+    let (expired, watched) = watched.unwrap();
     assert!(!watched.contains("event: end"), "{watched}");
+
+    // The operator learns the reason, and so does a client that returns with the same certificate.
+    let again = || curl(&expired, WHOAMI);
+    let is_told = || again().contains("expired certificate").then_some(());
+    wait_until("a refusal", is_told, again);
+    cluster.process(1).note("the reason", |line| {
+        line.contains("its client certificate has expired")
+    });
 }
 
 #[test]
