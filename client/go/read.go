@@ -22,6 +22,11 @@ var errUnsettled = ErrNoAnswer.because("an earlier write of this session has no 
 // fetch tries one server after the other, beginning with the session's. It skips the responses for which
 // isOutdated, which can be nil, returns true.
 func (s *Session) fetch(caller context.Context, path string, isOutdated func(response) bool) response {
+	return s.sendToAny(caller, request{method: "GET", path: path}, isOutdated)
+}
+
+// sendToAny is like fetch, for any request that can be repeated.
+func (s *Session) sendToAny(caller context.Context, r request, isOutdated func(response) bool) response {
 	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
 	defer cancel()
 	var pause backoff
@@ -29,7 +34,7 @@ func (s *Session) fetch(caller context.Context, path string, isOutdated func(res
 	patience := s.patience(readPatience)
 	for server := s.currentLink().server; s.ctx.Err() == nil && deliver(ctx, s.readers, struct{}{}); {
 		attempt, cancel := s.at(ctx, server)
-		result := s.sendOrdinary(attempt, server, request{method: "GET", path: path}, patience.next)
+		result := s.sendOrdinary(attempt, server, r, patience.next)
 		cancel()
 		<-s.readers
 		if result.err == nil || !result.err.Retryable && result.status != 0 {

@@ -91,8 +91,8 @@ pub use folkmoot_proto::group_call::NewPartition;
 pub use folkmoot_proto::health::{Problem, ServerHealth};
 pub use folkmoot_proto::partition::{HotKey, KeyLoad, Merging, Origin, RangeLimits, RangeLoad};
 pub use folkmoot_proto::partition::{
-    Layout, MapConfig, MovePhase, MoveReason, OnLoss, PartitionChange, PartitionId, PartitionKey,
-    PolicyConfig, key_hash, owner_path,
+    Layout, MapConfig, MapSettings, MovePhase, MoveReason, OnLoss, PartitionChange, PartitionId,
+    PartitionKey, PolicyConfig, key_hash, owner_path,
 };
 pub use folkmoot_proto::plugin_history::{Installation, PluginUser, PreviousPlugin};
 pub use folkmoot_proto::released::{ReadRefusal, Refusal, WatchEnd};
@@ -108,8 +108,8 @@ pub use groups::detectors::DetectorInfo;
 pub use groups::group::{Discovery, Group, GroupView, Member, MemberInfo};
 pub use partitions::owner::{PartitionHandler, PartitionOwner, Preparation, PrepareError};
 pub use partitions::partition_map::{
-    Candidate, ChangedPartitions, Explanation, MapChanges, MapMember, MapView, MoveView, OwnerView,
-    PartitionMap, PartitionView, ReplicaView, StopPermit,
+    Candidate, ChangedPartitions, Explanation, MapChanges, MapMember, MapSpec, MapView, MoveView,
+    OwnerView, PartitionMap, PartitionView, ReplicaView, StopPermit,
 };
 pub use partitions::router::{Route, RouteMember, Router};
 pub use plugins::call::{Call, CancelOutcome};

@@ -78,6 +78,7 @@ def calls(session: str) -> list[Call]:
         Call("listGroups"),
         Call("listTargets", {**group, "address_key": "rack"}),
         Call("getGroup", group),
+        Call("ensureMap", group, {"approval_percent": 40}),
         Call("getMap", group),
         Call("getMapOverview", group),
         Call("getMapRanges", group),

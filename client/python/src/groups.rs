@@ -15,11 +15,14 @@ use crate::recipes::pair;
 use crate::stream::{Age, Sink, Stream};
 
 #[pyclass(frozen, module = "folkmoot._native")]
-pub(crate) struct Group(Local<client::Group>);
+pub(crate) struct Group(Local<client::Group>, Local<client::PartitionMap>);
 
 impl Group {
     pub(crate) fn new(session: &client::Session, name: &str) -> Self {
-        Self(Local::new(client::Group::new(session, name)))
+        Self(
+            Local::new(client::Group::new(session, name)),
+            Local::new(client::PartitionMap::new(session, name)),
+        )
     }
 }
 
@@ -32,6 +35,14 @@ impl Group {
             let guard = pair(member.guard());
             Ok((Member(Local::new(member)), guard))
         })
+    }
+
+    fn ensure_map(&self, spec: &str) -> Result<Operation> {
+        let (map, spec) = (
+            self.1.get()?,
+            serde_json::from_str::<client::MapSpec>(spec)?,
+        );
+        Operation::start(async move { Ok(map.ensure(&spec).await?) })
     }
 
     fn drain(&self, id: String, drain: bool) -> Result<Operation> {

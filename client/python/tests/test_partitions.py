@@ -39,6 +39,17 @@ def group(folkmoot_server: Server, name: str) -> str:
     return name
 
 
+def test_a_service_ensures_its_map(session: Session, name: str) -> None:
+    group = session.group(name)
+    with pytest.raises(folkmoot.FolkmootError, match="absent is not installed"):
+        group.ensure_map(ranges=2, policy="absent")
+    assert group.ensure_map(ranges=3, offline_delay=0.5, policy="none")
+    assert group.ensure_map(replicas=2)
+    assert not group.ensure_map(ranges=4, offline_delay=0.5)
+    with group.router() as router:
+        assert len(router.routes()) == 3
+
+
 def test_members(session: Session, other: Session, name: str) -> None:
     group = other.group(name)
     with group.discover() as discovery:

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::group::Group;
 use crate::error::{ReadError, WriteError};
+use crate::plugins::replacement::lacks_operation;
 use crate::session::unexpected_reply;
 
 impl Group {
@@ -79,9 +80,9 @@ impl Group {
     ) -> Result<(Zxid, T), WriteError> {
         let (zxid, outcome) = match self.session().request(call.into()).await {
             // A leader of an earlier release has no operations of its own, or lacks this one.
-            Err(WriteError::Refused(refusal)) if is_unknown(&refusal) => {
+            Err(WriteError::Refused(refusal)) if lacks_operation(&refusal) => {
                 return Err(WriteError::Refused(Refusal::Rejected {
-                    code: "upgrade-needed".to_owned(),
+                    code: ErrorKind::UpgradeNeeded.code().to_owned(),
                     message: "the leader has an earlier release: upgrade all servers".to_owned(),
                     details: Vec::new(),
                 }));
@@ -93,12 +94,5 @@ impl Group {
             _ => None,
         };
         Ok((zxid, reply.ok_or_else(|| unexpected_reply(&outcome))?))
-    }
-}
-
-fn is_unknown(refusal: &Refusal) -> bool {
-    match refusal {
-        Refusal::Rejected { code, .. } => code == ErrorKind::UnknownOperation.code(),
-        other => matches!(other, Refusal::UnknownMount { .. }),
     }
 }

@@ -1,5 +1,6 @@
 //! Partition maps, for operators who create, inspect and change them.
 
+mod ensure;
 mod loss;
 mod ranges;
 mod view;
@@ -21,6 +22,7 @@ use crate::groups::group::Group;
 use crate::partitions::map_watch::MapWatch;
 use crate::session::{Session, unexpected_reply};
 
+pub use ensure::MapSpec;
 pub use view::{
     Candidate, Explanation, MapMember, MapView, MoveView, OwnerView, PartitionView, ReplicaView,
 };
@@ -30,9 +32,9 @@ pub use view::{
 ///
 /// ```no_run
 /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
-/// use folkmoot_client::{Layout, MapConfig, PartitionMap};
+/// use folkmoot_client::{MapSpec, PartitionMap};
 /// let map = PartitionMap::new(&session, "shards");
-/// map.create(MapConfig::default(), Layout::Ranges(96)).await?;
+/// map.ensure(&MapSpec::ranges(96)).await?;
 /// for partition in map.view().await?.partitions {
 ///     let owner = partition.owner.map_or_else(|| "nobody".to_owned(), |owner| owner.member);
 ///     println!("{} {owner}", partition.partition);

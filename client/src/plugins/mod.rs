@@ -4,7 +4,7 @@ pub(crate) mod call;
 mod history;
 pub(crate) mod logs;
 pub(crate) mod recording;
-mod replacement;
+pub(crate) mod replacement;
 
 use std::collections::VecDeque;
 use std::time::Duration;

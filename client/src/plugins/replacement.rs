@@ -64,7 +64,7 @@ impl Session {
 }
 
 /// Returns whether a server of an earlier release has refused the operation as unknown.
-fn lacks_operation(refusal: &Refusal) -> bool {
+pub(crate) fn lacks_operation(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::Rejected { code, .. } => code == ErrorKind::UnknownOperation.code(),
         Refusal::UnknownMount { mount } => mount == KERNEL,

@@ -547,6 +547,10 @@ mutations! {
     HiddenMapUnreserved = "R68",
     /// The partitions of an abandoned creation stay for ever.
     KeepAbandonedMap = "R68",
+    /// A request that ensures a map resets the settings that it does not name.
+    EnsureResetsSettings = "R68",
+    /// A request that ensures a map replaces a policy that its client has not seen.
+    EnsureOverwritesPolicy = "R68",
     /// The retention of a member that is gone does not wait for its offline delay.
     RemoveWithinDelay = "R60",
     /// A member or its group is removed while a process that was taken over may rely on its lease.

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use crate::support::client::within;
 use crate::support::cluster::Cluster;
 use folkmoot_client::{
-    Client, ClientConfig, Digest, Grant, Group, Layout, MapChanges, MapConfig, MapView, Member,
-    MemberSpec, NodeKind, PartitionHandler, PartitionId, PartitionMap, PartitionOwner,
+    Client, ClientConfig, Digest, Grant, Group, Layout, MapChanges, MapConfig, MapSpec, MapView,
+    Member, MemberSpec, NodeKind, PartitionHandler, PartitionId, PartitionMap, PartitionOwner,
     PolicyConfig, Session,
 };
 
@@ -173,6 +173,9 @@ async fn a_policy_plans_a_map_and_can_be_replaced() {
     let even: BTreeSet<usize> = counts(&balanced).into_values().collect();
     assert_eq!(even, [6].into());
     assert_eq!((view.breaker, would_move(&map).await), (None, 0));
+    let mut spec = MapSpec::ranges(PARTITIONS);
+    spec.policy = Some("policies/sticky-balanced".to_owned());
+    assert_eq!(within(map.ensure(&spec)).await, Ok(false));
 
     // Another policy would move many partitions, and waits for an approval.
     let rendezvous = config(&admin, "policies/rendezvous", "").await;

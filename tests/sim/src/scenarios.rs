@@ -11,6 +11,7 @@ mod components;
 mod configurations;
 mod consensus;
 mod detection;
+mod ensured_maps;
 mod execution;
 mod exports;
 mod followers;
@@ -153,6 +154,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R66" => ranges::splits_and_merges_use_up_the_budget,
     "R66" => ranges::a_policys_waiting_merge_ends_with_its_permission,
     "R42" => maps::two_permits_are_counted_together,
+    "R68" => ensured_maps::a_starting_service_keeps_the_changes_of_operators,
+    "R68" => ensured_maps::a_map_gets_all_of_its_settings_or_none,
     "R68" => large_maps::a_large_map_takes_its_space_from_the_start,
     "R68" => large_maps::a_large_map_is_whole_or_absent_after_each_failover,
     "R59" => maps::a_dropped_name_is_taken_while_its_owner_has_a_lease,

@@ -1,50 +1,18 @@
-//! `folkmoot partition accept-loss`, and the option `--on-loss`.
+//! `folkmoot partition accept-loss`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_admin::inspect::maps::FullMap;
-use folkmoot_client::{MapConfig, MapError, OnLoss, PartitionId, PartitionMap, Session, Zxid};
+use folkmoot_client::{MapError, PartitionId, PartitionMap, Session, Zxid};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{Assignment, Replica, ReplicaState};
 use serde::Serialize;
 
-use super::args::{AcceptLoss, LossAction};
+use super::args::AcceptLoss;
 use super::choice;
 use super::picture::{all_spans, spans};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
-
-/// Returns the new setting, if it differs from the one `before`. Fails if it does not suit `config`, or if
-/// the servers lack it.
-pub(super) async fn checked_change(
-    map: &PartitionMap,
-    before: OnLoss,
-    given: Option<LossAction>,
-    config: &MapConfig,
-) -> Result<Option<OnLoss>, Failure> {
-    let after = given.map_or(before, |given| match given {
-        LossAction::Continue => OnLoss::Continue,
-        LossAction::Wait => OnLoss::Wait,
-    });
-    if after == OnLoss::Wait && !config.readiness {
-        return Err(Failure::configuration(
-            "--on-loss wait needs reports of readiness: use --readiness true, or --on-loss continue",
-        ));
-    }
-    if after == before {
-        return Ok(None);
-    }
-    // The leader checks the feature level first, and then refuses this unless a map with readiness exists.
-    let readiness = |full: &FullMap| Some(full.map.as_ref().is_some_and(|it| it.config.readiness));
-    if after == OnLoss::Wait
-        && !map.watch().await?.read(readiness)?
-        && let Err(failure) = map.set_on_loss(after).await.map_err(Failure::from)
-        && failure.code == Code::UpgradeNeeded
-    {
-        return Err(failure);
-    }
-    Ok(Some(after))
-}
 
 /// The data that a partition gives up, and the data that remains.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]

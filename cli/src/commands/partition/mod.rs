@@ -9,6 +9,7 @@ mod names;
 mod picture;
 mod range_text;
 mod ranges;
+mod setup;
 mod show;
 mod simulate;
 mod svg;
@@ -29,7 +30,7 @@ use crate::args::Global;
 use crate::components;
 use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
-use crate::ui::{Changed, Output, note};
+use crate::ui::{Changed, Output};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
 pub(crate) use show::maps;
 
@@ -165,32 +166,12 @@ async fn create(session: &Session, arguments: Create, out: Output) -> Result<(),
         Some(count) => Layout::Ranges(count),
         None => Layout::Names(arguments.name),
     };
-    let (partitions, on_loss) = (layout.count(), arguments.options.on_loss);
-    let config = configured(session, MapConfig::default(), arguments.options).await?;
-    let group = &arguments.group;
+    let (group, partitions) = (&arguments.group, layout.count());
+    let before = (&MapConfig::default(), OnLoss::default());
+    let (mut call, config) = setup::request(session, group, before, arguments.options).await?;
+    (call.layout, call.only_new) = (Some(layout), true);
     let map = PartitionMap::new(session, group);
-    let on_loss = loss::checked_change(&map, OnLoss::default(), on_loss, &config).await?;
-    let zxid = map.create(config, layout).await?;
-    let incomplete = |what: &str| {
-        note(format!(
-            "created the map, but setting {what} failed: use `folkmoot partition configure {group}`"
-        ));
-    };
-    if let Some(on_loss) = on_loss {
-        let what = if limits.is_some() {
-            "--on-loss and its limits"
-        } else {
-            "--on-loss"
-        };
-        map.set_on_loss(on_loss)
-            .await
-            .inspect_err(|_| incomplete(what))?;
-    }
-    if limits.is_some() {
-        map.limit_ranges(limits)
-            .await
-            .inspect_err(|_| incomplete("its limits"))?;
-    }
+    let (zxid, _) = setup::send(&map, call, config, [None, limits]).await?;
     let plural = if partitions == 1 { "" } else { "s" };
     let text = format!("{group}: created a map of {partitions} partition{plural}");
     out.print_at(&text, zxid, Changed::Map { group, partitions })
@@ -235,39 +216,19 @@ async fn configure(
     let before = changes.read(|full| Some(full.map.as_ref()?.config.clone()))?;
     let limits_before = map.range_limits().await?;
     let limits = ranges::limits(limits_before, &options)?;
-    let on_loss = options.on_loss;
-    let config = configured(session, before.clone(), options).await?;
-    let mut on_loss = loss::checked_change(&map, map.on_loss().await?, on_loss, &config).await?;
-    if let Some(choice) = &config.policy
-        && config.policy != before.policy
-    {
-        session.check_policy(choice.clone()).await?;
-    }
+    let on_loss = map.on_loss().await?;
+    let (call, config) = setup::request(session, group, (&before, on_loss), options).await?;
     let plans_again =
         config.policy != before.policy || config.approval_percent != before.approval_percent;
-    // As far as readiness allows, the map waits between the two requests, so that no mixture of old and
-    // new settings gives up data.
-    let is_first = before.readiness && (on_loss == Some(OnLoss::Wait) || !config.readiness);
-    if let Some(on_loss) = on_loss.take_if(|_| is_first && config.validate().is_ok()) {
-        map.set_on_loss(on_loss).await?;
-    }
-    // The first plan of a new policy needs the limits. An invalid configuration is refused below, and must
-    // not change them.
-    if limits != limits_before && config.validate().is_ok() {
-        map.limit_ranges(limits).await?;
-    }
-    let zxid = map.configure(config).await?;
-    if let Some(on_loss) = on_loss {
-        let text = "changed the configuration, but setting --on-loss failed: repeat the command";
-        map.set_on_loss(on_loss).await.inspect_err(|_| note(text))?;
-    }
+    let (zxid, has_changed) = setup::send(&map, call, config, [limits_before, limits]).await?;
     let awaits_plan = |full: &FullMap| {
         let record = full.map.as_ref()?;
         let mut partitions = full.partitions.values();
         let is_asked = plans_again
             && record.config.policy.is_some()
             && partitions.any(|partition| !partition.assignment.is_dropping());
-        Some(record.changed < zxid || (is_asked && !record.approved && record.breaker.is_none()))
+        let is_behind = has_changed && record.changed < zxid;
+        Some(is_behind || (is_asked && !record.approved && record.breaker.is_none()))
     };
     // The change has succeeded, so a failure to observe its effect is not the command's.
     let planned = tokio::time::timeout(FIRST_PLAN, async {
@@ -299,33 +260,6 @@ async fn configure(
     let text = format!("{group}: {done}{remark}");
     let breaker = breaker.flatten().map(|breaker| breaker.reason);
     out.print_at(&text, zxid, Configured { group, breaker })
-}
-
-/// Returns the configuration with the given options applied.
-async fn configured(
-    session: &Session,
-    mut config: MapConfig,
-    options: Options,
-) -> Result<MapConfig, Failure> {
-    let millis = |time: Duration| (time.as_secs_f64() * 1000.0).round() as u64;
-    let set = |at: &mut u32, to: Option<u32>| *at = to.unwrap_or(*at);
-    let time = |at: &mut u64, to: Option<Duration>| *at = to.map_or(*at, millis);
-    set(&mut config.replicas, options.replicas);
-    set(&mut config.moves_in_flight_max, options.max_moves);
-    set(
-        &mut config.member_moves_in_flight_max,
-        options.max_moves_per_member,
-    );
-    set(&mut config.balance_per_minute, options.balance_per_minute);
-    set(&mut config.recovery_per_minute, options.recovery_per_minute);
-    set(&mut config.approval_percent, options.approval_percent);
-    time(&mut config.offline_delay_ms, options.offline_delay);
-    time(&mut config.prepare_timeout_ms, options.prepare_timeout);
-    time(&mut config.revoke_timeout_ms, options.revoke_timeout);
-    time(&mut config.min_residence_ms, options.min_residence);
-    config.readiness = options.readiness.unwrap_or(config.readiness);
-    config.policy = chosen(session, config.policy, options.policy).await?;
-    Ok(config)
 }
 
 /// Returns the policy that the options name, or else the one `before`.

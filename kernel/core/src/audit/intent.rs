@@ -144,6 +144,14 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         KernelOperation::LimitRanges(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::SplitRange(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::MergeRanges(it) => set(call, "", Some(&group_target(&it.group))),
+        KernelOperation::EnsureMap(it) => {
+            let name = match &it.layout {
+                Some(_) if it.only_new => "create",
+                None if it.if_policy.is_none() => "configure",
+                _ => "ensure",
+            };
+            set("partitions", name, Some(&group_target(&it.group)))
+        }
         KernelOperation::SetOnLoss(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::AcceptLoss(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::RemoveGroup(it) => set(call, "", Some(&group_target(&it.group))),

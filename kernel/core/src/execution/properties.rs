@@ -21,7 +21,7 @@ pub(super) struct Properties<'a> {
     /// The group of which it visits all partitions.
     pub(super) scanned_map: Option<&'a str>,
     pub(super) new_partitions: usize,
-    /// The group whose map needs a new plan: after `MapChanged`, or after any success.
+    /// The group whose map needs a new plan: after `MapChanged`, or after any effect.
     pub(super) changed_map: Option<&'a str>,
     pub(super) always_replans: bool,
 }
@@ -179,6 +179,13 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
         KernelOperation::LimitRanges(call) => NEEDS_NO_ROOM.replans(&call.group),
         KernelOperation::SetOnLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
         KernelOperation::AcceptLoss(call) => NEEDS_NO_ROOM.replans(&call.group),
+        // Unless the map must be new, only the state shows whether the request adds partitions.
+        KernelOperation::EnsureMap(call) => {
+            let layout = call.layout.as_ref().filter(|_| call.only_new);
+            WRITES
+                .adds(layout.map_or(0, |it| it.count()))
+                .replans(&call.group)
+        }
         KernelOperation::ReplacePlugin(_) => TRIES_PLUGIN,
         KernelOperation::ImportCopy(_)
         | KernelOperation::ImportApply(_)

@@ -1,11 +1,11 @@
 //! The checks of an operation that depend on the state: its cost, and whether it may grant something.
 
 use folkmoot_proto::client::{KernelOperation, Operation};
-use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{KernelRefusal, Refusal};
 
 use super::properties::properties;
 use crate::mutation::{self, Mutation};
+use crate::partitions::requests::creation::new_map;
 use crate::state::{PARTITION_BYTES, PARTITION_RECORD_BYTES, View};
 use crate::transaction::TransactionBuilder;
 
@@ -26,7 +26,9 @@ pub(in crate::execution) fn is_expensive(view: &impl View, operation: &Operation
             .map_or_else(hidden, |(_, map)| map.partitions) as usize
     };
     let properties = properties(operation);
-    properties.scanned_map.map_or(0, size) + properties.new_partitions > SMALL_MAP_PARTITIONS_MAX
+    let created = new_map(view, operation).map_or(0, |(_, layout)| layout.count());
+    properties.scanned_map.map_or(0, size) + properties.new_partitions.max(created)
+        > SMALL_MAP_PARTITIONS_MAX
 }
 
 /// The size of a group's new partitions.
@@ -47,11 +49,9 @@ pub(in crate::execution) fn least_growth<'a>(
         return None;
     }
     let (group, count, text_bytes) = match operation {
-        Operation::Map {
-            group,
-            operation: MapOperation::Create { layout, .. },
-        } if view.map_of(group).is_none() && layout.validate().is_ok() => {
-            (group.as_str(), layout.count(), layout.name_bytes())
+        _ if let Some((group, layout)) = new_map(view, operation) => {
+            layout.validate().ok()?;
+            (group, layout.count(), layout.name_bytes())
         }
         Operation::Kernel(operation) => match &**operation {
             KernelOperation::AddPartitions(call) if view.map_of(&call.group).is_some() => {

@@ -32,7 +32,17 @@ pub(crate) fn limit(
     LimitRanges { group, limits }: &LimitRanges,
 ) -> Result<(), Refusal> {
     let (map, record) = known_map(draft, group)?;
-    if let Some(RangeLimits { min, max }) = *limits {
+    put_limits(draft, (map, group.as_str()), *limits)?;
+    // New limits are a reason for another plan.
+    put_map(draft, map, record)
+}
+
+pub(super) fn put_limits(
+    draft: &mut TransactionBuilder,
+    (map, group): (MapId, &str),
+    limits: Option<RangeLimits>,
+) -> Result<(), Refusal> {
+    if let Some(RangeLimits { min, max }) = limits {
         if !has_ranges(draft.view(), map) {
             return Err(bad(format!(
                 "the map of {group} consists of names: only ranges can be split and merged"
@@ -47,12 +57,10 @@ pub(crate) fn limit(
     } else {
         notes::forget_hot_keys(draft, group)?;
     }
-    put_json(draft, &range_limits_path(group), limits.as_ref())?;
-    // New limits are a reason for another plan.
-    put_map(draft, map, record)
+    put_json(draft, &range_limits_path(group), limits.as_ref())
 }
 
-fn has_ranges(view: &impl View, map: MapId) -> bool {
+pub(super) fn has_ranges(view: &impl View, map: MapId) -> bool {
     let mut found = false;
     view.scan(&Key::Partition(map, PartitionId(0)), &mut |key, value| {
         if let (Key::Partition(within, _), Value::Partition(first)) = (key, value) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod creation;
 pub(crate) mod declines;
+pub(crate) mod ensure;
 pub(crate) mod loss;
 pub(crate) mod names;
 pub(super) mod operations;

@@ -10,6 +10,7 @@ mod guard;
 mod input;
 mod inspect;
 mod leaderless;
+mod maps;
 mod numbers;
 mod reads;
 mod replies;
@@ -35,6 +36,7 @@ fn routes() -> Router {
     Router::new()
         .merge(about::routes())
         .merge(call::routes())
+        .merge(maps::routes())
         .merge(reads::routes().route_layer(middleware::from_fn(leaderless::if_asked)))
         .merge(sessions::routes())
         .merge(watch::routes())

@@ -7,6 +7,7 @@ use crate::group_call::{
     LimitRanges, MergeRanges, RemoveGroup, SetOnLoss, SplitRange,
 };
 use crate::import::{Apply, CopiedNode, ITEMS_MAX};
+use crate::partition::{EnsureMap, Layout};
 use crate::replacement::ReplacePlugin;
 use crate::reply::Refusal;
 use crate::session::{Expire, KERNEL, RemoveName, Revoke, SkipEvent};
@@ -69,6 +70,8 @@ pub enum KernelOperation {
     AcceptLoss(AcceptLoss),
     /// Replies with a [`Replaced`](crate::replacement::Replaced). Since protocol 5.
     ReplacePlugin(Box<ReplacePlugin>),
+    /// Replies with an [`Ensured`](crate::partition::Ensured). Since protocol 5.
+    EnsureMap(Box<EnsureMap>),
 }
 
 impl KernelOperation {
@@ -114,6 +117,10 @@ impl KernelOperation {
             Self::DeclinePartitions(_) | Self::CordonMember(_) | Self::RemoveGroup(_) => call(),
             Self::LimitRanges(_) | Self::MergeRanges(_) | Self::SetOnLoss(_) => call(),
             Self::ReplacePlugin(_) => call(),
+            Self::EnsureMap(map) => match &map.layout {
+                Some(Layout::Names(names)) => call() + text * names.len(),
+                _ => call(),
+            },
             Self::AcceptLoss(loss) => call() + size_of_val(&*loss.partitions),
             Self::SplitRange(split) => call() + size_of_val(&*split.points),
             Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),

@@ -96,7 +96,7 @@ impl Default for MapConfig {
 }
 
 impl PolicyConfig {
-    /// Returns the choice that stands for the kernel's own plan in a preview. No component is empty.
+    /// Returns the choice that stands for the kernel's own plan. No component is empty.
     #[doc(hidden)]
     #[must_use]
     pub fn kernel() -> Self {
@@ -152,7 +152,18 @@ impl MapConfig {
 }
 
 /// The partitions of a new map.
-#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
 pub enum Layout {
     /// This number of equal ranges of the 64-bit key hash.
     Ranges(u32),

@@ -12,6 +12,7 @@
 
 mod awaited;
 mod config;
+mod ensure;
 mod loads;
 mod notes;
 mod operation;
@@ -26,6 +27,7 @@ pub use self::awaited::{Awaited, WaitEnd};
 pub use self::config::{
     Layout, MapConfig, PartitionKey, PartitionSpec, PolicyConfig, WEIGHT_MAX, key_hash,
 };
+pub use self::ensure::{EnsureMap, Ensured, MapSettings};
 pub use self::loads::{KeyLoad, LoadsPage, LoadsQuery, RangeLoad};
 pub use self::notes::{Declined, OnLoss, Waiting, declined_path, on_loss_path, waiting_path};
 pub use self::operation::{MapOperation, PartitionChange, PartitionLoad, PartitionReport};

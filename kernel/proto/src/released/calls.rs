@@ -75,7 +75,7 @@ impl KernelOperation {
     pub(super) const fn first_version(&self) -> Version {
         match self {
             Self::SetOnLoss(_) | Self::AcceptLoss(_) => Version::V5,
-            Self::ReplacePlugin(_) => Version::V5,
+            Self::ReplacePlugin(_) | Self::EnsureMap(_) => Version::V5,
             _ => Version::V4,
         }
     }
@@ -89,6 +89,7 @@ impl KernelOperation {
             Self::RemoveName(_) => "remove-name",
             Self::SkipEvent(_) => "skip-event",
             Self::ReplacePlugin(_) => "replace-plugin",
+            Self::EnsureMap(_) => "ensure-map",
             Self::SetAccess { .. } => "set-access",
             Self::AddPartitions(_) => "add-partitions",
             Self::DropPartitions(_) => "drop-partitions",
@@ -117,6 +118,7 @@ impl KernelOperation {
             Self::RemoveName(arguments) => json(arguments),
             Self::SkipEvent(arguments) => json(arguments),
             Self::ReplacePlugin(arguments) => json(arguments),
+            Self::EnsureMap(arguments) => json(arguments),
             Self::AddPartitions(arguments) => json(arguments),
             Self::DropPartitions(arguments) => json(arguments),
             Self::DeclinePartitions(arguments) => json(arguments),
@@ -154,6 +156,7 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "remove-name" => Decoded::RemoveName(arguments(payload)?),
         "skip-event" => Decoded::SkipEvent(arguments(payload)?),
         "replace-plugin" => Decoded::ReplacePlugin(arguments(payload)?),
+        "ensure-map" => Decoded::EnsureMap(arguments(payload)?),
         "set-access" => Decoded::SetAccess {
             json: payload.to_vec(),
         },

@@ -81,6 +81,7 @@ kinds!(KernelKind of KernelOperation {
     LimitRanges = KernelOperation::LimitRanges { .. },
     SplitRange = KernelOperation::SplitRange { .. },
     MergeRanges = KernelOperation::MergeRanges { .. },
+    EnsureMap = KernelOperation::EnsureMap { .. },
     SetOnLoss = KernelOperation::SetOnLoss { .. },
     AcceptLoss = KernelOperation::AcceptLoss { .. },
     RemoveGroup = KernelOperation::RemoveGroup { .. },

@@ -147,6 +147,10 @@ def _routes(copy: _native.Router) -> list[Route]:
     return [route_of(route) for route in json.loads(copy.routes())]
 
 
+def _millis(seconds: float | None) -> int | None:
+    return None if seconds is None else round(seconds * 1000)
+
+
 class Group:
     """A named set of processes. The cluster creates it when its first member joins."""
 
@@ -177,6 +181,58 @@ class Group:
     def members(self) -> list[MemberInfo]:
         """Returns all members, ordered by id, including those that have gone."""
         return members_of(self._session._wait(self._native.members()))
+
+    def ensure_map(
+        self,
+        *,
+        ranges: int | None = None,
+        names: Sequence[str] | None = None,
+        policy: str | None = None,
+        policy_config: Mapping[str, object] | str | None = None,
+        replicas: int | None = None,
+        readiness: bool | None = None,
+        offline_delay: float | None = None,
+        prepare_timeout: float | None = None,
+        revoke_timeout: float | None = None,
+        min_residence: float | None = None,
+        moves_in_flight_max: int | None = None,
+        member_moves_in_flight_max: int | None = None,
+        balance_per_minute: int | None = None,
+        recovery_per_minute: int | None = None,
+        approval_percent: int | None = None,
+        on_loss: str | None = None,
+        min_partitions: int | None = None,
+        max_partitions: int | None = None,
+        fixed_ranges: bool = False,
+    ) -> bool:
+        """Creates or configures the partition map atomically. Returns whether anything changed.
+
+        An existing map keeps its partitions, and the settings that you omit, so each process can
+        call this at its start. Times are in seconds. `policy` is `NAME`, `NAME@VERSION` or `none`,
+        and must be installed. `on_loss` is `continue` or `wait`.
+        """
+        spec = {
+            "ranges": ranges,
+            "names": names,
+            "policy": policy,
+            "policy_config": policy_config,
+            "replicas": replicas,
+            "readiness": readiness,
+            "offline_delay_ms": _millis(offline_delay),
+            "prepare_timeout_ms": _millis(prepare_timeout),
+            "revoke_timeout_ms": _millis(revoke_timeout),
+            "min_residence_ms": _millis(min_residence),
+            "moves_in_flight_max": moves_in_flight_max,
+            "member_moves_in_flight_max": member_moves_in_flight_max,
+            "balance_per_minute": balance_per_minute,
+            "recovery_per_minute": recovery_per_minute,
+            "approval_percent": approval_percent,
+            "on_loss": on_loss,
+            "min_partitions": min_partitions,
+            "max_partitions": max_partitions,
+            "fixed_ranges": fixed_ranges,
+        }
+        return self._session._wait(self._native.ensure_map(to_json(spec)))
 
     def drain(self, id: str) -> None:
         """Moves a member's partitions away, and assigns no new ones, even after its restart."""

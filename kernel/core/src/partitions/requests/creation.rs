@@ -1,11 +1,11 @@
 //! The creation of a map. The request for a large one is executed twice: first it reserves a hidden
 //! map, and once the leader has filled that, it publishes it (rule R68).
 
-use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{check_name, members_path};
 use folkmoot_proto::partition::{
-    HiddenMap, Layout, MapConfig, MapOperation, MapRecord, PartitionId,
+    EnsureMap, HiddenMap, Layout, MapConfig, MapOperation, MapRecord, PartitionId,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId};
@@ -28,24 +28,48 @@ pub(super) fn takes_steps(view: &impl View, partitions: usize) -> bool {
 pub(crate) struct Creation<'a> {
     creator: (SessionId, RequestId),
     pub(crate) group: &'a str,
-    config: &'a MapConfig,
+    settings: Settings<'a>,
     pub(crate) layout: &'a Layout,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Settings<'a> {
+    Whole(&'a MapConfig),
+    Ensured(&'a EnsureMap),
+}
+
+fn parts(operation: &Operation) -> Option<(&str, Settings<'_>, &Layout)> {
+    match operation {
+        Operation::Map {
+            group,
+            operation: MapOperation::Create { config, layout },
+        } => Some((group.as_str(), Settings::Whole(config), layout)),
+        Operation::Kernel(call) if let KernelOperation::EnsureMap(call) = &**call => Some((
+            call.group.as_str(),
+            Settings::Ensured(call),
+            call.layout.as_ref()?,
+        )),
+        _ => None,
+    }
+}
+
+/// Returns the group and the partitions of the map that an operation would create now.
+pub(crate) fn new_map<'a>(
+    view: &impl View,
+    operation: &'a Operation,
+) -> Option<(&'a str, &'a Layout)> {
+    let (group, _, layout) = parts(operation)?;
+    view.map_of(group).is_none().then_some((group, layout))
 }
 
 impl<'a> Creation<'a> {
     /// Returns none for any other request.
     pub(crate) fn new(session: SessionId, request: &'a Request) -> Option<Self> {
-        let Operation::Map {
-            group,
-            operation: MapOperation::Create { config, layout },
-        } = &request.operation
-        else {
-            return None;
-        };
+        let (group, settings, layout) = parts(&request.operation)?;
         Some(Self {
             creator: (session, request.id),
             group,
-            config,
+            settings,
             layout,
         })
     }
@@ -60,7 +84,7 @@ impl<'a> Creation<'a> {
         own.map(|(map, _)| map)
     }
 
-    /// Checks the whole request, and begins its hidden map.
+    /// Checks the configuration and the layout, and begins the hidden map.
     pub(crate) fn reserve(self, draft: &mut TransactionBuilder) -> Result<Outcome, Refusal> {
         check_name("group", self.group).map_err(bad)?;
         // The group appears only with its map.
@@ -80,12 +104,17 @@ impl<'a> Creation<'a> {
 
     /// Returns whether the request must begin with [`Creation::reserve`].
     pub(crate) fn must_reserve(self, view: &impl View) -> bool {
-        takes_steps(view, self.layout.count()) && self.filled(view).is_none()
+        takes_steps(view, self.layout.count())
+            && view.map_of(self.group).is_none()
+            && self.filled(view).is_none()
     }
 
     /// Checks the request, and creates its group. Returns its complete hidden map, if it has one.
     fn prepare(self, draft: &mut TransactionBuilder) -> Result<Option<MapId>, Refusal> {
-        check_config(draft, self.config)?;
+        match self.settings {
+            Settings::Whole(config) => check_config(draft, config)?,
+            Settings::Ensured(call) => check_config(draft, &call.config(&MapConfig::default()))?,
+        }
         let filled = self.filled(draft.view());
         if filled.is_none() {
             self.layout.validate().map_err(bad)?;
@@ -117,7 +146,7 @@ pub(super) fn create(
     let creation = Creation {
         creator,
         group,
-        config: &config,
+        settings: Settings::Whole(&config),
         layout: &layout,
     };
     let filled = creation.prepare(draft)?;

@@ -31,10 +31,18 @@ pub(in crate::partitions) fn check(on_loss: OnLoss, config: &MapConfig) -> Resul
 pub(crate) fn set(draft: &mut TransactionBuilder, call: &SetOnLoss) -> Result<(), Refusal> {
     let (map, record) = known_map(draft, &call.group)?;
     check(call.on_loss, &record.config)?;
-    let stored = Some(&call.on_loss).filter(|it| **it != OnLoss::default());
-    put_json(draft, &on_loss_path(&call.group), stored)?;
+    put(draft, &call.group, call.on_loss)?;
     // The map's controller and its watchers notice only its record.
     put_map(draft, map, record)
+}
+
+pub(super) fn put(
+    draft: &mut TransactionBuilder,
+    group: &str,
+    on_loss: OnLoss,
+) -> Result<(), Refusal> {
+    let stored = Some(&on_loss).filter(|it| **it != OnLoss::default());
+    put_json(draft, &on_loss_path(group), stored)
 }
 
 /// Ends the wait of those partitions that still wait as the operator saw them, and returns them.

@@ -143,7 +143,7 @@ fn check_policy(draft: &TransactionBuilder, choice: &PolicyConfig) -> Result<(),
     components::check_policy(draft, choice.digest, PolicyWorld::Rebalancer)
 }
 
-fn configure(
+pub(super) fn configure(
     draft: &mut TransactionBuilder,
     map: MapId,
     record: MapRecord,

@@ -109,6 +109,7 @@ fn the_schemas_are_those_of_the_types() {
     schemas.named::<At<reads::Page>>("ChildrenPage");
     schemas.request::<writes::Multi>("post", "/v1/multi");
     schemas.request::<call::Call>("post", "/v1/call/{mount}");
+    schemas.response::<super::maps::Ensured>("put", "/v1/groups/{group}/map", 200);
     sessions::describe(&mut schemas);
     inspect::describe(&mut schemas);
 

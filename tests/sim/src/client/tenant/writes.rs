@@ -299,6 +299,11 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             let limit = json!({"group": group, "limits": dice.chance(800).then_some(limits)});
             ("limit-ranges", limit.to_string().into_bytes())
         }
+        KernelKind::EnsureMap => {
+            let settings = json!({"on_loss": dice.one_of(&["continue", "wait"])});
+            let ensure = json!({"group": group, "layout": {"ranges": 3}, "settings": settings});
+            ("ensure-map", ensure.to_string().into_bytes())
+        }
         KernelKind::SetOnLoss => {
             let set = json!({"group": group, "on_loss": dice.one_of(&["continue", "wait"])});
             ("set-on-loss", set.to_string().into_bytes())

@@ -21,6 +21,9 @@ fn chosen<'a>(view: &'a impl View, operation: &'a Operation) -> Option<(Digest, 
         Operation::Mount { digest, config, .. } | Operation::CheckMount { digest, config, .. } => {
             return Some((*digest, config.as_slice()));
         }
+        Operation::Kernel(call) if let KernelOperation::EnsureMap(call) = &**call => {
+            call.policy.as_ref()?
+        }
         Operation::Kernel(operation) => {
             let KernelOperation::ReplacePlugin(call) = &**operation else {
                 return None;
@@ -90,6 +93,9 @@ fn is_unchanged(view: &impl View, operation: &Operation) -> bool {
         } => view
             .map_of(group)
             .is_some_and(|(_, it)| it.config.policy == config.policy),
+        Operation::Kernel(call) if let KernelOperation::EnsureMap(call) = &**call => view
+            .map_of(&call.group)
+            .is_some_and(|(_, it)| it.config.policy == call.policy),
         _ => false,
     }
 }

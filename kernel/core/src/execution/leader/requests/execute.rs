@@ -207,7 +207,7 @@ impl Leader {
             cx.check_fits(draft, session, &reply)?;
         }
         if let (Some(map), Ok(outcome)) = (map, &reply)
-            && (always_replans || *outcome == Outcome::MapChanged)
+            && ((always_replans && draft.len() > 0) || *outcome == Outcome::MapChanged)
         {
             self.jobs.maps.replan(map);
         }

@@ -43,7 +43,7 @@ pub(in crate::execution::leader) fn execute(
         Operation::Multi(operations) => write(draft, guards, |draft| {
             tree::multi(operations, |one| tree::execute(draft, session, one)).map(Outcome::Multi)
         }),
-        Operation::Kernel(operation) => kernel_operation(draft, session, *operation),
+        Operation::Kernel(operation) => kernel_operation(draft, (session, request), *operation),
         Operation::Sync => Ok(Outcome::Synced),
         Operation::CancelWait { request } => cancel_wait(draft, session, request),
         Operation::AcknowledgeCompletions { tickets } => acknowledge(draft, session, tickets),
@@ -96,7 +96,7 @@ pub(in crate::execution::leader) fn execute(
 
 fn kernel_operation(
     draft: &mut TransactionBuilder,
-    session: SessionId,
+    (session, request): (SessionId, RequestId),
     operation: KernelOperation,
 ) -> Result<Outcome, Refusal> {
     operation.check_items()?;
@@ -153,6 +153,11 @@ fn kernel_operation(
             revocations::check_level(draft.view(), LEVEL_OF_REPLICA_STATES)?;
             partitions::requests::loss::accept(draft, &call)
         }),
+        KernelOperation::EnsureMap(call) => {
+            let ensured = partitions::requests::ensure::execute(draft, (session, request), *call)?;
+            let reply = Ok(Outcome::Invoked(groups::json(&ensured)));
+            draft.check_reply(&reply).and(reply)
+        }
         KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
         KernelOperation::Malformed { operation, payload } => {
             Err(malformed_call(&operation, &payload).into())

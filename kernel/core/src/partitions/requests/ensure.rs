@@ -1,0 +1,102 @@
+//! The request that creates or configures a map. Each replica of a service can send it at each start, so it
+//! changes only what it names, and has no effect if the map is as requested (rule R68).
+
+use folkmoot_proto::group::check_name;
+use folkmoot_proto::partition::{
+    EnsureMap, Ensured, Layout, MapConfig, MapSettings, PolicyConfig, RangeLimits,
+};
+use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::{MapId, RequestId, SessionId};
+
+use super::operations::{bad, configure, known_map};
+use super::{creation, loss};
+use crate::mutation::{self, Mutation};
+use crate::partitions::ranges::{has_ranges, notes, put_limits};
+use crate::state::{LEVEL_OF_RANGES, LEVEL_OF_REPLICA_STATES, View};
+use crate::transaction::TransactionBuilder;
+use crate::transaction::revocations::check_level;
+
+/// After a refusal, the caller rolls the draft back.
+pub(crate) fn execute(
+    draft: &mut TransactionBuilder,
+    creator: (SessionId, RequestId),
+    mut call: EnsureMap,
+) -> Result<Ensured, Refusal> {
+    let (layout, group) = (call.layout.take(), call.group.as_str());
+    check_name("group", group).map_err(bad)?;
+    let before = draft.view().map_of(group).map(|(_, it)| it.config.clone());
+    let creates = before.is_none() || call.only_new;
+    let before = before.unwrap_or_default();
+    let policy = before.policy.clone().unwrap_or_else(PolicyConfig::kernel);
+    if call.if_policy.as_ref().is_some_and(|it| *it != policy)
+        && call.policy.as_ref() != Some(&policy)
+        && !mutation::is_on(Mutation::EnsureOverwritesPolicy)
+    {
+        return Ok(Ensured::OtherPolicy(policy));
+    }
+    let config = match mutation::is_on(Mutation::EnsureResetsSettings) {
+        true => call.config(&MapConfig::default()),
+        false => call.config(&before),
+    };
+    let wants_ranges = layout.as_ref().map(|it| matches!(it, Layout::Ranges(_)));
+    if let Some(layout) = layout.filter(|_| creates) {
+        loss::check(call.settings.on_loss.unwrap_or_default(), &config)?;
+        creation::create(draft, creator, group, config, layout)?;
+        let (map, _) = known_map(draft, group)?;
+        put_notes(draft, map, &call)?;
+        return Ok(Ensured::Changed);
+    }
+    let (map, record) = known_map(draft, group)?;
+    if wants_ranges.is_some_and(|wanted| wanted != has_ranges(draft.view(), map)) {
+        return Err(bad(format!(
+            "the map of {group} cannot change between ranges and names: remove it, or use another group"
+        )));
+    }
+    if !put_notes(draft, map, &call)? && config == before {
+        return Ok(Ensured::Unchanged);
+    }
+    configure(draft, map, record, config)?;
+    Ok(Ensured::Changed)
+}
+
+/// Writes the settings that the map's record lacks. Returns whether one has changed.
+fn put_notes(
+    draft: &mut TransactionBuilder,
+    map: MapId,
+    call: &EnsureMap,
+) -> Result<bool, Refusal> {
+    let (group, settings) = (call.group.as_str(), &call.settings);
+    let on_loss = settings
+        .on_loss
+        .filter(|it| *it != loss::setting(draft.view(), group));
+    if let Some(on_loss) = on_loss {
+        check_level(draft.view(), LEVEL_OF_REPLICA_STATES)?;
+        loss::put(draft, group, on_loss)?;
+    }
+    let before = notes::limits(draft.view(), group);
+    let after = limits(before, settings)?;
+    if after != before {
+        check_level(draft.view(), LEVEL_OF_RANGES)?;
+        put_limits(draft, (map, group), after)?;
+    }
+    Ok(on_loss.is_some() || after != before)
+}
+
+fn limits(
+    before: Option<RangeLimits>,
+    settings: &MapSettings,
+) -> Result<Option<RangeLimits>, Refusal> {
+    let kept = before.filter(|_| !settings.fixed_ranges);
+    let min = settings.min_partitions.or(kept.map(|it| it.min));
+    let max = settings.max_partitions.or(kept.map(|it| it.max));
+    match (min, max) {
+        (None, None) => Ok(None),
+        _ if settings.fixed_ranges => Err(bad(
+            "fixed ranges have no limits: omit fixed_ranges, or the limits",
+        )),
+        (Some(min), Some(max)) => Ok(Some(RangeLimits { min, max })),
+        _ => Err(bad(
+            "the map needs both limits: give min_partitions and max_partitions",
+        )),
+    }
+}
