@@ -4,7 +4,7 @@ use folkmoot_proto::access::{ClusterPart, Target};
 use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::intent::Intent;
-use folkmoot_proto::partition::MapOperation;
+use folkmoot_proto::partition::{EnsureMap, MapOperation, on_loss_path, range_limits_path};
 use folkmoot_proto::reply::{Outcome, Reply, TreeOutcome};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::WriteOperation;
@@ -144,14 +144,7 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         KernelOperation::LimitRanges(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::SplitRange(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::MergeRanges(it) => set(call, "", Some(&group_target(&it.group))),
-        KernelOperation::EnsureMap(it) => {
-            let name = match &it.layout {
-                Some(_) if it.only_new => "create",
-                None if it.if_policy.is_none() => "configure",
-                _ => "ensure",
-            };
-            set("partitions", name, Some(&group_target(&it.group)))
-        }
+        KernelOperation::EnsureMap(it) => describe_ensure(it, intent),
         KernelOperation::SetOnLoss(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::AcceptLoss(it) => set(call, "", Some(&group_target(&it.group))),
         KernelOperation::RemoveGroup(it) => set(call, "", Some(&group_target(&it.group))),
@@ -167,6 +160,27 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
             set("call", call, Some(KERNEL))
         }
     }
+}
+
+/// The limits and the action on loss are targets, so that a refused attempt to change them shows too.
+fn describe_ensure(call: &EnsureMap, intent: &mut Intent) {
+    let name = match &call.layout {
+        Some(_) if call.only_new => "create",
+        None if call.if_policy.is_none() => "configure",
+        _ => "ensure",
+    };
+    let (group, new) = (call.group.as_str(), &call.settings);
+    let names_limits = new.fixed_ranges || new.min_partitions.or(new.max_partitions).is_some();
+    let targets = [
+        Some(group_target(group)),
+        new.on_loss.map(|_| on_loss_path(group)),
+        names_limits.then(|| range_limits_path(group)),
+    ];
+    intent.set(
+        "partitions",
+        name,
+        targets.iter().flatten().map(String::as_str),
+    );
 }
 
 /// Returns the target of a group, where an empty name stands for the default detector.

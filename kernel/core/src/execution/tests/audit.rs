@@ -331,6 +331,35 @@ fn r57_changes_of_partitions_and_removals_of_members_name_their_group() {
     assert_eq!(line.paths, ["/folkmoot/groups/g/members/a"]);
 }
 
+#[test]
+fn r57_the_limits_of_a_map_and_its_action_on_loss_show_even_if_refused() {
+    let (mut cluster, mut client) = cluster();
+    let ensure = |layout: Value| {
+        let settings = json!({"on_loss": "wait", "min_partitions": 1, "max_partitions": 4});
+        let call = json!({"group": "g", "layout": layout, "settings": settings});
+        invoke_with(KERNEL, "ensure-map", call.to_string().into())
+    };
+    let targets = [
+        "group:g",
+        "/folkmoot/groups/g/on-loss",
+        "/folkmoot/groups/g/range-limits",
+    ];
+    assert!(cluster.call(&mut client, ensure(Value::Null)).is_err());
+    let refused = json!({"operation": "partitions", "name": "configure", "paths": targets,
+        "result": "unknown-map"});
+    assert_eq!(last(&cluster), refused);
+
+    cluster.call_ok(&mut client, ensure(json!({"ranges": 2})));
+    let all = lines(&cluster);
+    let line = all.iter().rfind(|it| it.operation == "partitions").unwrap();
+    let (named, changed) = line.paths.split_at(targets.len());
+    assert_eq!(named, targets);
+    assert!(
+        named.iter().skip(1).all(|it| changed.contains(it)),
+        "{changed:?}"
+    );
+}
+
 fn apply_teams(cluster: &mut Cluster, client: &mut Client) {
     let roles = json!({"admin": {"members": ["client"], "manage": ["cluster:access"]},
         "pay": {"members": ["pay/*"]}, "shop": {"members": ["shop/*"]}});
