@@ -164,7 +164,7 @@ pub enum Refusal {
     /// There is a mount at the path, above it or below it.
     #[error("the path conflicts with the mount at {mount}: mounts cannot be nested")]
     MountExists { mount: String },
-    #[error("component {digest} is not installed")]
+    #[error("{}", not_installed(digest))]
     UnknownComponent { digest: String },
     #[error(
         "the component is in use by {by}: remove {by} first, or switch it to another component"
@@ -332,6 +332,18 @@ pub(crate) fn nothing_mounted(path: &str) -> String {
              mount add {path} {name}` if a node exists there"
         ),
         None => format!("nothing is mounted at {path}"),
+    }
+}
+
+/// Returns the message for a missing component. A client that looks for a policy gives its name instead of
+/// a digest, and only the command line contains the standard ones.
+fn not_installed(wanted: &str) -> String {
+    match wanted.parse::<crate::Digest>() {
+        Ok(_) => format!("component {wanted} is not installed"),
+        Err(_) => format!(
+            "component {wanted} is not installed: run `folkmoot plugin install --standard`, or `folkmoot \
+             plugin install FILE` for your own"
+        ),
     }
 }
 

@@ -212,4 +212,11 @@ mod tests {
         }
         assert!(serde_json::from_value::<MapSpec>(json!({"replica": 2})).is_err());
     }
+
+    #[test]
+    fn the_error_for_a_missing_policy_names_the_remedy() {
+        let refusal = find(&[], "sticky-balanced", PolicyConfig::kernel().digest).unwrap_err();
+        let remedy = "sticky-balanced is not installed: run `folkmoot plugin install --standard`";
+        assert!(refusal.to_string().contains(remedy), "{refusal}");
+    }
 }
