@@ -1,7 +1,6 @@
 //! A local copy of a subtree, which outlives sessions.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +8,11 @@ use std::time::Duration;
 use folkmoot_proto::Tick;
 use tokio::sync::watch;
 
+use crate::service::copy::{Feed, LocalCopy, Origin};
 use crate::session::clock;
 use crate::{
-    ChangeKind, Client, ConnectError, ErrorKind, ServiceError, Session, Snapshot, Stop,
-    Transaction, WatchError, WatchOptions, Zxid,
+    ChangeKind, Client, ConnectError, ErrorKind, MapError, Session, Snapshot, Transaction, Watch,
+    WatchError, WatchOptions, Zxid,
 };
 
 /// A node in a [`Cache`].
@@ -35,7 +35,7 @@ pub struct CacheView {
     pub nodes: Arc<BTreeMap<String, CachedNode>>,
 }
 
-/// The reason why a [`Cache`] gets no updates, and no new session can change that.
+/// The reason why a client's cache, discovery or router cannot start, or gets no updates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CacheError {
@@ -45,6 +45,9 @@ pub enum CacheError {
     /// The path is invalid, or the identity may not read it.
     #[error(transparent)]
     Watch(WatchError),
+    /// The server refuses to send a router's map.
+    #[error(transparent)]
+    Map(MapError),
 }
 
 impl CacheError {
@@ -54,14 +57,30 @@ impl CacheError {
         match self {
             Self::Connect(error) => error.kind(),
             Self::Watch(error) => error.kind(),
+            Self::Map(error) => error.kind(),
+        }
+    }
+
+    pub(crate) fn into_watch(self) -> WatchError {
+        match self {
+            Self::Watch(error) => error,
+            Self::Connect(_) | Self::Map(_) => WatchError::SessionEnded { expired: false },
+        }
+    }
+
+    pub(crate) fn into_map(self) -> MapError {
+        match self {
+            Self::Map(error) => error,
+            Self::Connect(_) => MapError::SessionEnded { expired: false },
+            Self::Watch(_) => MapError::RuntimeStopped,
         }
     }
 }
 
-/// A local copy of a node and everything below it. It resumes by itself after outages, compactions
-/// and the ends of its sessions, and keeps its last state meanwhile.
+/// A local copy of a node and everything below it. It logs every error, resumes by itself,
+/// and keeps its last state meanwhile.
 ///
-/// Cheap to clone. It has a session of its own, which it closes when the last clone is dropped.
+/// Cheap to clone. It uses [`Client::session`], until the last clone is dropped.
 ///
 /// ```no_run
 /// # async fn example(client: folkmoot_client::Client) -> Result<(), folkmoot_client::CacheError> {
@@ -73,16 +92,15 @@ impl CacheError {
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Cache(watch::Receiver<State>);
+pub struct Cache(LocalCopy<State>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct State {
     view: CacheView,
     /// The view has every write that was acknowledged before this time.
     confirmed: Tick,
     /// The time for which the view counts as current after that. Zero without a watch.
     grace: Duration,
-    error: Option<CacheError>,
 }
 
 impl Client {
@@ -93,20 +111,8 @@ impl Client {
     ///
     /// See [`CacheError`].
     pub async fn cache(&self, path: &str) -> Result<Cache, CacheError> {
-        let (sender, receiver) = watch::channel(State {
-            view: CacheView::default(),
-            confirmed: Tick::ZERO,
-            grace: Duration::ZERO,
-            error: None,
-        });
-        let follower = Follower {
-            path: path.to_owned(),
-            state: sender,
-        };
-        tokio::spawn(follower.run(self.clone()));
-        let mut cache = Cache(receiver);
-        cache.changed().await?;
-        Ok(cache)
+        let origin = Origin::Client(self.clone());
+        Ok(Cache(LocalCopy::start::<Subtree>(origin, path).await?))
     }
 }
 
@@ -114,20 +120,20 @@ impl Cache {
     /// Returns the node with this full path, without asking the cluster.
     #[must_use]
     pub fn get(&self, path: &str) -> Option<CachedNode> {
-        self.0.borrow().view.nodes.get(path).cloned()
+        self.0.view.borrow().view.nodes.get(path).cloned()
     }
 
     /// Returns all nodes. If you keep the view, the next change copies the paths.
     #[must_use]
     pub fn view(&self) -> CacheView {
-        self.0.borrow().view.clone()
+        self.0.view.borrow().view.clone()
     }
 
     /// Returns zero while the copy follows the cluster, and otherwise the time since it was last
     /// certainly current. A silent failure shows after two thirds of the session timeout.
     #[must_use]
     pub fn age(&self) -> Duration {
-        let state = self.0.borrow();
+        let state = self.0.view.borrow();
         let age = Duration::from_micros(clock::now().0.saturating_sub(state.confirmed.0));
         if age < state.grace {
             Duration::ZERO
@@ -141,91 +147,94 @@ impl Cache {
     ///
     /// # Errors
     ///
-    /// The cache has ended. It keeps its last state, whose age grows.
+    /// The client is closed, or its cluster was replaced. The cache keeps its last state.
     pub async fn changed(&mut self) -> Result<(), CacheError> {
-        if self.0.changed().await.is_ok() {
-            return Ok(());
-        }
-        let error = self.0.borrow().error.clone();
-        Err(error.unwrap_or(CacheError::Watch(WatchError::RuntimeStopped)))
+        self.0.changed().await
     }
 }
 
-#[derive(Clone)]
-struct Follower {
+struct Subtree {
+    session: Session,
     path: String,
-    state: watch::Sender<State>,
+    changes: Watch,
 }
 
-impl Follower {
-    async fn run(self, client: Client) {
-        let follower = self.clone();
-        let work = move |session: Session, stop: Stop| follower.clone().work(session, stop);
-        let ended = client.run(self.state.closed(), work).await;
-        if let Err(error) = ended {
-            tracing::warn!(%error, path = %self.path, "the cache gets no more updates");
-            let connect = error.downcast_ref::<ConnectError>().cloned();
-            let watch = error.downcast_ref::<WatchError>().cloned();
-            let error = connect
-                .map(CacheError::Connect)
-                .or(watch.map(CacheError::Watch));
-            self.note(|state| state.error = error);
+impl Feed for Subtree {
+    type View = State;
+
+    async fn open(session: &Session, path: &str) -> Result<(Self, State), CacheError> {
+        let (confirmed, grace) = (clock::now(), session.timeout() * 2 / 3);
+        // A session that is already open can be on a server that lags. The watch reports any error.
+        let is_current = session.linearizable().exists(path).await.is_ok();
+        let options = WatchOptions::recursive(path).with_data();
+        let (snapshot, changes) = session
+            .watch_and_read(options)
+            .await
+            .map_err(CacheError::Watch)?;
+        if !is_current {
+            let after = Duration::from_micros(clock::now().0.saturating_sub(confirmed.0));
+            return Err(CacheError::Watch(WatchError::TimedOut { after }));
         }
+        let (session, path, view) = (
+            session.linearizable(),
+            path.to_owned(),
+            CacheView::read(snapshot),
+        );
+        let subtree = Self {
+            session,
+            path,
+            changes,
+        };
+        Ok((
+            subtree,
+            State {
+                view,
+                confirmed,
+                grace,
+            },
+        ))
     }
 
-    async fn work(self, session: Session, stop: Stop) -> Result<(), ServiceError> {
-        let ended = stop.or(self.follow(&session)).await;
-        self.note(|state| state.grace = Duration::ZERO);
-        ended.transpose()?;
-        Ok(())
-    }
-
-    async fn follow(&self, session: &Session) -> Result<Infallible, WatchError> {
-        let asked = clock::now();
-        let options = WatchOptions::recursive(&self.path).with_data();
-        let (snapshot, mut changes) = session.watch_and_read(options).await?;
-        let view = CacheView::read(snapshot);
-        self.state.send_modify(|state| {
-            (state.view, state.confirmed) = (view, asked);
-            state.grace = session.timeout() * 2 / 3;
-        });
-        let mut probe = pin!(self.probe(session));
-        loop {
+    async fn follow(mut self, state: &watch::Sender<State>) -> CacheError {
+        let mut probing = pin!(probe(&self.session, &self.path));
+        let error = loop {
             tokio::select! {
                 // A probe counts only when the changes before its reply are applied (rule R28).
                 biased;
-                next = changes.next() => {
-                    let transaction = next.ok_or(WatchError::RuntimeStopped)??;
-                    self.state.send_modify(|state| state.view.apply(transaction));
-                }
-                asked = &mut probe => {
-                    self.note(|state| state.confirmed = asked);
-                    probe.set(self.probe(session));
+                next = self.changes.next() => match next {
+                    Some(Ok(transaction)) => state.send_modify(|it| it.view.apply(transaction)),
+                    Some(Err(error)) => break error,
+                    None => break WatchError::RuntimeStopped,
+                },
+                asked = &mut probing => {
+                    note(state, |it| it.confirmed = asked);
+                    probing.set(probe(&self.session, &self.path));
                 }
             }
+        };
+        note(state, |it| it.grace = Duration::ZERO);
+        CacheError::Watch(error)
+    }
+}
+
+/// Returns the time at which a linearizable read began. An active session proves less, because its
+/// watch can still be catching up.
+async fn probe(session: &Session, path: &str) -> Tick {
+    loop {
+        tokio::time::sleep(session.timeout() / 5).await;
+        let asked = clock::now();
+        if session.exists(path).await.is_ok() {
+            return asked;
         }
     }
+}
 
-    /// Returns the time at which a linearizable read began. An active session proves less, because
-    /// its watch can still be catching up.
-    async fn probe(&self, session: &Session) -> Tick {
-        let session = session.linearizable();
-        loop {
-            tokio::time::sleep(session.timeout() / 5).await;
-            let asked = clock::now();
-            if session.exists(&self.path).await.is_ok() {
-                return asked;
-            }
-        }
-    }
-
-    /// Changes the state without waking [`Cache::changed`].
-    fn note(&self, change: impl FnOnce(&mut State)) {
-        self.state.send_if_modified(|state| {
-            change(state);
-            false
-        });
-    }
+/// Changes the state without waking [`Cache::changed`].
+fn note(state: &watch::Sender<State>, change: impl FnOnce(&mut State)) {
+    state.send_if_modified(|state| {
+        change(state);
+        false
+    });
 }
 
 impl CacheView {

@@ -16,6 +16,7 @@ use crate::ClientConfig;
 use crate::error::{
     AttemptError, BackupError, ChangeError, ConfigError, ConnectError, LinkError, RenewError,
 };
+use crate::service::shared::SharedSession;
 use crate::session::Session;
 use crate::session::driver::Driver;
 use crate::transport::connector::{Connector, secure_bytes};
@@ -42,6 +43,7 @@ use crate::transport::wire::{Transport, failed};
 #[derive(Clone)]
 pub struct Client {
     links: Links,
+    pub(crate) shared: SharedSession,
 }
 
 impl Client {
@@ -65,7 +67,10 @@ impl Client {
             let again = tokio::time::timeout(left, links.link(None, Urgency::New));
             linked = again.await.map_err(|_| error)?;
         }
-        Ok(Self { links })
+        Ok(Self {
+            links,
+            shared: SharedSession::default(),
+        })
     }
 
     /// Returns a client of the server in this process. It uses only the timeouts of `config`.
@@ -79,7 +84,10 @@ impl Client {
             dial: Box::new(dial),
             current: Default::default(),
         }));
-        Self { links }
+        Self {
+            links,
+            shared: SharedSession::default(),
+        }
     }
 
     /// Opens a session. It lives until it is closed, or until the cluster has received no heartbeat
@@ -152,15 +160,25 @@ impl Client {
         self.links.transport()
     }
 
-    /// Closes the connections of this client and its clones, so that the servers notice
-    /// immediately. None of them can connect again. Sessions that were not closed before remain
-    /// open in the cluster until they expire.
+    /// Closes the [shared session](Self::session), and the connections of this client and its clones.
+    /// None of them can connect again. Other sessions that were not closed before remain open in the
+    /// cluster until they expire.
     pub async fn close(&self) {
+        // In a box, because it would enlarge the future of every caller.
+        Box::pin(self.shared.close()).await;
         self.links.close().await;
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.links.is_closed()
+        self.shared.is_closed() || self.links.is_closed()
+    }
+
+    /// Gives later sessions a new connection, for which the files of the credentials are read again.
+    pub(crate) async fn reconnect(&self) {
+        if let Ok(former) = self.links.link(None, Urgency::New).await {
+            // After a failure, the former connection stays in use.
+            let _ = self.links.link(Some(former.generation), Urgency::New).await;
+        }
     }
 }
 

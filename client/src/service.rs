@@ -1,30 +1,25 @@
 //! Work that continues across the ends of sessions.
 
+pub(crate) mod consume;
+pub(crate) mod copy;
+pub(crate) mod lead;
+mod retry;
+pub(crate) mod shared;
+
 use std::error::Error;
 use std::pin::pin;
-use std::time::Duration;
 
-use folkmoot_proto::Retry;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
-use crate::transport::connector::secure_bytes;
-use crate::{
-    CallError, Client, ErrorKind, GrantError, MapError, ReadError, Session, SessionState,
-    WatchError, WriteError,
-};
-
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
-const PAUSE_LAST: Duration = Duration::from_secs(4);
-/// After work that has lasted this long, the pauses are short again.
-const STEADY: Duration = Duration::from_secs(30);
+use self::retry::{Pauses, can_pass, row};
+use crate::{Client, ErrorKind, Session, SessionState};
 
 /// Any error of a service's work. [`Client::run`] looks for this crate's errors in it, and among its
 /// sources.
 pub type ServiceError = Box<dyn Error + Send + Sync>;
 
-/// The request that a service's work returns: its session has ended, or the service shuts down.
-/// Cheap to clone.
+/// The request that a service's work returns: see [`Client::run`], [`Client::lead`] and
+/// [`Client::consume`]. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Stop(watch::Receiver<()>);
 
@@ -51,8 +46,8 @@ impl Client {
     ///
     /// The work must return when its [`Stop`] is requested. Only then is its session closed, so two
     /// runs never overlap. The pauses between them grow from 0.1 to 4 s. The work also runs again
-    /// after an error that a new session can cure: an outage, an unknown outcome, a lost grant, a
-    /// watch that has ended, or a member's id that is still in use.
+    /// after an error that time or an operator can cure, such as an outage, a lost grant, a missing
+    /// mount or a withdrawn right. Each one is logged.
     ///
     /// Dropping this future drops the work, and leaves its session to expire.
     ///
@@ -73,7 +68,8 @@ impl Client {
     /// # Errors
     ///
     /// Any other error of the work while its session lives, or a
-    /// [`ConnectError`](crate::ConnectError) that is not retryable.
+    /// [`ConnectError`](crate::ConnectError) that is not retryable, before the first session or after
+    /// the cluster was replaced.
     pub async fn run<Work: Future<Output = Result<(), ServiceError>>>(
         &self,
         shutdown: impl Future,
@@ -82,11 +78,16 @@ impl Client {
         let mut shutdown = pin!(async {
             shutdown.await;
         });
-        let mut pause = Duration::ZERO;
+        let mut pauses = Pauses::new();
+        let (mut is_repeat, mut has_worked, mut was_denied) = (false, false, false);
         loop {
-            let wait = jitter(pause);
             let opening = async {
-                tokio::time::sleep(wait).await;
+                if is_repeat {
+                    pauses.wait().await;
+                }
+                if was_denied {
+                    self.reconnect().await;
+                }
                 self.open_session().await
             };
             let opened = tokio::select! {
@@ -94,98 +95,61 @@ impl Client {
                 () = &mut shutdown => return Ok(()),
                 opened = opening => opened,
             };
-            pause = (pause * 2).clamp(PAUSE_FIRST, PAUSE_LAST);
+            (is_repeat, was_denied) = (true, false);
             let session = match opened {
                 Ok(session) => session,
-                Err(error) if error.is_retryable() && !self.is_closed() => {
+                Err(error) if can_pass(&error, has_worked) && !self.is_closed() => {
                     tracing::warn!(%error, "cannot open a session: trying again");
                     continue;
                 }
                 Err(error) => return Err(error.into()),
             };
+            has_worked = true;
 
-            let began = Instant::now();
-            let (running, stop) = watch::channel(());
-            let mut working = pin!(work(session.clone(), Stop(stop)));
-            let (result, is_last) = tokio::select! {
-                result = &mut working => (Some(result), false),
-                () = &mut shutdown => (None, true),
-                () = ended(&session) => (None, false),
+            let end = async {
+                tokio::select! {
+                    () = &mut shutdown => true,
+                    () = ended(&session) => false,
+                }
             };
-            drop(running);
-            let result = match result {
-                Some(result) => result,
-                None => working.await,
-            };
+            let (result, is_last) = supervise(|stop| work(session.clone(), stop), end).await;
             let has_expired = matches!(session.state(), SessionState::Ended { expired: true });
             // After an error, the session has ended already, or expires.
             let _ = session.close().await;
 
             match result {
-                Err(error) if !has_expired && !is_curable(&*error) => return Err(error),
-                _ if is_last => return Ok(()),
+                Err(error) if !has_expired && !can_pass(&*error, true) => return Err(error),
                 Ok(()) if !has_expired => return Ok(()),
-                Ok(()) => tracing::warn!("the session has expired: opening another"),
-                Err(error) => tracing::warn!(%error, "the work has failed: running it again"),
+                Ok(()) => tracing::warn!("the service's session has expired"),
+                Err(error) => {
+                    was_denied = row(&*error) == Some(ErrorKind::AccessDenied);
+                    tracing::warn!(%error, "the service's work has failed");
+                }
             }
-            if began.elapsed() >= STEADY {
-                pause = PAUSE_FIRST;
+            if is_last == Some(true) {
+                return Ok(());
             }
         }
     }
 }
 
+/// Runs work until it returns, and requests its stop when `end` completes. Returns both results.
+async fn supervise<T, Cause, Work: Future<Output = T>>(
+    work: impl FnOnce(Stop) -> Work,
+    end: impl Future<Output = Cause>,
+) -> (T, Option<Cause>) {
+    let (running, stop) = watch::channel(());
+    let mut working = pin!(work(Stop(stop)));
+    let cause = tokio::select! {
+        biased;
+        cause = end => cause,
+        result = &mut working => return (result, None),
+    };
+    drop(running);
+    (working.await, Some(cause))
+}
+
 async fn ended(session: &Session) {
     let mut states = session.state_changes();
     while states.next().await.is_some() {}
-}
-
-/// Returns a random time between half the pause and all of it, so that clients do not act together.
-fn jitter(pause: Duration) -> Duration {
-    let [random, ..] = secure_bytes();
-    pause * (257 + u32::from(random)) / 512
-}
-
-fn can_pass(kind: ErrorKind) -> bool {
-    let kind = match kind {
-        // This client's released name for a lost grant.
-        ErrorKind::NotHeld => ErrorKind::GrantLost,
-        other => other,
-    };
-    kind.facts().retry != Retry::Never
-}
-
-fn is_curable(error: &(dyn Error + 'static)) -> bool {
-    macro_rules! decide {
-        ($($family:ty),*) => {$(
-            if let Some(error) = error.downcast_ref::<$family>() {
-                return can_pass(error.kind());
-            }
-        )*};
-    }
-    decide!(
-        WriteError, ReadError, CallError, GrantError, WatchError, MapError
-    );
-    error.source().is_some_and(is_curable)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Zxid;
-
-    #[derive(Debug, thiserror::Error)]
-    #[error("cannot serve")]
-    struct Wrapped(#[source] MapError);
-
-    #[test]
-    fn only_errors_that_can_pass_are_curable() {
-        let (after, group) = (Duration::ZERO, "g".to_owned());
-        assert!(is_curable(&WatchError::Compacted { floor: Zxid(7) }));
-        assert!(is_curable(&Wrapped(MapError::TimedOut { after })));
-        assert!(!is_curable(&Wrapped(MapError::NoMap { group })));
-        assert!(!is_curable(&std::fmt::Error));
-        let (path, token) = ("/a".to_owned(), Zxid(7));
-        assert!(is_curable(&GrantError::NotHeld { path, token }));
-    }
 }

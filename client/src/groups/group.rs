@@ -5,24 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_client_core::WatchError;
-use folkmoot_proto::client::{Change, ChangeKind, Guard, Operation, SnapshotNode};
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::{ChangeKind, Guard, Operation, SnapshotNode};
 use folkmoot_proto::group::{
     GroupOperation, MemberRecord, MemberSpec, MemberState, group_path, live_path, members_path,
 };
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::{Tick, Zxid};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::error::WriteError;
 use crate::partitions::owner::Handover;
 #[cfg(feature = "_schemas")]
 use crate::schemas;
-use crate::session::{Session, clock, unexpected_reply};
+use crate::service::copy::{Feed, LocalCopy, Origin};
+use crate::session::{Session, unexpected_reply};
 use crate::watch::{Watch, WatchOptions};
-
-/// The pause before another attempt to watch a group again.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+use crate::{CacheError, Client};
 
 /// A named set of application processes. Each one is a member for as long as its session lives.
 ///
@@ -195,22 +193,9 @@ impl Group {
     ///
     /// The first copy could not be read: see [`Session::watch`].
     pub async fn discover(&self) -> Result<Discovery, WatchError> {
-        let (nodes, changes) = self.snapshot().await?;
-        let (sender, views) = watch::channel(nodes.view());
-        let broken_at = watch::Sender::new(None);
-        let follower = Follower {
-            group: self.clone(),
-            nodes,
-            sender,
-            broken_at: broken_at.clone(),
-        };
-        let task = tokio::spawn(follower.follow(changes));
-        Ok(Discovery {
-            session: self.session.clone(),
-            views,
-            broken_at,
-            task,
-        })
+        let origin = Origin::Session(self.session.clone());
+        let copy = LocalCopy::start::<Follower>(origin, &self.name).await;
+        copy.map(Discovery).map_err(CacheError::into_watch)
     }
 
     pub(crate) fn session(&self) -> &Session {
@@ -346,18 +331,27 @@ pub struct GroupView {
 
 /// A local copy of a group, which is kept up to date until this is dropped.
 #[derive(Debug)]
-pub struct Discovery {
-    session: Session,
-    views: watch::Receiver<GroupView>,
-    broken_at: watch::Sender<Option<Tick>>,
-    task: JoinHandle<WatchError>,
+pub struct Discovery(LocalCopy<GroupView>);
+
+impl Client {
+    /// Does the same as [`Group::discover`], but the copy outlives sessions, like [`Client::cache`].
+    ///
+    /// # Errors
+    ///
+    /// See [`CacheError`].
+    pub async fn discover(&self, group: &str) -> Result<Discovery, CacheError> {
+        let origin = Origin::Client(self.clone());
+        Ok(Discovery(
+            LocalCopy::start::<Follower>(origin, group).await?,
+        ))
+    }
 }
 
 impl Discovery {
     /// Returns the current copy, without asking the cluster.
     #[must_use]
     pub fn view(&self) -> GroupView {
-        self.views.borrow().clone()
+        self.0.view.borrow().clone()
     }
 
     /// Returns how old the copy may be: zero while the session is active, and otherwise the time
@@ -369,88 +363,50 @@ impl Discovery {
     /// Returns [`Discovery::age`] as a function, for use while another task waits for changes.
     #[doc(hidden)]
     pub fn age_reader(&self) -> impl Fn() -> Duration + Send + Sync + use<> {
-        let (session, broken_at) = (self.session.clone(), self.broken_at.clone());
-        move || session.age_of_copy(*broken_at.borrow())
+        self.0.age_reader()
     }
 
     /// Waits until the copy has changed since the last call. Cancel safe.
     ///
     /// # Errors
     ///
-    /// The session ended. The copy keeps its last state.
+    /// The session of [`Group::discover`] ended, the client is closed, or its cluster was replaced.
+    /// The copy keeps its last state.
     pub async fn changed(&mut self) -> Result<GroupView, WatchError> {
-        if self.views.changed().await.is_ok() {
-            return Ok(self.views.borrow_and_update().clone());
-        }
-        match (&mut self.task).await {
-            Ok(error) => Err(error),
-            Err(_) => Err(WatchError::RuntimeStopped),
-        }
-    }
-}
-
-impl Drop for Discovery {
-    fn drop(&mut self) {
-        self.task.abort();
-        self.broken_at
-            .send_modify(|at| _ = at.get_or_insert_with(clock::now));
+        self.0.changed().await.map_err(CacheError::into_watch)?;
+        Ok(self.0.view.borrow_and_update().clone())
     }
 }
 
 /// Keeps the copy of a [`Discovery`] up to date.
 struct Follower {
-    group: Group,
     nodes: Nodes,
-    sender: watch::Sender<GroupView>,
-    /// The time since which the group is not watched.
-    broken_at: watch::Sender<Option<Tick>>,
+    changes: Watch,
 }
 
-impl Follower {
-    /// Applies changes until the session ends. If the watch cannot be resumed, reads the group
-    /// again.
-    async fn follow(mut self, mut changes: Watch) -> WatchError {
-        loop {
-            while let Some(transaction) = changes.next().await {
-                match transaction {
-                    Ok(transaction) => self.apply(transaction.zxid, &transaction.changes),
-                    Err(error @ (WatchError::SessionEnded { .. } | WatchError::RuntimeStopped)) => {
-                        return error;
-                    }
-                    Err(_) => break,
-                }
-            }
-            self.broken_at.send_replace(Some(clock::now()));
-            match self.read_again().await {
-                Ok(resumed) => changes = resumed,
-                Err(error) => return error,
-            }
-        }
+impl Feed for Follower {
+    type View = GroupView;
+
+    async fn open(session: &Session, name: &str) -> Result<(Self, GroupView), CacheError> {
+        let snapshot = Group::new(session, name).snapshot().await;
+        let (nodes, changes) = snapshot.map_err(CacheError::Watch)?;
+        let view = nodes.view();
+        Ok((Self { nodes, changes }, view))
     }
 
-    fn apply(&mut self, zxid: Zxid, changes: &[Change]) {
-        for change in changes {
-            let data = (change.kind != ChangeKind::Deleted).then_some(change.data.as_slice());
-            self.nodes.put(&change.path, data);
-        }
-        self.nodes.zxid = zxid;
-        let _ = self.sender.send(self.nodes.view());
-    }
-
-    async fn read_again(&mut self) -> Result<Watch, WatchError> {
+    async fn follow(mut self, view: &watch::Sender<GroupView>) -> CacheError {
         loop {
-            match self.group.snapshot().await {
-                Ok((nodes, changes)) => {
-                    self.nodes = nodes;
-                    self.broken_at.send_replace(None);
-                    let _ = self.sender.send(self.nodes.view());
-                    return Ok(changes);
-                }
-                Err(error @ (WatchError::SessionEnded { .. } | WatchError::RuntimeStopped)) => {
-                    return Err(error);
-                }
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            let transaction = match self.changes.next().await {
+                Some(Ok(transaction)) => transaction,
+                Some(Err(error)) => return CacheError::Watch(error),
+                None => return CacheError::Watch(WatchError::RuntimeStopped),
+            };
+            for change in &transaction.changes {
+                let data = (change.kind != ChangeKind::Deleted).then_some(change.data.as_slice());
+                self.nodes.put(&change.path, data);
             }
+            self.nodes.zxid = transaction.zxid;
+            view.send_replace(self.nodes.view());
         }
     }
 }
@@ -522,24 +478,6 @@ mod tests {
 
     fn put(nodes: &mut Nodes, path: &str, value: &impl serde::Serialize) {
         nodes.put(path, Some(&serde_json::to_vec(value).unwrap()));
-    }
-
-    #[tokio::test]
-    async fn a_view_ages_from_the_loss_of_its_lease_or_its_watch() {
-        use crate::session::tests::{unattended, without_lease};
-        let passed = Duration::from_micros(clock::now().0);
-        for (session, broken_at) in [
-            (without_lease(None).0, None),
-            (unattended(None).0, Some(Tick::ZERO)),
-        ] {
-            let mut discovery = Discovery {
-                session,
-                views: watch::channel(Nodes::new("g", Zxid(9)).view()).1,
-                broken_at: watch::Sender::new(broken_at),
-                task: tokio::spawn(std::future::pending()),
-            };
-            assert!(discovery.age() >= passed);
-        }
     }
 
     #[test]

@@ -5,12 +5,15 @@ use std::time::Duration;
 use folkmoot_client_core::{MapCopy, Routed, RoutingMap, SharedCopy};
 use folkmoot_proto::Zxid;
 use folkmoot_proto::partition::{MapDetail, PartitionId, PartitionKey};
+use tokio::sync::watch;
 
 use crate::error::MapError;
 use crate::groups::group::Group;
 use crate::partitions::map_watch::MapWatch;
 #[cfg(feature = "_schemas")]
 use crate::schemas;
+use crate::service::copy::{Feed, LocalCopy, Origin};
+use crate::{CacheError, Client, Session};
 
 /// A member that has a replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -67,9 +70,37 @@ pub struct Route {
 ///
 /// [`PartitionOwner::owns`]: crate::PartitionOwner::owns
 #[derive(Debug)]
-pub struct Router {
-    watch: MapWatch,
-    copy: SharedCopy,
+pub struct Router(LocalCopy<SharedCopy>);
+
+impl Feed for MapWatch {
+    type View = SharedCopy;
+
+    async fn open(session: &Session, group: &str) -> Result<(Self, SharedCopy), CacheError> {
+        let begun = Self::begin(session, group, MapDetail::Routing).await;
+        begun.map_err(CacheError::Map)
+    }
+
+    async fn follow(mut self, view: &watch::Sender<SharedCopy>) -> CacheError {
+        loop {
+            match self.changed().await {
+                // The session's task has already changed the copy.
+                Ok(()) => view.send_modify(|_| {}),
+                Err(error) => return CacheError::Map(error),
+            }
+        }
+    }
+}
+
+impl Client {
+    /// Does the same as [`Group::router`], but the copy outlives sessions, like [`Client::cache`].
+    ///
+    /// # Errors
+    ///
+    /// See [`CacheError`].
+    pub async fn router(&self, group: &str) -> Result<Router, CacheError> {
+        let origin = Origin::Client(self.clone());
+        Ok(Router(LocalCopy::start::<MapWatch>(origin, group).await?))
+    }
 }
 
 impl Group {
@@ -82,9 +113,9 @@ impl Group {
     /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout), or the session
     /// ended.
     pub async fn router(&self) -> Result<Router, MapError> {
-        let (watch, copy) =
-            MapWatch::begin(self.session(), self.name(), MapDetail::Routing).await?;
-        Ok(Router { watch, copy })
+        let origin = Origin::Session(self.session().clone());
+        let copy = LocalCopy::start::<MapWatch>(origin, self.name()).await;
+        copy.map(Router).map_err(CacheError::into_map)
     }
 }
 
@@ -137,20 +168,22 @@ impl Router {
     /// sending the map.
     #[must_use]
     pub fn age(&self) -> Duration {
-        self.watch.age()
+        self.0.age_reader()()
     }
 
     /// Waits until the map has changed since the last call. Cancel safe.
     ///
     /// # Errors
     ///
-    /// The session ended, or the server stopped sending the map. The router keeps the last copy.
+    /// The client is closed, or its cluster was replaced. For [`Group::router`], the session ended, or
+    /// the server stopped sending the map, which the router then requests again. It keeps the last copy.
     pub async fn changed(&mut self) -> Result<(), MapError> {
-        self.watch.changed().await
+        self.0.changed().await.map_err(CacheError::into_map)
     }
 
     fn with_map<T>(&self, read: impl FnOnce(&RoutingMap) -> T) -> Option<T> {
-        let copy = self.copy.read();
+        let shared = self.0.view.borrow();
+        let copy = shared.read();
         MapCopy::routing(&copy).map(read)
     }
 }

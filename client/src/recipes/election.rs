@@ -8,7 +8,9 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::ChangeKind;
 use futures_core::Stream;
 
-use crate::recipes::grant::{GrantError, GrantGuard, GrantRequest};
+use crate::error::CallError;
+use crate::plugins::call::json;
+use crate::recipes::grant::{Grant, GrantError, GrantGuard, GrantRequest};
 use crate::session::Session;
 use crate::watch::{Watch, WatchOptions};
 
@@ -87,6 +89,25 @@ impl Election {
             .await
     }
 
+    /// Changes the data that the leader has published. Its token and its guard stay valid.
+    ///
+    /// # Errors
+    ///
+    /// [`GrantError::NotHeld`] if the leadership has ended. A rejection `too-large`, or
+    /// `unknown-operation` if the mount's plugin needs an upgrade.
+    pub async fn proclaim(&self, leadership: &GrantGuard, data: &str) -> Result<(), GrantError> {
+        let Grant { token, guard } = leadership.reply::<Grant>()?;
+        let payload = json(&serde_json::json!({"token": token, "guard": guard, "data": data}));
+        match self.session.call(&self.mount, "proclaim", payload).await {
+            Ok(_) => Ok(()),
+            Err(CallError::Rejected { code, .. }) if code == "not-holder" => {
+                let path = leadership.guard().path;
+                Err(GrantError::NotHeld { path, token })
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Ends the leadership. The next candidate leads immediately.
     ///
     /// # Errors
@@ -123,6 +144,7 @@ impl Election {
         let first = node.and_then(|node| leader(&node.data, node.stat.czxid));
         Ok(Leaders {
             first: Some(first),
+            token: node.map_or(Zxid::ZERO, |node| node.stat.czxid),
             changes,
         })
     }
@@ -158,6 +180,8 @@ fn leader(value: &[u8], token: Zxid) -> Option<Leader> {
 #[derive(Debug)]
 pub struct Leaders {
     first: Option<Option<Leader>>,
+    /// The transaction that has created the leader's node.
+    token: Zxid,
     changes: Watch,
 }
 
@@ -179,10 +203,14 @@ impl Stream for Leaders {
         let next = ready!(Pin::new(&mut this.changes).poll_next(context));
         Poll::Ready(next.map(|transaction| {
             let transaction = transaction?;
+            let mut changes = transaction.changes.iter();
+            if changes.any(|change| change.kind == ChangeKind::Created) {
+                this.token = transaction.zxid;
+            }
             // If a leader resigns, the same transaction creates the node of the next one.
             let last = transaction.changes.last();
             let last = last.filter(|change| change.kind != ChangeKind::Deleted);
-            Ok(last.and_then(|change| leader(&change.data, transaction.zxid)))
+            Ok(last.and_then(|change| leader(&change.data, this.token)))
         }))
     }
 }

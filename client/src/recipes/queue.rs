@@ -10,6 +10,7 @@ use folkmoot_proto::reply::Outcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::error::{CallError, WriteError};
@@ -41,6 +42,21 @@ pub struct Queue {
     mount: String,
     name: String,
     ack_timeout: Option<Duration>,
+    backoff: bool,
+}
+
+/// The numbers of items in a [`Queue`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub struct QueueLength {
+    /// The items that can be taken now.
+    pub ready: u64,
+    /// The items that wait for the end of a delay.
+    pub delayed: u64,
+    /// The items that workers have.
+    pub taken: u64,
+    /// The dead letters.
+    pub dead: u64,
 }
 
 /// How items are put into a [`Queue`].
@@ -70,6 +86,8 @@ struct Take<'a> {
     ack: Option<&'a Grant>,
     #[serde(skip_serializing_if = "Option::is_none")]
     timeout_ms: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    backoff: bool,
 }
 
 #[derive(serde::Deserialize)]
@@ -94,6 +112,7 @@ impl Queue {
             mount: mount.to_owned(),
             name: name.to_owned(),
             ack_timeout: None,
+            backoff: false,
         }
     }
 
@@ -103,6 +122,24 @@ impl Queue {
     pub fn with_ack_timeout(mut self, timeout: Duration) -> Self {
         self.ack_timeout = Some(timeout);
         self
+    }
+
+    /// Delays an item that this handle has taken after each failed attempt, for longer each time. Later
+    /// items overtake it. If the mount's plugin needs an upgrade, it rejects takes with `bad-arguments`.
+    #[must_use]
+    pub fn with_backoff(mut self) -> Self {
+        self.backoff = true;
+        self
+    }
+
+    /// Counts the items.
+    ///
+    /// # Errors
+    ///
+    /// See [`Queue::take`]. A rejection `unknown-operation` if the mount's plugin needs an upgrade.
+    pub async fn length(&self) -> Result<QueueLength, CallError> {
+        let name = json(&serde_json::json!({"name": self.name}));
+        parse(&self.session.call(&self.mount, "length", name).await?)
     }
 
     /// Adds an item to the end of the queue. It can be anything that JSON can represent.
@@ -222,6 +259,7 @@ impl Queue {
             wait_ms,
             ack,
             timeout_ms: self.ack_timeout.map(millis),
+            backoff: self.backoff,
         });
         let closing = self.session.closing();
         let work = closing.add(CallSite::current(), None);
@@ -311,6 +349,17 @@ pub struct Delivery {
     attempt: u32,
     ended: bool,
     is_seen: AtomicBool,
+    /// Set if this is lent. The lender then gives the item back, and not a drop.
+    lender: Option<watch::Sender<Fate>>,
+}
+
+/// What the borrower of a delivery has done with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Open,
+    /// It has tried to acknowledge or release the item.
+    Ending,
+    Ended,
 }
 
 impl Delivery {
@@ -328,7 +377,40 @@ impl Delivery {
             attempt,
             ended: false,
             is_seen: AtomicBool::new(true),
+            lender: None,
         }
+    }
+
+    /// Returns a second handle for a program's work, and what becomes of it.
+    pub(crate) fn lend(&self) -> (Self, watch::Receiver<Fate>) {
+        let (lender, fate) = watch::channel(Fate::Open);
+        let lent = Self {
+            queue: self.queue.clone(),
+            item: self.item.clone(),
+            grant: self.grant.clone(),
+            attempt: self.attempt,
+            ended: false,
+            is_seen: AtomicBool::new(true),
+            lender: Some(lender),
+        };
+        (lent, fate)
+    }
+
+    fn tell_lender(&self, fate: Fate) {
+        if let Some(lender) = &self.lender {
+            lender.send_replace(fate);
+        }
+    }
+
+    /// Drops a delivery that its borrower has ended.
+    pub(crate) fn forget(mut self) {
+        self.ended = true;
+    }
+
+    /// Returns the session that has taken the item. It does not add [`Delivery::guard`] to writes.
+    #[must_use]
+    pub fn session(&self) -> &Session {
+        &self.queue.session
     }
 
     /// Sets whether the program has got this delivery, so that a drop counts as an attempt. A binding
@@ -395,6 +477,7 @@ impl Delivery {
     ///
     /// See [`Delivery::ack`] and [`Queue::take`].
     pub async fn next(mut self) -> Result<Self, CallError> {
+        self.tell_lender(Fate::Ending);
         let begun = Instant::now();
         loop {
             // After an error or a drop, the item may not be acknowledged, so it is given back. The
@@ -430,6 +513,7 @@ impl Delivery {
     /// [`Refusal::GuardFailed`] if the delivery has ended, or the refusal of another write. Then
     /// nothing takes effect, and the item is given back.
     pub async fn ack_with(mut self, writes: Multi) -> Result<MultiResult, WriteError> {
+        self.tell_lender(Fate::Ending);
         let guard = self.guard();
         let writes = writes.delete(&guard.path, None).guard(guard);
         let result = self.queue.session.multi(writes).await;
@@ -470,6 +554,7 @@ impl Delivery {
     }
 
     async fn end(&mut self, operation: &str, payload: Vec<u8>) -> Result<(), CallError> {
+        self.tell_lender(Fate::Ending);
         let begun = Instant::now();
         // After an error or a drop, the item is given back, as in `next`.
         loop {
@@ -497,6 +582,9 @@ impl Delivery {
 impl Drop for Delivery {
     fn drop(&mut self) {
         if self.ended {
+            self.tell_lender(Fate::Ended);
+        }
+        if self.ended || self.lender.is_some() {
             return;
         }
         let closing = self.queue.session.closing();

@@ -14,8 +14,8 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Client, ClientConfig, Election, GrantGuard, NodeKind, Refusal, ServiceError, Session,
-    WriteError,
+    Campaign, Client, ClientConfig, Election, ErrorKind, Leadership, NodeKind, ServiceError,
+    Session,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -37,22 +37,28 @@ async fn main() -> Result<()> {
     let config = ClientConfig::from_environment()?.session_timeout(SESSION_TIMEOUT);
     let client = Client::connect(config).await?;
     let mut interrupts = signal(SignalKind::interrupt())?;
-    let (election, candidate) = (election.as_str(), candidate.as_deref());
-    let service = client.run(interrupts.recv(), |session, stop| async move {
-        let ended = stop.or(take_part(&session, election, candidate)).await;
+    let election = election.as_str();
+    let Some(name) = candidate.as_deref() else {
+        let observer = client.run(interrupts.recv(), |session, stop| async move {
+            stop.or(observe(&session, election)).await.unwrap_or(Ok(()))
+        });
+        return observer.await;
+    };
+    println!("{name}: waits for its turn");
+    let me = Campaign::new("/elections", election, name);
+    let service = client.lead(me, interrupts.recv(), |leadership, stop| async move {
+        // The stop is early enough: nobody else can lead until this lease has expired.
+        let ended = stop.or(decide(&leadership, election, name)).await;
+        println!("{name}: stops leading");
         ended.unwrap_or(Ok(()))
     });
     service.await?;
-    // The session is closed, so the next candidate leads immediately.
     println!("resigned");
     Ok(())
 }
 
-/// Campaigns, or prints each leader.
-async fn take_part(session: &Session, election: &str, candidate: Option<&str>) -> Result<()> {
-    if let Some(name) = candidate {
-        return campaign(session, election, name).await;
-    }
+/// Prints each leader.
+async fn observe(session: &Session, election: &str) -> Result<()> {
     let election = Election::new(session, "/elections", election);
     let mut leaders = election.observe().await?;
     while let Some(leader) = leaders.next().await {
@@ -62,37 +68,19 @@ async fn take_part(session: &Session, election: &str, candidate: Option<&str>) -
     Ok(())
 }
 
-/// Waits and leads, repeatedly.
-async fn campaign(session: &Session, election: &str, name: &str) -> Result<()> {
+/// Makes decisions until one is refused, because another candidate leads.
+async fn decide(leadership: &Leadership, election: &str, name: &str) -> Result<()> {
+    // This session adds the guard to every write.
+    let (session, token) = (leadership.session(), leadership.token());
     let decisions = format!("/{election}-decisions");
     match session.create(&decisions, "", NodeKind::PERSISTENT).await {
-        Ok(_) | Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
-        Err(error) => return Err(error.into()),
+        Err(error) if error.kind() != ErrorKind::NodeExists => return Err(error.into()),
+        _ => println!("{name}: leads with token {token}"),
     }
-    let election = Election::new(session, "/elections", election);
-    loop {
-        println!("{name}: waits for its turn");
-        let leadership = election.campaign(name, "").await?;
-        println!("{name}: leads with token {}", leadership.token());
-        tokio::select! {
-            refused = lead(&leadership, name, &decisions) => println!("{name}: {refused}"),
-            // This is early enough: nobody else can lead until this lease has expired.
-            () = leadership.jeopardy() => println!("{name}: in jeopardy, stops leading"),
-        }
-        election.resign(leadership).await?;
-    }
-}
-
-/// Makes decisions until one is refused, because another candidate leads.
-async fn lead(leadership: &GrantGuard, name: &str, decisions: &str) -> WriteError {
-    let mut number = 0_u64;
-    loop {
-        number += 1;
-        let decision = format!("{number} of {name} under token {}", leadership.token());
-        // `leadership.session()` adds the guard to every write.
-        if let Err(error) = leadership.session().set(decisions, decision, None).await {
-            return error;
-        }
+    for number in 1..u64::MAX {
+        let decision = format!("{number} of {name} under token {token}");
+        session.set(&decisions, decision, None).await?;
         tokio::time::sleep(PACE).await;
     }
+    Ok(())
 }

@@ -10,15 +10,11 @@
 //! copy of the group, which follows every change. While the cluster is unreachable, the client
 //! continues with the last copy and prints its age.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use folkmoot_client::{
-    Client, ClientConfig, Group, GroupView, MemberInfo, MemberSpec, ServiceError, Session,
-};
+use folkmoot_client::{Client, ClientConfig, Group, GroupView, MemberSpec, ServiceError};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::Instant;
 
 /// A crashed service is found for this long.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -81,77 +77,39 @@ async fn find(
     wanted: &BTreeMap<String, String>,
 ) -> Result<(), ServiceError> {
     // The copy outlives each session, and ages while there is none.
-    let last = &RefCell::new(LastView::default());
-    let service = client.run(tokio::signal::ctrl_c(), |session, stop| async move {
-        let ended = stop.or(follow(&session, group, last, wanted)).await;
-        ended.unwrap_or(Ok(()))
-    });
-    tokio::pin!(service);
+    let mut discovery = client.discover(group).await?;
+    let mut interrupts = signal(SignalKind::interrupt())?;
+    let mut last = String::new();
     loop {
-        tokio::select! {
-            ended = &mut service => return ended,
-            () = tokio::time::sleep(CHECK_EVERY) => last.borrow_mut().print(wanted),
-        }
-    }
-}
-
-/// Updates the last view until the session ends.
-async fn follow(
-    session: &Session,
-    group: &str,
-    last: &RefCell<LastView>,
-    wanted: &BTreeMap<String, String>,
-) -> Result<(), ServiceError> {
-    let mut found = Group::new(session, group).discover().await?;
-    loop {
-        last.borrow_mut().keep(found.view(), found.age());
-        last.borrow_mut().print(wanted);
-        // The passing of time is not an event, so check the age regularly.
-        if let Ok(changed) = tokio::time::timeout(CHECK_EVERY, found.changed()).await {
-            changed?;
-        }
-    }
-}
-
-/// The last copy of the group.
-#[derive(Default)]
-struct LastView {
-    members: Vec<MemberInfo>,
-    /// The last time at which the copy was certainly up to date.
-    as_of: Option<Instant>,
-    last_line: String,
-}
-
-impl LastView {
-    fn keep(&mut self, view: GroupView, age: Duration) {
-        self.members = view.members.to_vec();
-        self.as_of = Instant::now().checked_sub(age);
-    }
-
-    /// Prints the available members with the wanted properties, if that line differs from the last
-    /// one.
-    fn print(&mut self, wanted: &BTreeMap<String, String>) {
-        let Some(as_of) = self.as_of else { return };
-        let age = as_of.elapsed().as_secs();
-        let fitting = self.members.iter();
-        let fitting = fitting.filter(|member| member.is_available() && member.has(wanted));
-        let found: Vec<String> = fitting
-            .map(|member| {
-                let address = member.spec.as_ref().map_or("", |spec| &spec.address);
-                format!("{} at {address}", member.id)
-            })
-            .collect();
-        let found = match found.is_empty() {
-            true => "nobody".to_owned(),
-            false => found.join(", "),
-        };
-        let line = match age {
+        let found = describe(&discovery.view(), wanted);
+        let line = match discovery.age().as_secs() {
             0 => format!("found {found}"),
-            _ => format!("found {found}, {age} s ago"),
+            age => format!("found {found}, {age} s ago"),
         };
-        if line != self.last_line {
+        if line != last {
             println!("{line}");
-            self.last_line = line;
+            last = line;
         }
+        tokio::select! {
+            changed = discovery.changed() => { changed?; }
+            // The passing of time is not an event, so check the age regularly.
+            () = tokio::time::sleep(CHECK_EVERY) => {}
+            _ = interrupts.recv() => break,
+        }
+    }
+    client.close().await;
+    Ok(())
+}
+
+/// Lists the available members with the wanted properties.
+fn describe(view: &GroupView, wanted: &BTreeMap<String, String>) -> String {
+    let members = view.members.iter();
+    let found: Vec<String> = members
+        .filter(|member| member.is_available() && member.has(wanted))
+        .filter_map(|it| Some(format!("{} at {}", it.id, it.spec.as_ref()?.address)))
+        .collect();
+    match found.is_empty() {
+        true => "nobody".to_owned(),
+        false => found.join(", "),
     }
 }

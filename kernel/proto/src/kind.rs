@@ -8,12 +8,14 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retry {
-    /// Only after somebody has corrected the cause.
+    /// Only after somebody has corrected the program or its input.
     Never,
     /// After a pause. It is safe to repeat the request.
     Later,
     /// When the work begins again with a new session, as that of a service does.
     NewSession,
+    /// When an operator has corrected the cause, such as a credential, a right or a quota.
+    Operator,
 }
 
 /// A row of the table. A list begins with the usual value, and is empty if its interface does not
@@ -147,11 +149,11 @@ kinds! {
         "The request exceeds a limit: make it smaller."
     MultiRefused "multi-refused"                      Never      [1]           [409]      []     WRITES
         "One operation was refused, so none took effect: correct it."
-    UnknownMount "unknown-mount"                      Never      [1]           [404]      [-101] WRITES
+    UnknownMount "unknown-mount"                      Operator   [1]           [404]      [-101] WRITES
         "Nothing is mounted there: see `mount list`."
     MountExists "mount-exists"                        Never      [1]           [409]      [-8]   WRITES
         "Mounts cannot be nested: choose another path."
-    UnknownComponent "unknown-component"              Never      [1]           [404]      [-8]   WRITES
+    UnknownComponent "unknown-component"              Operator   [1]           [404]      [-8]   WRITES
         "The component is not installed: install it."
     ComponentInUse "component-in-use"                 Never      [1]           [409]      [-8]   WRITES
         "A mount, map or detector uses it: change that first."
@@ -165,41 +167,41 @@ kinds! {
         "The member does not exist in the group or session: join."
     BadMap "bad-map"                                  Never      [1]           [400]      [-8]   WRITES
         "The map's configuration or change is invalid: correct it."
-    UnknownMap "unknown-map"                          Never      [1]           [404]      [-8]   WRITES
+    UnknownMap "unknown-map"                          Operator   [1]           [404]      [-8]   WRITES
         "The group has no partition map: create one."
     MapExists "map-exists"                            Never      [1]           [409]      [-8]   WRITES
         "The group has a map: change that one."
     UnknownPartition "unknown-partition"              Never      [1]           [404, 409] [-8]   WRITES
         "The partition never existed, or was split: read the map."
-    PartitionBusy "partition-busy"                    Never      [1]           [409]      [-8]   WRITES
+    PartitionBusy "partition-busy"                    NewSession [1]           [409]      [-8]   WRITES
         "The partition's state prevents this: try later."
-    NotSafe "not-safe"                                Never      [1]           [409]      [-8]   WRITES
+    NotSafe "not-safe"                                NewSession [1]           [409]      [-8]   WRITES
         "These members cannot stop together: stop fewer, or wait."
     WrongWorld "wrong-world"                          Never      [1]           [409]      [-8]   WRITES
         "The component is of another kind: choose another."
     Rejected "rejected"                               Never      [1]           [409]      [-8]   WRITES
         "A plugin rejected the call: see the plugin's own code."
-    PluginFault "plugin-fault"                        Never      [1]           [409]      [-8]   WRITES
+    PluginFault "plugin-fault"                        Operator   [1]           [409]      [-8]   WRITES
         "The plugin failed without any effect: correct the plugin."
     PluginLoading "plugin-loading"                    Later      [1]           [503]      [-8]   WRITES
         "The leader has failed to compile the plugin, and tries again or gives up its leadership: try again."
     MountThrottled "mount-throttled"                  Later      [1]           [429]      [-8]   WRITES
         "The plugin is slow or faulty: try later."
-    DeadlineExceeded "deadline-exceeded"              Never      [1]           [409]      [-8]   WRITES
+    DeadlineExceeded "deadline-exceeded"              NewSession [1]           [409]      [-8]   WRITES
         "The wait's deadline has passed: call again."
-    WaitCancelled "wait-cancelled"                    Never      [1]           [409]      [-8]   WRITES
+    WaitCancelled "wait-cancelled"                    NewSession [1]           [409]      [-8]   WRITES
         "The wait was cancelled: call again."
-    MountRemoved "mount-removed"                      Never      [1]           [409]      [-8]   WRITES
+    MountRemoved "mount-removed"                      Operator   [1]           [409]      [-8]   WRITES
         "The mount was removed during the wait: mount it again."
     SessionEnded "session-ended"                      NewSession [1, 3, 75]    [409, 410] [-112] WRITES
         "The session was closed or expired: open another."
     DiskFull "disk-full"                              Later      [1]           [507]      [-7]   WRITES
         "Disks are full: free space."
-    BadTimeout "bad-timeout"                          Never      [1]           [400]      [-8]   WRITES
+    BadTimeout "bad-timeout"                          Operator   [1]           [400]      [-8]   WRITES
         "The session timeout is out of range: change it."
-    TooManyPartitions "too-many-partitions"           Never      [1]           [409]      [-8]   WRITES
+    TooManyPartitions "too-many-partitions"           Operator   [1]           [409]      [-8]   WRITES
         "All maps together exceed their limit: use fewer partitions."
-    Forbidden "forbidden"                             Never      [1]           [403]      [-102] WRITES
+    Forbidden "forbidden"                             Operator   [1]           [403]      [-102] WRITES
         "The access control list forbids this: use another identity."
     BadAcl "bad-acl"                                  Never      [1]           [409]      [-114] WRITES
         "The access control list is invalid: correct it."
@@ -207,13 +209,13 @@ kinds! {
         "An argument is invalid: correct it."
     MemoryFull "memory-full"                          Later      [1]           [507]      [-7]   READS
         "The state has no room: delete nodes, or add memory."
-    QuotaExceeded "quota-exceeded"                    Never      [1]           [409]      [-125] READS
+    QuotaExceeded "quota-exceeded"                    Operator   [1]           [409]      [-125] READS
         "A quota is used up: delete something, or raise it."
-    AccessDenied "access-denied"                      Never      [1]           [403]      [-102] ACCESS
+    AccessDenied "access-denied"                      Operator   [1]           [403]      [-102] ACCESS
         "The identity lacks the right that the message names: see `auth whoami`."
-    InternalError "internal-error"                    Never      [1]           [500]      [-1]   FURTHER
+    InternalError "internal-error"                    Operator   [1]           [500]      [-1]   FURTHER
         "A server met a bug, and the request had no effect: report it."
-    UpgradeNeeded "upgrade-needed"                    Never      [1]           [503, 409] [-8]   CLIENTS
+    UpgradeNeeded "upgrade-needed"                    Operator   [1]           [503, 409] [-8]   CLIENTS
         "A server's release lacks this: upgrade all servers."
     UnknownOperation "unknown-operation"              Never      [1]           [409]      [-8]   JOBS
         "The mount lacks this operation: correct its name."
@@ -227,7 +229,7 @@ kinds! {
         "The component does not have this name: see `folkmoot plugin list`."
     InvalidDocument "invalid-document"                Never      [1]           [409]      [-8]   ACCESS
         "The access document has a mistake, or is too large: correct it."
-    DocumentChanged "document-changed"                Never      [1]           [409]      [-8]   ACCESS
+    DocumentChanged "document-changed"                NewSession [1]           [409]      [-8]   ACCESS
         "Others keep changing the access document: try again."
     LockOut "lock-out"                                Never      [1]           [409]      [-8]   ACCESS
         "The document takes `cluster:access` from you: keep it, or use `--authority`."
@@ -245,7 +247,7 @@ kinds! {
         "Another recording is running: wait."
     LeaderChanged "leader-changed"                    Never      [1]           []         []     TOOLS
         "The recording or comparison ended with its leader: begin another."
-    TooSlow "too-slow"                                Never      [1]           [408]      []     TOOLS
+    TooSlow "too-slow"                                NewSession [1]           [408]      []     TOOLS
         "A recording was read, or the body of an HTTP request was sent, too slowly: use a faster connection."
     Compacted "compacted"                             NewSession [1]           [410]      []     READS
         "The events are no longer available: watch from the current state."
@@ -255,7 +257,7 @@ kinds! {
         "The group's name is invalid, or the session watches too many maps."
     MemberLeft "member-left"                          NewSession [1]           [409]      []     READS
         "The member has left: join again."
-    Configuration "configuration"                     Never      [2, 1]        [400]      []     CLIENTS
+    Configuration "configuration"                     Operator   [2, 1]        [400]      []     CLIENTS
         "An option or file is invalid or unusable: correct it."
     NoServerReachable "no-server-reachable"           Later      [3]           [503]      []     CLIENTS
         "No server answers: check addresses and certificates."
@@ -267,7 +269,7 @@ kinds! {
         "The request may have taken effect: check before repeating it."
     BadReply "bad-reply"                              Never      [4]           [409]      []     CLIENTS
         "The plugin's reply is unreadable: check the mount and the effect."
-    NotHeld "not-held"                                Never      [1]           [409]      []     JOBS
+    NotHeld "not-held"                                NewSession [1]           [409]      []     JOBS
         "Nobody holds the grant: see `mount show`."
     ServersNotChanged "servers-not-changed"           Never      [1]           []         []     CLUSTER
         "The leader refused the change: see the message."
@@ -277,25 +279,25 @@ kinds! {
         "A backup cannot be made, verified or restored: see the message."
     NoDocument "no-document"                          Never      [1]           [409]      []     ACCESS
         "Tokens and revocations need an access document: apply one."
-    WrongSecret "wrong-secret"                        Never      [1]           [403]      []     HTTP_SESSIONS
+    WrongSecret "wrong-secret"                        NewSession [1]           [403]      []     HTTP_SESSIONS
         "The session has another secret or identity: check both."
     WrongNumber "wrong-number"                        Never      [1]           [409]      []     HTTP_SESSIONS
         "The write is neither the last nor the next one: use `next_request`."
     NumberReused "number-reused"                      Never      [1]           [409]      []     HTTP_SESSIONS
         "Another write has this number: repeat that one, then use the next."
-    UnknownWait "unknown-wait"                        Never      [1]           [404]      []     HTTP_SESSIONS
+    UnknownWait "unknown-wait"                        NewSession [1]           [404]      []     HTTP_SESSIONS
         "The request began no wait, or its result was acknowledged."
     NotRenewed "not-renewed"                          Later      [3]           [503]      []     HTTP_SESSIONS
         "The heartbeat extended no lease: release revoked grants, and repeat it."
     OldRelease "old-release"                          Later      [3]           [503]      []     CLIENTS
         "The leader's release reports no use of plugins: upgrade it."
-    Held "held"                                       Never      [75]          [409]      []     JOBS
+    Held "held"                                       NewSession [75]          [409]      []     JOBS
         "Nothing was granted in time: try later."
-    WaitEnded "wait-ended"                            Never      [75]          [409]      []     JOBS
+    WaitEnded "wait-ended"                            NewSession [75]          [409]      []     JOBS
         "The call still waited after `--wait`: wait longer."
     GrantLost "grant-lost"                            NewSession [75]          []         []     JOBS
         "The grant was lost: check the job's work."
-    SessionLost "session-lost"                        Never      [75]          []         []     JOBS
+    SessionLost "session-lost"                        NewSession [75]          []         []     JOBS
         "The lease expired, and the job was stopped: join again."
     Pending "pending"                                 Never      [75]          []         []     JOBS
         "The revocation has not ended yet: wait."
@@ -401,7 +403,7 @@ kinds! {
         "The audit log does not show the document at that point: see the message."
     BadRequest "bad-request"                          Never      []            [400, 415] []     HTTP
         "The request is malformed: correct it."
-    Unauthenticated "unauthenticated"                 Never      []            [401]      []     HTTP
+    Unauthenticated "unauthenticated"                 Operator   []            [401]      []     HTTP
         "The credential is missing, invalid or revoked: send a valid one."
     OtherSite "other-site"                            Never      []            [403]      []     HTTP
         "A page of another web site has caused the request: use the dashboard."
@@ -417,21 +419,21 @@ kinds! {
         "The plugin cannot convert the mount's nodes: choose another version."
     NoSession "no-session"                            Never      [1]           [409]      []     RECIPES
         "The operation needs a calling session, and an event has none: correct the plugin."
-    BadValue "bad-value"                              Never      [1]           [409]      []     RECIPES
+    BadValue "bad-value"                              Operator   [1]           [409]      []     RECIPES
         "A node of the queue has a value that is no item: delete it."
-    NotHolder "not-holder"                            Never      [1]           [409]      []     RECIPES
+    NotHolder "not-holder"                            NewSession [1]           [409]      []     RECIPES
         "The session does not have this grant: stop its work."
     TooManyPermits "too-many-permits"                 Never      [1]           [409]      []     RECIPES
         "The semaphore has fewer permits in total: ask for fewer."
-    Full "full"                                       Never      [1]           [409]      []     RECIPES
+    Full "full"                                       NewSession [1]           [409]      []     RECIPES
         "The queue is full: try later."
-    Incomplete "incomplete"                           Never      [1]           [409]      []     RECIPES
+    Incomplete "incomplete"                           NewSession [1]           [409]      []     RECIPES
         "Other participants of the barrier are missing: wait."
-    Closed "closed"                                   Never      [1]           [409]      []     RECIPES
+    Closed "closed"                                   NewSession [1]           [409]      []     RECIPES
         "The latch is closed: wait."
     Overflow "overflow"                               Never      [1]           [409]      []     RECIPES
         "The counter's total would exceed 64 bits: add less."
-    Limited "limited"                                 Never      [1]           [409]      []     RECIPES
+    Limited "limited"                                 NewSession [1]           [409]      []     RECIPES
         "The rate limit has too few permits now: try later."
     TooMany "too-many"                                Never      [1]           [409]      []     RECIPES
         "The rate limit's bucket never has that many permits: ask for fewer."

@@ -3,7 +3,9 @@
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-use folkmoot_client::{ErrorKind, Group, MemberSpec, NodeKind, ReadError, SessionState};
+use folkmoot_client::{
+    Consumer, ErrorKind, Group, MemberSpec, Multi, NodeKind, Queue, ReadError, SessionState,
+};
 use folkmoot_conformance::start_cluster;
 use folkmoot_e2e::wait_until;
 use tokio::runtime::Runtime;
@@ -72,7 +74,7 @@ fn a_cache_outlives_its_session_and_ages_during_an_outage() {
         }
         let mut cache = client.cache("/a").await.unwrap();
         let first = cache.view();
-        let own = other.sessions().await.unwrap().last().unwrap().id;
+        let own = client.session().await.unwrap().id();
         other.expire_session_now(own).await.unwrap();
         other.delete("/a/old", None).await.unwrap();
         while cache.get("/a/old").is_some() {
@@ -83,6 +85,11 @@ fn a_cache_outlives_its_session_and_ages_during_an_outage() {
             cache.changed().await.unwrap();
         }
         assert_eq!(first.nodes.len(), 2);
+        let renewed = client.session().await.unwrap();
+        assert_ne!(renewed.id(), own);
+        renewed.close().await.unwrap();
+        let (one, two) = tokio::join!(client.session(), client.session());
+        assert_eq!(one.unwrap().id(), two.unwrap().id());
         let refused = client.cache("no slash").await.unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::BadPath);
         cache
@@ -99,4 +106,33 @@ fn a_cache_outlives_its_session_and_ages_during_an_outage() {
     assert_eq!(&*cache.get("/a").unwrap().data, b"new");
     cluster.start_server(1);
     age_is(true);
+}
+
+#[test]
+fn a_consumer_keeps_an_item_whose_own_acknowledgement_has_failed() {
+    let cluster = start_cluster(1);
+    let cli = cluster.cli();
+    cli.install("queue");
+    cli.run_ok(&["mount", "add", "/queues", "queue"]);
+    finish(&Runtime::new().unwrap(), async {
+        let client = connect(&cluster, Duration::from_secs(10)).await;
+        let session = client.session().await.unwrap();
+        let queue = Queue::new(&session, "/queues", "q");
+        queue.put(&1).await.unwrap();
+        let (consumer, shutdown) = (Consumer::new("/queues", "q"), &Notify::new());
+        let service = client.consume(consumer, shutdown.notified(), |delivery, _| async move {
+            if delivery.attempt() == 1 {
+                let refused = Multi::new().delete("/missing", None);
+                assert!(delivery.ack_with(refused).await.is_err());
+            } else {
+                shutdown.notify_one();
+            }
+            Ok(())
+        });
+        service.await.unwrap();
+        assert_eq!(queue.length().await.unwrap(), Default::default());
+        client.close().await;
+        assert_ne!(session.state(), SessionState::Active);
+        assert!(client.session().await.is_err());
+    });
 }

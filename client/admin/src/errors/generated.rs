@@ -21,12 +21,25 @@ In Rust, `error.kind().code()` returns the code. Go and Python have a constant f
 and `folkmoot.codes.NO_NODE`.
 
 *Retry* is `later` if you can repeat the request after a pause. It is `new session` if the work must begin again, as
-[a service](../use/services.md) does. An error's own flag `retryable` can be more exact, because it depends on the cause.
+[a service](../use/services.md) does, and `operator` if a running service waits until an operator has corrected the cause.
+An error's own flag `retryable` can be more exact, because it depends on the cause.
 The next columns have the exit code, HTTP's status and ZooKeeper's code, with the usual value first.
 A plugin's rejection has status 409 and is not retryable, whatever its code. Status 503 is always retryable.
 "#;
 
 const ORIGIN: &str = "Code generated from kernel/proto/src/kind.rs. DO NOT EDIT.";
+
+const GO_CURES: &str = "
+// cure is what lets an error pass that is not retryable.
+type cure int
+
+const (
+\tbyNewSession cure = iota + 1
+\tbyOperator
+)
+
+var cures = map[string]cure{
+";
 
 /// Returns the code and the facts of each row.
 fn rows() -> impl Iterator<Item = (&'static str, &'static ErrorFacts)> {
@@ -35,8 +48,16 @@ fn rows() -> impl Iterator<Item = (&'static str, &'static ErrorFacts)> {
         .map(|kind| (kind.code(), kind.facts()))
 }
 
-fn curable() -> impl Iterator<Item = (&'static str, &'static ErrorFacts)> {
-    rows().filter(|(_, facts)| facts.retry == Retry::NewSession)
+/// Returns each code that has a cure, with one of these two names for it.
+fn cures(
+    new_session: &'static str,
+    operator: &'static str,
+) -> impl Iterator<Item = (&'static str, &'static str)> {
+    rows().filter_map(move |(code, facts)| match facts.retry {
+        Retry::NewSession => Some((code, new_session)),
+        Retry::Operator => Some((code, operator)),
+        _ => None,
+    })
 }
 
 fn list(values: &[impl ToString]) -> String {
@@ -59,6 +80,7 @@ fn page() -> String {
             let retry = match facts.retry {
                 Retry::Later => "later",
                 Retry::NewSession => "new session",
+                Retry::Operator => "operator",
                 _ => "",
             };
             let (exit, http) = (list(facts.exit_codes), list(facts.http_statuses));
@@ -80,11 +102,14 @@ fn go() -> String {
     for (code, ErrorFacts { meaning, .. }) in rows() {
         file += &format!("\t// {meaning}\n\tErr{} Code = \"{code}\"\n", name(code));
     }
-    file +=
-        ")\n\n// curable are the errors that are not retryable, but can pass with a new session.\n";
-    file += "var curable = []error{\n";
-    for (code, _) in curable() {
-        file += &format!("\tErr{},\n", name(code));
+    file += ")\n";
+    file += GO_CURES;
+    let cures = Vec::from_iter(cures("byNewSession", "byOperator"));
+    // The values are aligned, as gofmt demands.
+    let width = cures.iter().map(|(code, _)| code.len()).max().unwrap();
+    for (code, cure) in cures {
+        let padding = " ".repeat(width - code.len());
+        file += &format!("\t\"{code}\": {padding}{cure},\n");
     }
     file + "}\n"
 }
@@ -96,11 +121,10 @@ fn python() -> String {
     for (code, _) in rows() {
         file += &format!("{}: Final = \"{code}\"\n", name(code));
     }
-    file += "\n# The errors that are not retryable, but can pass with a new session.\n";
-    file += "_curable: Final = {\n";
-    // Python has the errors of the command line. Any other code comes from a plugin.
-    for (code, _) in curable().filter(|(_, facts)| !facts.exit_codes.is_empty()) {
-        file += &format!("    {},\n", name(code));
+    file += "\n# What lets an error pass that is not retryable.\n";
+    file += "_cures: Final[dict[str, str]] = {\n";
+    for (code, cure) in cures("new-session", "operator") {
+        file += &format!("    {}: \"{cure}\",\n", name(code));
     }
     file + "}\n"
 }

@@ -1,0 +1,198 @@
+//! Keeps the local copies of caches, discoveries and routers up to date, through every error.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_proto::Tick;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::retry::{Pauses, can_pass, is_replaced};
+use crate::session::clock;
+use crate::{CacheError, Client, ErrorKind, Session, WatchError};
+
+/// The changes of a subtree, a group or a map.
+pub(crate) trait Feed: Sized + Send + 'static {
+    type View: Send + Sync + 'static;
+
+    /// Reads the present state, and begins to watch it.
+    fn open(
+        session: &Session,
+        name: &str,
+    ) -> impl Future<Output = Result<(Self, Self::View), CacheError>> + Send;
+
+    /// Applies changes until the watch ends.
+    fn follow(self, view: &watch::Sender<Self::View>) -> impl Future<Output = CacheError> + Send;
+}
+
+/// The source of a copy's sessions. The copy ends with it.
+pub(crate) enum Origin {
+    Session(Session),
+    Client(Client),
+}
+
+impl Origin {
+    async fn open<F: Feed>(&self, name: &str) -> Result<(F, F::View, Session), CacheError> {
+        let session = match self {
+            Self::Session(session) => session.clone(),
+            Self::Client(client) => client.session().await.map_err(CacheError::Connect)?,
+        };
+        let (feed, view) = F::open(&session, name).await?;
+        Ok((feed, view, session))
+    }
+
+    fn has_ended(&self, error: &CacheError) -> bool {
+        match self {
+            Self::Session(_) => error.kind() == ErrorKind::SessionEnded,
+            Self::Client(client) => client.is_closed(),
+        }
+    }
+
+    /// Returns whether `changed` reports an error, although the attempts continue.
+    fn reports(&self, error: &CacheError) -> bool {
+        match error {
+            CacheError::Connect(error) => is_replaced(error),
+            // `Group::router` promises to report a refusal.
+            CacheError::Map(_) => matches!(self, Self::Session(_)),
+            CacheError::Watch(_) => false,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Health {
+    /// The session that has last updated the copy.
+    session: Session,
+    broken_at: Option<Tick>,
+    reported: Option<CacheError>,
+}
+
+impl Health {
+    fn new(session: Session) -> Self {
+        Self {
+            session,
+            broken_at: None,
+            reported: None,
+        }
+    }
+
+    fn mark_broken(&mut self) {
+        self.broken_at.get_or_insert_with(clock::now);
+    }
+
+    fn age(&self) -> Duration {
+        self.session.age_of_copy(self.broken_at)
+    }
+}
+
+#[derive(Debug)]
+struct Follower {
+    task: JoinHandle<()>,
+    health: watch::Sender<Health>,
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.health.send_modify(Health::mark_broken);
+    }
+}
+
+/// A copy that is updated until its last clone is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct LocalCopy<V> {
+    pub(crate) view: watch::Receiver<V>,
+    follower: Arc<Follower>,
+}
+
+impl<V: Send + Sync + 'static> LocalCopy<V> {
+    /// Waits for the first state. With a client, that outlasts the errors that time can cure.
+    pub(crate) async fn start<F: Feed<View = V>>(
+        origin: Origin,
+        name: &str,
+    ) -> Result<Self, CacheError> {
+        let mut pauses = Pauses::new();
+        let waits = matches!(origin, Origin::Client(_));
+        let (feed, first, session) = loop {
+            match origin.open::<F>(name).await {
+                Ok(opened) => break opened,
+                Err(error) if waits && !origin.has_ended(&error) && can_pass(&error, false) => {
+                    tracing::warn!(%error, of = %name, "cannot read a copy: trying again");
+                }
+                Err(error) => return Err(error),
+            }
+            pauses.wait().await;
+        };
+        let (sender, view) = watch::channel(first);
+        let health = watch::Sender::new(Health::new(session));
+        let task = tokio::spawn(keep(origin, name.to_owned(), feed, sender, health.clone()));
+        let follower = Arc::new(Follower { task, health });
+        Ok(Self { view, follower })
+    }
+
+    /// Waits until the view has changed since the last call. Cancel safe.
+    pub(crate) async fn changed(&mut self) -> Result<(), CacheError> {
+        let changed = self.view.changed().await;
+        match self.follower.health.borrow().reported.clone() {
+            Some(error) => Err(error),
+            None => changed.map_err(|_| CacheError::Watch(WatchError::RuntimeStopped)),
+        }
+    }
+
+    pub(crate) fn age_reader(&self) -> impl Fn() -> Duration + Send + Sync + use<V> {
+        let health = self.follower.health.clone();
+        move || health.borrow().age()
+    }
+}
+
+async fn keep<F: Feed>(
+    origin: Origin,
+    name: String,
+    feed: F,
+    view: watch::Sender<F::View>,
+    health: watch::Sender<Health>,
+) {
+    let mut pauses = Pauses::new();
+    let mut error = feed.follow(&view).await;
+    loop {
+        health.send_modify(Health::mark_broken);
+        if origin.has_ended(&error) {
+            tracing::info!(%error, of = %name, "a copy has ended with its session or client");
+            health.send_modify(|health| health.reported = Some(error));
+            return;
+        }
+        tracing::warn!(%error, of = %name, "a copy gets no updates: trying again");
+        if origin.reports(&error) {
+            health.send_modify(|health| health.reported = Some(error));
+            view.send_modify(|_| {});
+        }
+        pauses.wait().await;
+        error = match origin.open::<F>(&name).await {
+            Ok((feed, current, session)) => {
+                // Under the view's lock, so that nobody sees the new age with the former view.
+                view.send_modify(|view| {
+                    *view = current;
+                    health.send_replace(Health::new(session));
+                });
+                feed.follow(&view).await
+            }
+            Err(error) => error,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::tests::{unattended, without_lease};
+
+    #[tokio::test]
+    async fn a_view_ages_from_the_loss_of_its_lease_or_its_watch() {
+        let passed = Duration::from_micros(clock::now().0);
+        assert!(Health::new(without_lease(None).0).age() >= passed);
+        let mut health = Health::new(unattended(None).0);
+        health.broken_at = Some(Tick::ZERO);
+        health.mark_broken();
+        assert!(health.age() >= passed);
+    }
+}

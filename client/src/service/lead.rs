@@ -1,0 +1,142 @@
+//! A service that works while it leads an election.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::{ServiceError, Stop, supervise};
+use crate::{Client, Election, GrantError, GrantGuard, Guard, Session};
+
+/// A candidate and its election, for [`Client::lead`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Campaign {
+    mount: String,
+    name: String,
+    id: String,
+    data: String,
+    priority: u32,
+}
+
+impl Campaign {
+    /// Describes the candidate `id` in the election `name`, without data and with priority 0.
+    #[must_use]
+    pub fn new(mount: &str, name: &str, id: &str) -> Self {
+        Self {
+            mount: mount.to_owned(),
+            name: name.to_owned(),
+            id: id.to_owned(),
+            data: String::new(),
+            priority: 0,
+        }
+    }
+
+    /// Sets the data with which each leadership begins, such as an address.
+    #[must_use]
+    pub fn with_data(mut self, data: &str) -> Self {
+        self.data = data.to_owned();
+        self
+    }
+
+    /// Sets the priority: see [`Election::with_priority`].
+    #[must_use]
+    pub fn with_priority(mut self, priority: u32) -> Self {
+        self.priority = priority;
+        self
+    }
+}
+
+/// The grant that [`Client::lead`] lends to its work. Its `session()` guards every write.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Leadership {
+    election: Election,
+    grant: Arc<GrantGuard>,
+}
+
+impl Leadership {
+    /// Changes the published data. The token stays.
+    ///
+    /// # Errors
+    ///
+    /// See [`Election::proclaim`].
+    pub async fn proclaim(&self, data: &str) -> Result<(), GrantError> {
+        self.election.proclaim(&self.grant, data).await
+    }
+}
+
+impl Deref for Leadership {
+    type Target = GrantGuard;
+
+    fn deref(&self) -> &GrantGuard {
+        &self.grant
+    }
+}
+
+impl Client {
+    /// Campaigns, runs `work` as the leader, and campaigns again after each loss. It returns after
+    /// `shutdown` has completed, or when the work returns without having been stopped.
+    ///
+    /// The [`Stop`] is requested at jeopardy, a loss, a revocation and the shutdown. The grant is
+    /// released after the work has returned.
+    ///
+    /// ```no_run
+    /// # use folkmoot_client::{Campaign, Client, ServiceError};
+    /// # use tokio::signal::ctrl_c;
+    /// # async fn example(client: Client) -> Result<(), ServiceError> {
+    /// let alice = Campaign::new("/elections", "reports", "alice");
+    /// client.lead(alice, ctrl_c(), |leadership, stop| async move {
+    ///     leadership.proclaim("ready").await?;
+    ///     stop.requested().await;
+    ///     Ok(())
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::run`].
+    pub async fn lead<Work: Future<Output = Result<(), ServiceError>>>(
+        &self,
+        candidate: Campaign,
+        shutdown: impl Future,
+        work: impl FnMut(Leadership, Stop) -> Work,
+    ) -> Result<(), ServiceError> {
+        let work = Mutex::new(work);
+        let term = |session: Session, stop: Stop| lead_once(&candidate, &work, session, stop);
+        self.run(shutdown, term).await
+    }
+}
+
+/// Each leadership has its own session, so that nothing which its work has acquired outlasts it.
+async fn lead_once<Work: Future<Output = Result<(), ServiceError>>>(
+    candidate: &Campaign,
+    work: &Mutex<impl FnMut(Leadership, Stop) -> Work>,
+    session: Session,
+    stop: Stop,
+) -> Result<(), ServiceError> {
+    let election = Election::new(&session, &candidate.mount, &candidate.name);
+    let election = election.with_priority(candidate.priority);
+    let Some(grant) = stop
+        .or(election.campaign(&candidate.id, &candidate.data))
+        .await
+    else {
+        return Ok(());
+    };
+    let grant = Arc::new(grant?);
+    if grant.is_safe() {
+        let leadership = Leadership {
+            election,
+            grant: Arc::clone(&grant),
+        };
+        let begin =
+            |stop: Stop| (*work.lock().unwrap_or_else(PoisonError::into_inner))(leadership, stop);
+        let (result, cause) = supervise(begin, stop.or(grant.jeopardy())).await;
+        result?;
+        // The work can notice a loss before it is stopped.
+        if cause.flatten().is_none() && grant.is_safe() {
+            return Ok(());
+        }
+    }
+    let Guard { path, token } = grant.guard();
+    Err(GrantError::NotHeld { path, token }.into())
+}
