@@ -3,6 +3,7 @@ package folkmoot
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,7 +18,10 @@ const leaderlessNotice = 15 * time.Second
 
 // freshness records when a stream was last current. The context of a feed carries it to the feed's streams.
 type freshness struct {
-	session *Session
+	client  *Client
+	session atomic.Pointer[Session]
+	// onFailure gets the errors after which a stream continues. It can be nil.
+	onFailure func(*Error)
 
 	mu        sync.Mutex
 	confirmed instant
@@ -32,14 +36,14 @@ func (s *Session) freshnessIn(ctx context.Context) *freshness {
 	if f, ok := ctx.Value(freshnessKey{}).(*freshness); ok {
 		return f
 	}
-	return &freshness{session: s}
+	return &freshness{client: s.client}
 }
 
 // confirm records that the stream has caught up.
 func (f *freshness) confirm(quiet time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.confirmed, f.quiet = f.session.client.now(), quiet
+	f.confirmed, f.quiet = f.client.now(), quiet
 }
 
 // prolong records a sign of life, which counts only after the stream has caught up.
@@ -47,7 +51,7 @@ func (f *freshness) prolong() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.quiet > 0 {
-		f.confirmed = f.session.client.now()
+		f.confirmed = f.client.now()
 	}
 }
 
@@ -55,7 +59,7 @@ func (f *freshness) prolong() {
 func (f *freshness) interrupt(err *Error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now := f.session.client.now()
+	now := f.client.now()
 	if f.quiet > 0 && err.Code == ErrNoLeader && -now.until(f.confirmed) < leaderlessNotice {
 		f.confirmed = now.add(-leaderlessNotice)
 	}
@@ -65,7 +69,7 @@ func (f *freshness) interrupt(err *Error) {
 // Age returns how old the received state may be. It is 0 while the stream is connected, has caught up and
 // shows signs of life, and the session is active. Otherwise it is the time since the last such evidence.
 func (f *feed) Age() (age time.Duration) {
-	s := f.fresh.session
+	s := f.fresh.session.Load()
 	if s.State() != Active {
 		s.mu.Lock()
 		age = s.timeout*2/3 - s.client.now().until(s.until.jeopardy)

@@ -23,7 +23,7 @@ data: {"zxid":6,"changes":[{"path":"/a/x","change":"deleted"},{"path":"/a/y","ch
 		Receive(t, m.watching).respond(410, refusal(ErrCompacted, false, false))
 	}
 
-	// The next session is active, but the copy is still the old one.
+	// The session is active, but the copy is still the old one.
 	again := Receive(t, m.watching)
 	m.pass(time.Minute)
 	Equal(t, cache.Age(), time.Minute)
@@ -33,16 +33,22 @@ data: {"zxid":9,"last":true,"changes":[{"path":"/a","change":"is","version":3}]}
 
 `)
 	Receive(t, m.watching).respond(403, refusal(ErrAccessDenied, false, false))
-	Receive(t, cache.done)
-	Is(t, cache.Err(), ErrAccessDenied)
-	atItsEnd := cache.Age()
+	again = Receive(t, m.watching)
+	Is(t, cache.Err(), nil)
+	refused := cache.Age()
 	m.pass(time.Second)
-	Equal(t, cache.Age(), atItsEnd+time.Second)
+	Equal(t, cache.Age(), refused+time.Second)
 	Equal(t, cache.View(), CacheView{9, map[string]CachedNode{"/a": {Version: 3}}})
+	again.respond(200, "event: snapshot\ndata: {\"zxid\":12,\"last\":true}\n\n")
+	Eventually(t, "the restored permission", func() bool { return cache.Zxid() == 12 })
+	m.client.Close()
+	Receive(t, cache.done)
+	Is(t, cache.Err(), ErrSessionEnded)
 }
 
 func TestTheStartOfACacheEndsWithItsContext(t *testing.T) {
 	m := newMock(t, 1)
+	defer m.client.Close()
 	ctx, cancel := context.WithCancel(background)
 	starting := Async(func() (*Cache, error) { return m.client.Cache(ctx, "/a") })
 	Receive(t, m.watching)

@@ -21,7 +21,7 @@ func unreachable(endpoint string, err error) *Error {
 		// These bytes begin an alert of TLS.
 		problem = "uses TLS: write https://, with the port of [http] in server.toml"
 	case strings.Contains(text, "tls: no application protocol"), strings.Contains(text, "malformed HTTP"):
-		problem = "serves no HTTP, which this client needs: add [http] to server.toml, and use its port"
+		problem = "serves no HTTP, which this client needs: add [http] to server.toml, and use its port, with http:// if it has no TLS"
 	case errors.As(err, new(x509.HostnameError)):
 		problem = "has a certificate for another name: use ClusterTLS or FOLKMOOT_CA, or set TLS.ServerName"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:

@@ -19,11 +19,13 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -41,6 +43,8 @@ type Config struct {
 	TLS *tls.Config
 	// Token is a bearer token of `folkmoot auth token`, in place of a certificate.
 	Token string
+	// TokenFile is a file with such a token. It is read for each request, so that a renewed token is used.
+	TokenFile string
 	// SessionTimeout is the silence after which the cluster ends a session. The default is 10 s.
 	SessionTimeout time.Duration
 	// ConnectTimeout limits the opening of a session. The default is 10 s.
@@ -48,34 +52,20 @@ type Config struct {
 	// RequestTimeout limits each request with its repetitions, but not a wait in the cluster, such as
 	// that for a lock. The default is 30 s.
 	RequestTimeout time.Duration
-	// Logger receives the failures that no call returns, such as those of heartbeats. It can be nil.
+	// Logger receives the failures that no call returns, such as those of heartbeats. With nil, only
+	// those of services, caches, discoveries and routers are logged, to [slog.Default].
 	Logger *slog.Logger
 	// DialContext opens the connections, for example through a tunnel. The client adds TLS. It can be nil.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
-}
-
-// ConfigFromEnvironment reads FOLKMOOT_ENDPOINTS, a list with commas, and the optional variables
-// FOLKMOOT_CA, FOLKMOOT_CERTIFICATE, FOLKMOOT_KEY and FOLKMOOT_TOKEN. It reads no context file.
-func ConfigFromEnvironment() (Config, error) {
-	isSeparator := func(r rune) bool { return r == ',' || r == ' ' }
-	config := Config{
-		Endpoints: strings.FieldsFunc(os.Getenv("FOLKMOOT_ENDPOINTS"), isSeparator),
-		Token:     strings.TrimSpace(os.Getenv("FOLKMOOT_TOKEN")),
-	}
-	if len(config.Endpoints) == 0 {
-		return Config{}, ErrConfiguration.because(
-			"FOLKMOOT_ENDPOINTS is not set: for `folkmoot dev --http`, set it to http://127.0.0.1:7201")
-	}
-	var err error
-	config.TLS, err = ClusterTLS(
-		os.Getenv("FOLKMOOT_CA"), os.Getenv("FOLKMOOT_CERTIFICATE"), os.Getenv("FOLKMOOT_KEY"))
-	return config, err
+	// WrapTransport returns the RoundTripper for all requests, for example to trace them. That should pass each
+	// request on to base with its context, and must not buffer responses. It can be nil.
+	WrapTransport func(base http.RoundTripper) http.RoundTripper
 }
 
 // ClusterTLS reads the PEM files that `folkmoot init` and `folkmoot auth` create.
 //
 // With caFile, servers must show their own certificates; with "", ones for their host names that the
-// system trusts. certificateFile and keyFile can both be "". They are read again for each connection,
+// system trusts. certificateFile and keyFile can both be "". All files are read again for each connection,
 // so that a renewed certificate is used.
 func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 	config := &tls.Config{}
@@ -88,6 +78,7 @@ func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 		if !config.RootCAs.AppendCertsFromPEM(authorities) {
 			return nil, ErrConfiguration.because("%s contains no certificate: pass ca.pem", caFile)
 		}
+		authorityFiles.Store(config.RootCAs, authorityFile{caFile, authorities})
 	}
 	if certificateFile == "" && keyFile == "" {
 		return config, nil
@@ -119,9 +110,16 @@ type Client struct {
 
 	leastCopyPause, eventQuiet time.Duration
 
+	transport http.RoundTripper
+	// lastToken is the last valid content of the token file.
+	lastToken atomic.Value
+	// ctx ends when the client begins to close.
+	ctx    context.Context
+	cancel context.CancelFunc
+
 	mu       sync.Mutex
 	sessions map[*Session]struct{}
-	isClosed bool
+	shared   *sharedSession
 }
 
 // New checks a configuration. It sends nothing: [Client.NewSession] connects.
@@ -144,7 +142,7 @@ func New(config Config) (*Client, error) {
 		// `folkmoot dev` prints the address with /v1.
 		config.Endpoints[i] = strings.TrimSuffix(strings.TrimRight(endpoint, "/"), "/v1")
 	}
-	if strings.ContainsFunc(config.Token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	if !fitsHeader(config.Token) {
 		return nil, ErrConfiguration.because("Config.Token contains a space or a line break: remove it")
 	}
 	for _, timeout := range []*time.Duration{&config.SessionTimeout, &config.ConnectTimeout, &config.RequestTimeout} {
@@ -155,16 +153,33 @@ func New(config Config) (*Client, error) {
 	config.SessionTimeout = cmp.Or(config.SessionTimeout, 10*time.Second)
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, 10*time.Second)
 	config.RequestTimeout = cmp.Or(config.RequestTimeout, 30*time.Second)
-	return &Client{
+	c := &Client{
 		config: config, now: systemClock, after: time.After, leastCopyPause: leastCopyPause, eventQuiet: eventQuiet,
-		sessions: map[*Session]struct{}{},
-	}, nil
+		sessions: map[*Session]struct{}{}, transport: baseTransport{},
+	}
+	if config.TokenFile != "" {
+		if config.Token != "" {
+			return nil, ErrConfiguration.because("Config has both Token and TokenFile: remove one")
+		}
+		token, err := readToken(config.TokenFile)
+		if err != nil {
+			return nil, err
+		}
+		c.lastToken.Store(token)
+	}
+	if config.WrapTransport != nil {
+		c.transport = config.WrapTransport(c.transport)
+	}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c, nil
 }
 
-// Close closes all sessions, as [Session.Close] does.
+var errClientClosed = ErrSessionEnded.because("the client is closed: create another one")
+
+// Close closes all sessions, as [Session.Close] does, and ends all caches, discoveries and routers.
 func (c *Client) Close() error {
 	c.mu.Lock()
-	c.isClosed = true
+	c.cancel()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
 	for _, session := range sessions {
@@ -175,6 +190,11 @@ func (c *Client) Close() error {
 		failures = append(failures, session.Close())
 	}
 	return errors.Join(failures...)
+}
+
+// report logs a failure even without a Logger, because the program would otherwise stand still in silence.
+func (c *Client) report(message string, attributes ...any) {
+	cmp.Or(c.config.Logger, slog.Default()).Warn("folkmoot: "+message, attributes...)
 }
 
 func (c *Client) warn(message string, attributes ...any) {

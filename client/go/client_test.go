@@ -143,6 +143,7 @@ func TestTimesToLive(t *testing.T) {
 	short := WithTTL(time.Millisecond)
 	Must(s.Txn(ctx).Then(OpCreate("/ttl-kept", nil, short), OpSet("/ttl-kept", nil, WithoutTTL())).Commit())
 	Must(s.Create(ctx, "/ttl", nil, WithTTL(time.Hour)))
+	Equal(t, Must(s.Get(ctx, "/ttl")).TTL, time.Hour)
 	Must(s.Set(ctx, "/ttl", nil, short))
 	for end := time.Now().Add(time.Minute); Must(s.Exists(ctx, "/ttl")) != nil; {
 		if time.Now().After(end) {

@@ -330,16 +330,31 @@ const (
 	ErrMountChanged Code = "mount-changed"
 )
 
-// curable are the errors that are not retryable, but can pass with a new session.
-var curable = []error{
-	ErrGuardFailed,
-	ErrMemberInUse,
-	ErrSessionEnded,
-	ErrCompacted,
-	ErrWatchEnded,
-	ErrMemberLeft,
-	ErrOutcomeUnknown,
-	ErrGrantLost,
-	ErrJeopardy,
-	ErrRevoked,
+// cure is what lets an error pass that is not retryable.
+type cure int
+
+const (
+	byNewSession cure = iota + 1
+	byOperator
+)
+
+var cures = map[string]cure{
+	"guard-failed":    byNewSession,
+	"member-in-use":   byNewSession,
+	"session-ended":   byNewSession,
+	"compacted":       byNewSession,
+	"watch-ended":     byNewSession,
+	"member-left":     byNewSession,
+	"outcome-unknown": byNewSession,
+	"grant-lost":      byNewSession,
+	"not-holder":      byNewSession,
+	"jeopardy":        byNewSession,
+	"revoked":         byNewSession,
+	"unknown-mount":   byOperator,
+	"unknown-map":     byOperator,
+	"plugin-fault":    byOperator,
+	"mount-removed":   byOperator,
+	"quota-exceeded":  byOperator,
+	"access-denied":   byOperator,
+	"unauthenticated": byOperator,
 }

@@ -14,7 +14,8 @@ func TestEachRowOfTheTableOfErrorsReachesAService(t *testing.T) {
 	for _, row := range rows {
 		code, retry, exit, status := Code(row[1]), row[2], row[3], row[4]
 		t.Run(string(code), func(t *testing.T) {
-			Equal(t, isCurable(code), retry == "new session")
+			Equal(t, isCurable(code, false), retry == "new session")
+			Equal(t, isCurable(code, true), retry != "" && retry != "later")
 			if status == "" {
 				return
 			}
@@ -24,7 +25,7 @@ func TestEachRowOfTheTableOfErrorsReachesAService(t *testing.T) {
 			m.expect(1, `"x"`).reply(Must(strconv.Atoi(status)), refusal(code, retry == "later", exit == "4"))
 			_, err := result(t)
 			Is(t, err, code)
-			Equal(t, isCurable(err), retry != "")
+			Equal(t, isCurable(err, true), retry != "")
 		})
 	}
 }

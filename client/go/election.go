@@ -34,6 +34,12 @@ func (e *Election) Campaign(ctx context.Context, id, data string, opts ...Option
 	return e.session.hold(ctx, c)
 }
 
+// Proclaim changes the data that the leader with this grant publishes. Its token and its guard stay valid.
+func (e *Election) Proclaim(ctx context.Context, grant *Grant, data string) error {
+	argument := object{"token": grant.receipt.Token, "guard": grant.receipt.Guard, "data": data}
+	return e.session.Call(ctx, e.mount, "proclaim", argument, nil)
+}
+
 // Leader returns the current leader, or nil if nobody leads.
 func (e *Election) Leader(ctx context.Context) (*Leader, error) {
 	node, err := e.session.Get(ctx, e.path())
@@ -60,14 +66,18 @@ func (o *Observer) Leaders() <-chan *Leader { return o.leaders }
 func (e *Election) Observe(ctx context.Context) (*Observer, error) {
 	o := &Observer{leaders: make(chan *Leader)}
 	task := func(ctx context.Context) *Error {
+		var token Zxid
 		return e.session.mirror(ctx, e.path(), "", func(event Event) {
 			var leader *Leader
 			// If a leader resigns, the same transaction creates the node of the next one.
 			for _, change := range event.Changes {
-				if leader = nil; change.Stat != nil {
-					leader = leaderIn(change.Data, change.Stat.Czxid)
-				} else if change.Kind != Deleted {
-					leader = leaderIn(change.Data, event.Zxid)
+				if change.Stat != nil {
+					token = change.Stat.Czxid
+				} else if change.Kind != Set {
+					token = event.Zxid
+				}
+				if leader = nil; change.Kind != Deleted {
+					leader = leaderIn(change.Data, token)
 				}
 			}
 			o.begun.raise()

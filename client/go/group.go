@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -208,36 +207,25 @@ type Discovery struct {
 	specs   map[string]*MemberSpec
 }
 
-// replica is the common part of local copies.
-type replica struct {
-	feed
-	session *Session
-	changed signal
-	mu      sync.RWMutex
-	zxid    Zxid
-}
-
-// Changed returns a channel that has a value if the copy has changed since the last one was received. It
-// is closed when the copy gets no more updates: then check Err.
-func (r *replica) Changed() <-chan struct{} { return r.changed }
-
-// Zxid returns the last transaction that the copy reflects.
-func (r *replica) Zxid() Zxid {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.zxid
-}
-
 // Discover keeps a copy of the group until the context or the session ends, or until Close.
 func (g *Group) Discover(ctx context.Context) (*Discovery, error) {
+	return g.discover(ctx, g.session.client)
+}
+
+// Discover keeps a copy of a group across the client's sessions, as [Client.Cache] does for nodes.
+func (c *Client) Discover(ctx context.Context, group string) (*Discovery, error) {
+	return NewGroup(nil, group).discover(ctx, c)
+}
+
+func (g *Group) discover(ctx context.Context, c *Client) (*Discovery, error) {
 	if err := checkName(g.name); err != nil {
 		return nil, err
 	}
-	d := &Discovery{replica: replica{session: g.session, changed: newSignal()}}
-	task := func(ctx context.Context) *Error {
-		return g.session.mirror(ctx, g.nodePath(), "recursive", func(event Event) { d.apply(g.nodePath(), event) })
+	d := &Discovery{}
+	update := func(ctx context.Context, s *Session) *Error {
+		return s.mirror(ctx, g.nodePath(), "recursive", func(event Event) { d.apply(g.nodePath(), event) })
 	}
-	if err := d.start(ctx, g.session, task, func() { close(d.changed) }); err != nil {
+	if err := d.open(ctx, c, g.session, "group "+g.name, update); err != nil {
 		return nil, err
 	}
 	return d, nil
@@ -246,7 +234,7 @@ func (g *Group) Discover(ctx context.Context) (*Discovery, error) {
 func (d *Discovery) apply(root string, event Event) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	isChanged := event.IsSnapshot && d.records != nil
+	isChanged := event.IsSnapshot
 	if event.IsSnapshot {
 		d.records, d.specs = map[string]MemberInfo{}, map[string]*MemberSpec{}
 	}
@@ -258,12 +246,9 @@ func (d *Discovery) apply(root string, event Event) {
 		} else {
 			continue
 		}
-		isChanged = isChanged || !event.IsSnapshot
+		isChanged = true
 	}
-	if d.zxid = event.Zxid; isChanged {
-		d.changed.raise()
-	}
-	d.begun.raise()
+	d.updatedLocked(event.Zxid, isChanged)
 }
 
 // put counts an unreadable value as deleted, because a later release can use another format.

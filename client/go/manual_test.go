@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -42,7 +44,7 @@ func TestTheProgramOfTheManualRunsInItsOwnModule(t *testing.T) {
 func TestTheOtherExamplesOfTheManualAreInThisFile(t *testing.T) {
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	source, examples := words(string(folkmoot.Must(os.ReadFile("manual_test.go")))), blocks("go")[1:]
-	folkmoot.Equal(t, len(examples), 5)
+	folkmoot.Equal(t, len(examples), 6)
 	for _, example := range examples {
 		if !strings.Contains(source, words(example)) {
 			t.Errorf("no test runs:\n%s", example)
@@ -133,6 +135,41 @@ func TestTheExamplesOfTheManualPrintWhatTheyShould(t *testing.T) {
 		folkmoot.Equal(t, owner.PartitionOf("user:17").ID, 0)
 	}), nil)
 	printed("send it to 10.0.0.7:9000\nflushing 0\n")
+}
+
+func invoices(client *folkmoot.Client) http.HandlerFunc {
+	write := func(ctx context.Context) error {
+		session, err := client.Session(ctx)
+		if err != nil {
+			return err
+		}
+		grant, err := folkmoot.NewLock(session, folkmoot.Locks, "invoices").Acquire(ctx)
+		if err != nil {
+			return err
+		}
+		defer grant.Release(ctx)
+		_, err = session.Put(grant, "/invoice", []byte("sent"), folkmoot.WithGuard(grant.Guard()))
+		return err
+	}
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := write(r.Context()); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	}
+}
+
+func TestTheWebServiceOfTheManualOutlivesItsSession(t *testing.T) {
+	client := newClient(t, server(t, "lock").Config())
+	web := httptest.NewServer(invoices(client))
+	defer web.Close()
+	succeeds := func() bool {
+		response := folkmoot.Must(web.Client().Post(web.URL, "", nil))
+		defer response.Body.Close()
+		return response.StatusCode == http.StatusOK
+	}
+	folkmoot.Equal(t, succeeds(), true)
+	expire(t, folkmoot.Must(client.Session(ctx)))
+	folkmoot.Equal(t, succeeds(), true)
 }
 
 func TestVisits(t *testing.T) {

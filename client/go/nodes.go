@@ -47,6 +47,8 @@ type Node struct {
 	Stat Stat
 	// Zxid is the last transaction that the read reflects. Pass it to [WithAfter] to watch from there.
 	Zxid Zxid
+	// TTL is the time to live, which counts from Stat.Modified. It is 0 if the node has none.
+	TTL time.Duration
 }
 
 // Result is the result of a write of one node.
@@ -97,11 +99,12 @@ func (s *Session) Get(ctx context.Context, path string, opts ...Option) (Node, e
 		value
 		Zxid Zxid
 		Stat Stat
+		TTL  uint64 `json:"ttl_ms"`
 	}
 	if err := s.query(ctx, "/v1/nodes"+escapePath(path), query, &node); err != nil {
 		return Node{}, err
 	}
-	return Node{Path: path, Data: node.bytes(), Stat: node.Stat, Zxid: node.Zxid}, nil
+	return Node{Path: path, Data: node.bytes(), Stat: node.Stat, Zxid: node.Zxid, TTL: millis(node.TTL)}, nil
 }
 
 // Exists returns the metadata of a node, or nil if it does not exist. It has the option [WithStale].

@@ -3,11 +3,19 @@ package folkmoot
 import (
 	"context"
 	"encoding/json"
+	"sync/atomic"
 	"time"
 )
 
 // Queue is a named work queue. Each item is delivered to one worker at a time, until one acknowledges it.
-type Queue struct{ recipe }
+type Queue struct {
+	recipe
+	hasBackoff bool
+}
+
+// QueueLength has the numbers of a queue's items that can be taken, wait for a delay, are being delivered, and
+// are dead letters.
+type QueueLength struct{ Ready, Delayed, Taken, Dead uint64 }
 
 // Delivery is an item that the session has taken. Call Ack, AckWith or Release. Otherwise the item is
 // delivered again after the mount's timeout, or when the session ends.
@@ -19,10 +27,24 @@ type Delivery struct {
 
 	queue   *Queue
 	receipt receipt
+	// endings counts the calls that end the delivery, and have not failed.
+	endings *atomic.Int32
 }
 
 // NewQueue returns a handle. The standard mount is [Queues].
-func NewQueue(s *Session, mount, name string) *Queue { return &Queue{newRecipe(s, mount, name)} }
+func NewQueue(s *Session, mount, name string) *Queue {
+	return &Queue{recipe: newRecipe(s, mount, name)}
+}
+
+// WithBackoff returns a handle whose items are delayed after each failed attempt, for a growing time. An
+// attempt fails by a release without a delay, by its timeout, or by the end of the session.
+func (q *Queue) WithBackoff() *Queue { return &Queue{q.recipe, true} }
+
+// Length counts the items.
+func (q *Queue) Length(ctx context.Context) (length QueueLength, err error) {
+	err = q.call(ctx, "length", object{}, &length)
+	return length, err
+}
 
 // Put adds an item, which is anything that JSON can represent. It has the options [WithPriority] and
 // [WithDelay].
@@ -70,6 +92,9 @@ func (q *Queue) take(ctx context.Context, argument object, opts []Option) ([]*De
 	if argument["name"] = q.name; o.timeout > 0 {
 		argument["timeout_ms"] = o.timeout.Milliseconds()
 	}
+	if q.hasBackoff {
+		argument["backoff"] = true
+	}
 	r, err := newCall(q.mount, "take", argument)
 	if err != nil {
 		return nil, err
@@ -114,7 +139,7 @@ func (q *Queue) deliveriesIn(result response) (deliveries []*Delivery, _ *Error)
 	err := result.decodeReply(&reply)
 	for _, d := range reply.Deliveries {
 		d.endsByItself = true
-		deliveries = append(deliveries, &Delivery{d.Item, d.Attempt, q, d.receipt})
+		deliveries = append(deliveries, &Delivery{d.Item, d.Attempt, q, d.receipt, new(atomic.Int32)})
 	}
 	return deliveries, err
 }
@@ -129,6 +154,9 @@ func (q *Queue) Redrive(ctx context.Context) (int, error) {
 		all += reply.Moved
 	}
 }
+
+// Session returns the session that has taken the item.
+func (d *Delivery) Session() *Session { return d.queue.session }
 
 // Guard returns a guard that holds while this delivery is the item's current one.
 func (d *Delivery) Guard() Guard { return d.receipt.guardAt(d.queue.mount) }
@@ -145,7 +173,18 @@ func (d *Delivery) Release(ctx context.Context, delay time.Duration) error {
 	return d.end(ctx, "release", object{"delay_ms": max(delay, 0).Milliseconds()})
 }
 
-func (d *Delivery) end(ctx context.Context, operation string, with object) error {
+// ending counts a call in endings. Defer its result.
+func (d *Delivery) ending(err *error) func() {
+	d.endings.Add(1)
+	return func() {
+		if *err != nil {
+			d.endings.Add(-1)
+		}
+	}
+}
+
+func (d *Delivery) end(ctx context.Context, operation string, with object) (err error) {
+	defer d.ending(&err)()
 	s := d.queue.session
 	var e errand
 	return e.run(ctx, s, func() *Error {
@@ -156,7 +195,8 @@ func (d *Delivery) end(ctx context.Context, operation string, with object) error
 // AckWith removes the item in one transaction with the operations. So they take effect exactly once,
 // however often the item is delivered. This needs the right `write` on the mount. After a refusal other
 // than [ErrGuardFailed], the delivery continues.
-func (d *Delivery) AckWith(ctx context.Context, ops ...Op) (TxnResult, error) {
+func (d *Delivery) AckWith(ctx context.Context, ops ...Op) (_ TxnResult, err error) {
+	defer d.ending(&err)()
 	guard := d.Guard()
 	return d.queue.session.Txn(ctx).If(guard).Then(ops...).Then(OpDelete(guard.Path)).Commit()
 }

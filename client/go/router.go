@@ -82,7 +82,7 @@ type Router struct {
 	through Zxid
 	// behind is a time at which the copy was current, or nil while it reflects that event.
 	behind *instant
-	// floor is the zxid of the newest page so far. Only refresh uses it.
+	// floor is the zxid of the newest page so far. Only the updater uses it.
 	floor Zxid
 }
 
@@ -109,13 +109,25 @@ func (g *Group) followMap(ctx context.Context, changed func(mapEvent)) *Error {
 
 // Router keeps a copy of the group's map until the context or the session ends, or until Close. The group
 // need not have a map yet.
-func (g *Group) Router(ctx context.Context) (*Router, error) {
+func (g *Group) Router(ctx context.Context) (*Router, error) { return g.router(ctx, g.session.client) }
+
+// Router keeps a copy of a group's map across the client's sessions, as [Client.Cache] does for nodes.
+func (c *Client) Router(ctx context.Context, group string) (*Router, error) {
+	return NewGroup(nil, group).router(ctx, c)
+}
+
+func (g *Group) router(ctx context.Context, c *Client) (*Router, error) {
 	if err := checkName(g.name); err != nil {
 		return nil, err
 	}
-	s := g.session
-	r := &Router{replica: replica{session: s, changed: newSignal()}}
-	task := func(ctx context.Context) (failure *Error) {
+	r := &Router{}
+	var former *Session
+	update := func(ctx context.Context, s *Session) (failure *Error) {
+		if s != former {
+			// The new session can belong to a cluster with another history.
+			former, r.floor, r.through = s, 0, 0
+		}
+		g := NewGroup(s, g.name)
 		ctx, cancel := context.WithCancel(ctx)
 		isOutdated, ended := newSignal(), make(chan *Error, 1)
 		go func() {
@@ -126,14 +138,14 @@ func (g *Group) Router(ctx context.Context) (*Router, error) {
 		cancel()
 		return cmp.Or(<-ended, failure)
 	}
-	if err := r.start(ctx, s, task, func() { close(r.changed) }); err != nil {
+	if err := r.open(ctx, c, g.session, "map "+g.name, update); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
 func (r *Router) announce(event mapEvent) {
-	current := r.session.client.now().add(-r.Age())
+	current := r.client.now().add(-r.Age())
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.announced = event
@@ -156,7 +168,7 @@ func (r *Router) Age() time.Duration {
 	if r.behind == nil {
 		return r.feed.Age()
 	}
-	return max(r.feed.Age(), -r.session.client.now().until(*r.behind))
+	return max(r.feed.Age(), -r.client.now().until(*r.behind))
 }
 
 // refresh reads the changes of the map after each signal, until the context ends.
@@ -167,7 +179,7 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		case <-ctx.Done():
 			return nil
 		}
-		began, current := time.Now(), r.session.client.now().add(-r.feed.Age())
+		began, current := time.Now(), r.client.now().add(-r.feed.Age())
 		r.mu.RLock()
 		announced, isBehind := r.announced, r.behind != nil
 		r.mu.RUnlock()
@@ -176,8 +188,11 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		}
 		// Each page can come from another server. One that lags behind must neither hide the announced
 		// change, nor bring back former owners.
-		newest := r.floor
-		changes, err := g.readChanges(ctx, r.zxid, func(result response, floor Zxid) bool {
+		newest, since := r.floor, r.zxid
+		if isFirst {
+			since = 0
+		}
+		changes, err := g.readChanges(ctx, since, func(result response, floor Zxid) bool {
 			r.mu.RLock()
 			// The stream can have left the only server with that zxid, or the map can have been removed.
 			if r.announced.Zxid < announced.Zxid || r.announced.Layout == 0 {
@@ -197,6 +212,7 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		case err != nil && !err.Retryable:
 			return err
 		case err != nil:
+			r.report(err)
 			isOutdated.raise()
 			continue
 		}
@@ -212,15 +228,11 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 			r.table.apply(changes)
 		}
 		zxid := changes.zxid
-		isChanged := !isFirst && zxid != r.zxid
-		r.zxid = zxid
+		r.updatedLocked(zxid, zxid != r.zxid)
 		r.through, r.floor = cmp.Or(zxid, announced.Zxid), max(newest, announced.Zxid)
 		r.compareLocked(current)
 		r.mu.Unlock()
-		if isFirst = false; isChanged {
-			r.changed.raise()
-		}
-		r.begun.raise()
+		isFirst = false
 		// A large map that changes continuously must not keep the server busy.
 		g.session.sleep(ctx, min(time.Since(began), time.Second))
 	}

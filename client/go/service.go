@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 )
 
@@ -21,34 +20,47 @@ const (
 // The work must return when its own context ends, which that does with ctx and with the session. Only then
 // does Run close the session, so two calls never overlap. The pauses between them grow from 0.1 to 4 s.
 //
-// The work also runs again after an error that a new session can cure: an outage, an unknown outcome, a
-// lost grant, a watch that has ended, or a member's id that is still in use. [Config.Logger] receives
-// these. Run returns any other error of the work while its session lives, and an error of
-// [Client.NewSession] that is not retryable.
+// The work also runs again after an error that time, a new session or an operator can cure, as the manual's
+// table of errors defines. Run logs these. It returns any other error of the work while its session lives, and
+// an error of its first [Client.NewSession] that is not retryable.
 func (c *Client) Run(ctx context.Context, work func(context.Context, *Session) error) error {
-	for pause := servicePauseFirst; ctx.Err() == nil; pause = min(2*pause, servicePauseLast) {
+	var pause servicePause
+	for hadSession := false; ctx.Err() == nil; {
 		session, err := c.NewSession(ctx)
+		began := time.Now()
 		if err == nil {
-			began := time.Now()
+			hadSession = true
 			var repeats bool
 			if repeats, err = runOnce(ctx, session, work); !repeats {
 				return err
 			}
-			if time.Since(began) >= serviceSteady {
-				pause = servicePauseFirst
-			}
-		} else if ctx.Err() == nil && !canRetry(err) {
-			return err
 		}
-		if ctx.Err() == nil {
-			c.warn("trying again with a new session", "error", err)
-			select {
-			case <-c.after(jitter(pause / 2)):
-			case <-ctx.Done():
-			}
+		switch {
+		case ctx.Err() != nil:
+		case c.ctx.Err() != nil:
+			return errClientClosed
+		case !hadSession && !isCurable(err, false):
+			return err
+		default:
+			c.report("trying again with a new session", "error", err)
+			pause.wait(ctx, c, began)
 		}
 	}
 	return nil
+}
+
+// servicePause is the growing pause between the attempts of a service or a local copy.
+type servicePause struct{ last time.Duration }
+
+func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Time) {
+	if time.Since(attemptBegan) >= serviceSteady {
+		p.last = 0
+	}
+	p.last = min(max(2*p.last, servicePauseFirst), servicePauseLast)
+	select {
+	case <-c.after(jitter(p.last / 2)):
+	case <-ctx.Done():
+	}
 }
 
 // runOnce calls the work, and closes its session. If the work can run again, the error is the reason.
@@ -65,15 +77,20 @@ func runOnce(service context.Context, s *Session, work func(context.Context, *Se
 	if is(service.Err()) || is(context.Cause(service)) {
 		return false, nil
 	}
-	return isCurable(err), err
+	return isCurable(err, true), err
 }
 
-func isCurable(err error) bool {
-	is := func(target error) bool { return errors.Is(err, target) }
+// isCurable reports whether another attempt can succeed without a change of the program.
+func isCurable(err error, awaitsOperator bool) bool {
+	for code, by := range cures {
+		// An unreadable reply matches the unknown outcome too, but has a row of its own.
+		matches := errors.Is(err, Code(code)) && (Code(code) != ErrOutcomeUnknown || !errors.Is(err, ErrBadReply))
+		if matches && (by == byNewSession || awaitsOperator) {
+			return true
+		}
+	}
 	// The Err of a grant or a partition is context.Canceled.
-	canPass := slices.ContainsFunc(curable, is) || is(context.Canceled)
-	// An unreadable reply has an unknown outcome, but the next one is no better.
-	return canRetry(err) || canPass && !is(ErrBadReply)
+	return canRetry(err) || errors.Is(err, context.Canceled)
 }
 
 func canRetry(err error) bool {

@@ -49,14 +49,14 @@ func TestTheServiceOfTheManualJoinsAgain(t *testing.T) {
 
 func TestOnlyCurableErrorsRepeatTheWork(t *testing.T) {
 	client := folkmoot.Must(folkmoot.New(server(t).Config()))
-	results := []error{fmt.Errorf("wrapped: %w", folkmoot.ErrMemberInUse), folkmoot.ErrAccessDenied, nil}
+	results := []error{fmt.Errorf("wrapped: %w", folkmoot.ErrMemberInUse), folkmoot.ErrNotHolder, folkmoot.ErrAccessDenied, folkmoot.ErrBadPath, nil}
 	var former *folkmoot.Session
 	work := func(_ context.Context, session *folkmoot.Session) (err error) {
 		folkmoot.Equal(t, former == nil || former.State() == folkmoot.Ended, true)
 		former, err, results = session, results[0], results[1:]
 		return err
 	}
-	folkmoot.Is(t, client.Run(ctx, work), folkmoot.ErrAccessDenied)
+	folkmoot.Is(t, client.Run(ctx, work), folkmoot.ErrBadPath)
 	folkmoot.Is(t, client.Run(ctx, work), nil)
 	client.Close()
 	folkmoot.Is(t, client.Run(ctx, work), folkmoot.ErrSessionEnded)

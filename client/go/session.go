@@ -115,9 +115,9 @@ func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.taking, s.stopTaking = context.WithCancelCause(context.Background())
 	c.mu.Lock()
-	if c.isClosed {
+	if c.ctx.Err() != nil {
 		c.mu.Unlock()
-		return nil, ErrSessionEnded.because("the client is closed: create another one")
+		return nil, errClientClosed
 	}
 	c.sessions[s] = struct{}{}
 	c.mu.Unlock()

@@ -36,6 +36,8 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 	servers := len(s.client.config.Endpoints)
 	var pause backoff
 	var compacted *Error
+	var reported Code
+	fresh, wasRefused := s.freshnessIn(ctx), false
 	initial := s.patience(streamSilence)
 	initial.next = min(initial.next, s.client.eventQuiet)
 	histories, patience := servers, initial
@@ -47,7 +49,7 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 		attempt, cancel := s.accompany(ctx, server)
 		hasEvents, err := s.listen(attempt, server, events, patience.next)
 		cancel()
-		s.freshnessIn(ctx).interrupt(err)
+		fresh.interrupt(err)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -56,15 +58,22 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 			s.requests.CloseIdleConnections()
 		}
 		if patience.record(err); hasEvents {
-			compacted, tried, patience = nil, 0, initial
+			compacted, tried, patience, reported = nil, 0, initial, ""
 			if began.until(s.client.now()) >= streamSteady {
-				pause = backoff{}
+				pause, wasRefused = backoff{}, false
 			}
 		}
 		if err.Code == ErrCompacted {
 			compacted = err
+		} else if hasEvents && !wasRefused && s.client.mayBeRenewed(err) {
+			// A stream has the credential with which it began.
+			wasRefused = true
 		} else if !err.Retryable && err.Code != ErrNoServerReachable {
 			return err
+		}
+		if fresh.onFailure != nil && err.Code != reported && context.Cause(attempt) != errMoved {
+			reported = err.Code
+			fresh.onFailure(err)
 		}
 		// Another server can have a longer history.
 		if compacted != nil {
@@ -191,18 +200,24 @@ type feed struct {
 	fresh  *freshness
 }
 
+// prepare returns the context that Close ends.
+func (f *feed) prepare(parent context.Context, c *Client, s *Session) (open context.Context) {
+	open, f.cancel = context.WithCancel(parent)
+	f.begun, f.done, f.fresh = newSignal(), make(chan struct{}), &freshness{client: c, confirmed: c.now()}
+	f.fresh.session.Store(s)
+	return open
+}
+
 // start runs the task until the context or the session ends, or Close is called. It returns once the task
 // has raised begun. cleanUp runs when Err has its final value.
 func (f *feed) start(ctx context.Context, s *Session, task func(context.Context) *Error, cleanUp func()) *Error {
-	open, cancel := context.WithCancel(s.ctx)
-	f.cancel, f.begun, f.done = cancel, newSignal(), make(chan struct{})
-	f.fresh = &freshness{session: s, confirmed: s.client.now()}
+	open := f.prepare(s.ctx, s.client, s)
 	isStarted := s.spawn(func() {
 		defer cleanUp()
 		defer close(f.done)
 		both, stop := either(ctx, open)
 		defer stop()
-		defer cancel()
+		defer f.cancel()
 		if s.unsettled.wait(both) {
 			f.err = task(context.WithValue(both, freshnessKey{}, f.fresh))
 		}
@@ -211,7 +226,7 @@ func (f *feed) start(ctx context.Context, s *Session, task func(context.Context)
 		}
 	})
 	if !isStarted {
-		cancel()
+		f.cancel()
 		return s.ended()
 	}
 	select {

@@ -90,6 +90,7 @@ func (c *Client) newTransport() *http.Transport {
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		DialContext:         dial,
+		DialTLSContext:      renewingDialer(dial, config),
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: writePatience,
 		MaxIdleConnsPerHost: 32,
@@ -99,11 +100,30 @@ func (c *Client) newTransport() *http.Transport {
 	}
 }
 
-// begin makes one attempt. After a success, the caller must read and close the body.
-func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r request) (response, io.ReadCloser) {
+// baseTransport sends each request through the pool in its context.
+type baseTransport struct{}
+
+// passage is the value that a request's context has for baseTransport.
+type passage struct {
+	via                 *http.Transport
+	isUsed, isConnected atomic.Bool
+}
+
+func (b baseTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	p, ok := r.Context().Value(b).(*passage)
+	if !ok {
+		return nil, errors.New("Config.WrapTransport has replaced the request's context: derive yours from it")
+	}
+	p.isUsed.Store(true)
+	return p.via.RoundTrip(r)
+}
+
+// roundTrip sends a request once. After a success, the caller must read and close the body.
+func (c *Client) roundTrip(ctx context.Context, via *http.Transport, server int, r request) (response, io.ReadCloser) {
 	endpoint := c.config.Endpoints[server]
-	var isSent atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isSent.Store(true) }}
+	p := &passage{via: via}
+	ctx = context.WithValue(ctx, baseTransport{}, p)
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { p.isConnected.Store(true) }}
 	outgoing, err := http.NewRequestWithContext(
 		httptrace.WithClientTrace(ctx, trace), r.method, endpoint+r.path, bytes.NewReader(r.body))
 	if err != nil {
@@ -112,8 +132,8 @@ func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r r
 	if r.body != nil {
 		outgoing.Header.Set("Content-Type", "application/json")
 	}
-	if c.config.Token != "" {
-		outgoing.Header.Set("Authorization", "Bearer "+c.config.Token)
+	if token := c.token(); token != "" {
+		outgoing.Header.Set("Authorization", "Bearer "+token)
 	}
 	if r.session != "" {
 		outgoing.Header.Set("Folkmoot-Session", r.session)
@@ -127,9 +147,10 @@ func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r r
 	if r.commentAfter != 0 {
 		outgoing.Header.Set(commentHeader, strconv.FormatInt(r.commentAfter.Milliseconds(), 10))
 	}
-	incoming, err := via.RoundTrip(outgoing)
+	incoming, err := c.transport.RoundTrip(outgoing)
 	if err != nil {
-		return response{isSent: isSent.Load(), err: unreachable(endpoint, err)}, nil
+		// A RoundTripper of the program can have sent the request in its own way.
+		return response{isSent: p.isConnected.Load() || !p.isUsed.Load(), err: unreachable(endpoint, err)}, nil
 	}
 	result := response{status: incoming.StatusCode, header: incoming.Header, isSent: true}
 	if result.status/100 == 2 {

@@ -31,11 +31,10 @@ func runOnce(ctx context.Context, command []string) error {
 		return err
 	}
 	defer client.Close()
-	session, err := client.NewSession(ctx)
+	session, err := client.Session(ctx)
 	if err != nil {
 		return err
 	}
-	defer session.Close()
 
 	jobs := onceperperiod.New(session, "/once")
 	run, err := jobs.Acquire(ctx, onceperperiod.AcquireArguments{Name: "backup"})

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -36,7 +35,6 @@ func run(arguments []string) error {
 			return err
 		}
 	}
-	config.Logger = slog.Default()
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	ctx, shutDown := context.WithCancel(context.Background())
@@ -56,7 +54,6 @@ func run(arguments []string) error {
 	if err != nil {
 		return err
 	}
-	defer settings.Close()
 	return client.Run(ctx, func(ctx context.Context, session *folkmoot.Session) error {
 		return work(ctx, session, settings, id)
 	})

@@ -1,0 +1,111 @@
+package folkmoot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+// Consumer describes a worker for [Client.Consume].
+type Consumer struct {
+	// Mount and Name are those of the queue. The default mount is [Queues].
+	Mount, Name string
+	// AckTimeout is the time for which an item is taken, and then repeatedly extended. The default is 30 s.
+	AckTimeout time.Duration
+}
+
+// Consume calls work for one item at a time, and extends the item meanwhile. If the work returns nil, Consume
+// acknowledges the item, unless the work has ended the delivery itself. It logs an error of the work, and
+// releases the item with backoff. It treats its own errors as [Client.Run] does.
+//
+// When ctx ends, Consume finishes the present item, and returns nil. The work's context ends only if the item
+// is lost, which is then not acknowledged.
+func (c *Client) Consume(ctx context.Context, consumer Consumer, work func(context.Context, *Delivery) error) error {
+	timeout := cmp.Or(consumer.AckTimeout, 30*time.Second)
+	if timeout < time.Millisecond {
+		return ErrBadArguments.because("invalid AckTimeout %v: write one such as 30*time.Second", timeout)
+	}
+	warn := sync.OnceFunc(func() { c.report("the queue's plugin has no backoff: upgrade its mount", "queue", consumer.Name) })
+	return c.Run(ctx, func(ctx context.Context, s *Session) error {
+		plain := NewQueue(s, cmp.Or(consumer.Mount, Queues), consumer.Name)
+		for queue := plain.WithBackoff(); ; {
+			delivery, err := queue.Take(ctx, WithAckTimeout(timeout))
+			if queue.hasBackoff && errors.Is(err, ErrBadArguments) {
+				warn()
+				queue = plain
+				continue
+			}
+			if delivery != nil {
+				err = delivery.process(context.WithoutCancel(ctx), timeout, work)
+			}
+			if errors.Is(err, ErrNotHolder) {
+				c.report("an item was lost", "queue", consumer.Name, "error", err)
+			} else if err != nil {
+				return err
+			}
+		}
+	})
+}
+
+// process calls the work, and ends the delivery.
+func (d *Delivery) process(ctx context.Context, timeout time.Duration, work func(context.Context, *Delivery) error) error {
+	s := d.Session()
+	held, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	lose := func(cause error) {
+		if d.endings.Load() == 0 {
+			cancel(cause)
+		}
+	}
+	go d.keepExtended(held, timeout, lose)
+	go func() {
+		for state := Active; held.Err() == nil && state != Ended; {
+			if state, _ = s.WaitForStateChange(held, state); state == LeaseExpired || state == Ended {
+				lose(cmp.Or(s.ended(), errExpired))
+			}
+		}
+	}()
+	err := work(held, d)
+	if err == nil {
+		// Work that was stopped can be incomplete.
+		err = context.Cause(held)
+	}
+	cancel(nil)
+	if err != nil {
+		s.client.report("the work on an item has failed", "queue", d.queue.name, "attempt", d.Attempt, "error", err)
+	}
+	switch {
+	case d.endings.Load() > 0:
+		return nil
+	case err == nil:
+		return d.Ack(ctx)
+	case d.queue.hasBackoff:
+		return d.Release(ctx, 0)
+	}
+	return d.Release(ctx, min(time.Second<<min(max(d.Attempt-1, 0), 6), time.Minute))
+}
+
+// keepExtended extends the delivery until the context ends.
+func (d *Delivery) keepExtended(ctx context.Context, timeout time.Duration, lose func(error)) {
+	s := d.Session()
+	expiry := time.AfterFunc(timeout, func() { lose(ErrNotHolder.because("the item was not extended in time")) })
+	defer expiry.Stop()
+	for pause := timeout / 3; s.sleep(ctx, pause); {
+		if d.endings.Load() > 0 {
+			continue
+		}
+		sent := time.Now()
+		switch err := d.Extend(ctx, timeout); {
+		case err == nil:
+			expiry.Reset(timeout - time.Since(sent))
+			pause = max(timeout/3-time.Since(sent), timeout/10)
+		case errors.Is(err, ErrNotHolder):
+			lose(err)
+		case ctx.Err() == nil:
+			s.client.report("cannot extend an item", "queue", d.queue.name, "error", err)
+			pause = timeout / 10
+		}
+	}
+}

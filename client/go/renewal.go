@@ -1,0 +1,104 @@
+package folkmoot
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+)
+
+// authorityFiles has the origin of each pool of ClusterTLS, for which a tls.Config has no callback.
+var authorityFiles sync.Map
+
+type authorityFile struct {
+	path    string
+	content []byte
+}
+
+type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// renewingDialer returns a dialer that reads the file of the authorities again, or nil if they have none.
+func renewingDialer(dial dialer, config *tls.Config) dialer {
+	origin, hasFile := authorityFiles.Load(config.RootCAs)
+	if !hasFile {
+		return nil
+	}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		file, config, renewed := origin.(authorityFile), config.Clone(), x509.NewCertPool()
+		if content, _ := os.ReadFile(file.path); !bytes.Equal(content, file.content) && renewed.AppendCertsFromPEM(content) {
+			config.RootCAs = renewed
+		}
+		if config.ServerName == "" {
+			config.ServerName, _, _ = net.SplitHostPort(address)
+		}
+		plain, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		ctx, cancel := context.WithTimeout(ctx, writePatience)
+		defer cancel()
+		secure := tls.Client(plain, config)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			plain.Close()
+			return nil, err
+		}
+		return secure, nil
+	}
+}
+
+func fitsHeader(token string) bool {
+	return !strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
+}
+
+func readToken(file string) (string, error) {
+	text, err := readText(file)
+	token := strings.TrimSpace(text)
+	if err == nil && (token == "" || !fitsHeader(token)) {
+		err = ErrConfiguration.because("%s contains no token: create one with `folkmoot auth token`", file)
+	}
+	return token, err
+}
+
+func (c *Client) token() string {
+	if c.config.TokenFile == "" {
+		return c.config.Token
+	}
+	// During a renewal, the file can be empty or missing.
+	if token, err := readToken(c.config.TokenFile); err == nil {
+		c.lastToken.Store(token)
+	}
+	return c.lastToken.Load().(string)
+}
+
+// mayBeRenewed reports whether a refusal can concern a credential that was replaced in the meantime.
+func (c *Client) mayBeRenewed(err *Error) bool {
+	canChange := c.config.TokenFile != "" || c.config.TLS != nil && c.config.TLS.GetClientCertificate != nil
+	return canChange && err != nil && (err.Code == ErrUnauthenticated || err.Code == ErrAccessDenied)
+}
+
+// begin makes one attempt, and believes a refusal of the credential only from a new connection. After a
+// success, the caller must read and close the body.
+func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r request) (response, io.ReadCloser) {
+	first, body := c.roundTrip(ctx, via, server, r)
+	if !c.mayBeRenewed(first.err) || first.isReply() || first.err.OutcomeUnknown {
+		return first, body
+	}
+	// Other requests can return their connections to via at any time.
+	single := c.newTransport()
+	single.DisableKeepAlives = true
+	second, body := c.roundTrip(ctx, single, server, r)
+	if second.status == 0 && !second.err.Retryable && r.number == 0 {
+		// The handshake has confirmed the refusal.
+		return first, nil
+	}
+	if second.status != first.status {
+		via.CloseIdleConnections()
+	}
+	return second, body
+}
