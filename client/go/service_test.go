@@ -49,7 +49,7 @@ func TestTheServiceOfTheManualJoinsAgain(t *testing.T) {
 
 func TestOnlyCurableErrorsRepeatTheWork(t *testing.T) {
 	client := folkmoot.Must(folkmoot.New(server(t).Config()))
-	results := []error{fmt.Errorf("wrapped: %w", folkmoot.ErrMemberInUse), folkmoot.ErrNotHolder, folkmoot.ErrAccessDenied, folkmoot.ErrBadPath, nil}
+	results := []error{fmt.Errorf("wrapped: %w", folkmoot.ErrMemberInUse), folkmoot.ErrNotHolder, folkmoot.ErrForbidden, folkmoot.ErrBadPath, nil}
 	var former *folkmoot.Session
 	work := func(_ context.Context, session *folkmoot.Session) (err error) {
 		folkmoot.Equal(t, former == nil || former.State() == folkmoot.Ended, true)
