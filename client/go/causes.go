@@ -16,7 +16,9 @@ func unreachable(endpoint string, err error) *Error {
 	problem, isRetryable := "does not answer", false
 	switch text := err.Error(); {
 	case errors.As(err, new(tls.RecordHeaderError)):
-		problem = "does not use TLS: check whether it needs http://"
+		// The context file of `folkmoot dev` leads here. Falling back by itself would expose a token.
+		problem = "does not use TLS: if that is intended, as with `folkmoot dev --http`, use http://" +
+			strings.TrimPrefix(endpoint, "https://") + " in FOLKMOOT_ENDPOINTS or Config.Endpoints"
 	case strings.Contains(text, `malformed HTTP response "\x15\x03`):
 		// These bytes begin an alert of TLS.
 		problem = "uses TLS: write https://, with the port of [http] in server.toml"

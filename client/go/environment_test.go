@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -34,6 +35,26 @@ func TestAContextFileCompletesTheEnvironment(t *testing.T) {
 		_, err := ConfigFromContext(save(t, directory, "context.toml", text))
 		Is(t, err, ErrConfiguration)
 	}
+}
+
+func TestAServerWithoutTLSIsRefusedWithAdviceThatWorks(t *testing.T) {
+	plain := newMock(t, 1).client.config.Endpoints[0]
+	open := func() error {
+		client := Must(New(Must(ConfigFromEnvironment())))
+		defer client.Close()
+		_, err := client.Session(background)
+		return err
+	}
+	for _, name := range []string{"ENDPOINTS", "CA", "CERTIFICATE", "KEY", "TOKEN"} {
+		t.Setenv("FOLKMOOT_"+name, "")
+	}
+	text := "ca=''\nkey=''\nendpoints=['" + strings.TrimPrefix(plain, "http://") + "']"
+	t.Setenv("FOLKMOOT_CONTEXT", save(t, t.TempDir(), "context.toml", text))
+	err := open()
+	Is(t, err, ErrNoServerReachable)
+	Equal(t, strings.Contains(err.Error(), plain+" in FOLKMOOT_ENDPOINTS"), true)
+	t.Setenv("FOLKMOOT_ENDPOINTS", plain)
+	Is(t, open(), nil)
 }
 
 type tracing struct{ base http.RoundTripper }
