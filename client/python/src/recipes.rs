@@ -88,9 +88,13 @@ impl Recipes {
         max: u32,
         timeout: Option<f64>,
         ack_timeout: Option<f64>,
+        backoff: bool,
     ) -> PyResult<Operation> {
         let (timeout, mount) = (timeout.map(duration).transpose()?, self.0.get()?);
         let mut queue = Queue::new(&mount.session, &mount.path, name);
+        if backoff {
+            queue = queue.with_backoff();
+        }
         if let Some(ack_timeout) = ack_timeout {
             queue = queue.with_ack_timeout(duration(ack_timeout)?);
         }

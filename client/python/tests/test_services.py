@@ -10,7 +10,7 @@ import pytest
 
 import folkmoot
 from folkmoot import aio
-from folkmoot._blocking._service import _is_curable
+from folkmoot._retry import is_curable
 from folkmoot.errors import _create
 from folkmoot.testing import Server
 from support import Child, paused, silent_endpoint, until
@@ -66,7 +66,8 @@ def test_each_row_of_the_table_of_errors_reaches_a_service() -> None:
     for code, retry, exit_code in rows:
         error = _create("Refused", code, "why", exit_code == "4", retry == "later", [])
         assert error.code == getattr(folkmoot.codes, code.upper().replace("-", "_"))
-        assert _is_curable(error) == bool(retry), code
+        assert is_curable(error, True) == bool(retry), code
+        assert is_curable(error, False) == (bool(retry) and "operator" not in retry), code
         if (kind := type(error)) is not folkmoot.Refused:
             assert kind.retryable == error.retryable, code
             assert kind.outcome_unknown == error.outcome_unknown, code

@@ -30,6 +30,9 @@ fn the_tests_of_the_python_client_pass() {
         .env("PYTHONPATH", directory.path())
         .env("FOLKMOOT_PROGRAM", program("folkmoot"))
         .current_dir(source);
+    if !available(Need::FastApi) {
+        pytest.arg("--ignore=tests/test_web.py");
+    }
     let ran = Process::start(&mut pytest).end_within(Duration::from_secs(600));
     println!("{}", ran.succeeded().stdout);
 }

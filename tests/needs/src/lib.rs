@@ -13,6 +13,7 @@ pub enum Need {
     Go,
     Python,
     Pytest,
+    FastApi,
     Mypy,
     Node,
     Helm,
@@ -50,6 +51,10 @@ impl Need {
                 "Python 3.10 or later, with pytest 7 or later",
                 "python3 -c 'import sys, pytest; \
                  sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))'",
+            ),
+            Self::FastApi => (
+                "FastAPI and uvicorn",
+                "python3 -c 'import fastapi, uvicorn'",
             ),
             Self::Mypy => ("mypy", "mypy --version"),
             Self::Node => (

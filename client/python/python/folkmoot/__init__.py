@@ -10,10 +10,12 @@ from folkmoot import _native
 from folkmoot import codes as codes
 from folkmoot._blocking._base import Stream
 from folkmoot._blocking._cache import Cache, cache
-from folkmoot._blocking._grants import Election, Grant, GrantRequest, Lock, Semaphore
+from folkmoot._blocking._client import Client
+from folkmoot._blocking._grants import Election, Grant, GrantRequest, Leadership, Lock, Semaphore
 from folkmoot._blocking._groups import Discovery, Group, Member, Router
 from folkmoot._blocking._nodes import Transaction, Watch
 from folkmoot._blocking._owner import PartitionHandler, PartitionOwner
+from folkmoot._blocking._programs import consume, lead
 from folkmoot._blocking._recipes import (
     Barrier,
     Counter,
@@ -36,6 +38,7 @@ from folkmoot._values import (
     OwnedPartition,
     Partition,
     Preparation,
+    QueueLength,
     Route,
     RouteMember,
     SessionState,
@@ -65,6 +68,7 @@ from folkmoot.errors import (
     Refused,
     Rejected,
     SessionEnded,
+    Stopped,
     TransactionRefused,
     Unavailable,
     WaitEnded,
@@ -79,6 +83,7 @@ __all__ = [
     "CacheView",
     "CachedNode",
     "Change",
+    "Client",
     "Compacted",
     "ConfigurationError",
     "Counter",
@@ -97,6 +102,7 @@ __all__ = [
     "Held",
     "Latch",
     "Leader",
+    "Leadership",
     "Lock",
     "Member",
     "MemberInUse",
@@ -116,6 +122,7 @@ __all__ = [
     "PartitionOwner",
     "Preparation",
     "Queue",
+    "QueueLength",
     "RateLimit",
     "Refused",
     "Rejected",
@@ -129,6 +136,7 @@ __all__ = [
     "Source",
     "Stat",
     "Stop",
+    "Stopped",
     "Stream",
     "Transaction",
     "TransactionRefused",
@@ -139,7 +147,9 @@ __all__ = [
     "Written",
     "cache",
     "connect",
+    "consume",
     "key_hash",
+    "lead",
     "run",
 ]
 

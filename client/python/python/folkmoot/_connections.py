@@ -6,6 +6,7 @@ import atexit
 import os
 import threading
 import time
+from collections.abc import Callable
 from typing import Any
 
 from folkmoot import _native
@@ -24,6 +25,8 @@ class Connection:
         self.held: set[Any] = set()
         """The grants, participants and owners, which must not end because no variable has them."""
         self.waiting: set[_native.Operation[Any]] = set()
+        self.is_stopped: Callable[[], bool] | None = None
+        """In a service, returns whether the waits of the work must end."""
         self.closing = False
         """Whether the session waits for the holders of its grants, and takes no new grants."""
         self.abandoned = False

@@ -117,6 +117,16 @@ class Leader:
 
 
 @dataclass(frozen=True, slots=True)
+class QueueLength:
+    """The numbers of a queue's items."""
+
+    ready: int
+    delayed: int
+    taken: int
+    dead: int
+
+
+@dataclass(frozen=True, slots=True)
 class MemberInfo:
     """A member of a group. Only a member that is alive has an address, metadata and incarnation."""
 

@@ -166,14 +166,18 @@ RELEASED: Final = "released"
 MOUNT_IN_USE: Final = "mount-in-use"
 MOUNT_CHANGED: Final = "mount-changed"
 
-# The errors that are not retryable, but can pass with a new session.
-_curable: Final = {
-    GUARD_FAILED,
-    MEMBER_IN_USE,
-    SESSION_ENDED,
-    COMPACTED,
-    WATCH_ENDED,
-    MEMBER_LEFT,
-    OUTCOME_UNKNOWN,
-    GRANT_LOST,
+# What cures the errors that are not retryable.
+_cures: Final[dict[str, str]] = {
+    GUARD_FAILED: "new-session",
+    MEMBER_IN_USE: "new-session",
+    SESSION_ENDED: "new-session",
+    COMPACTED: "new-session",
+    WATCH_ENDED: "new-session",
+    MEMBER_LEFT: "new-session",
+    OUTCOME_UNKNOWN: "new-session",
+    GRANT_LOST: "new-session",
+    NOT_HOLDER: "new-session",
+    ACCESS_DENIED: "operator",
+    UNAUTHENTICATED: "operator",
+    CONFIGURATION: "operator",
 }

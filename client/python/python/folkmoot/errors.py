@@ -27,6 +27,7 @@ __all__ = [
     "Refused",
     "Rejected",
     "SessionEnded",
+    "Stopped",
     "TransactionRefused",
     "Unavailable",
     "WaitEnded",
@@ -117,6 +118,12 @@ class Held(WaitEnded):
     code = codes.HELD
 
 
+class Stopped(FolkmootError):
+    """A service must stop, which has ended this wait of its work. Let it pass."""
+
+    code = codes.WAIT_ENDED
+
+
 class Refused(FolkmootError):
     """The request was refused, and had no effect. Only common codes have subclasses."""
 
@@ -198,6 +205,7 @@ class TransactionRefused(Refused):
 _BY_NAME: dict[str, type[FolkmootError]] = {name: globals()[name] for name in __all__}
 _BY_CODE = {kind.code: kind for kind in _BY_NAME.values() if vars(kind).get("code")} | {
     codes.NO_SERVER_REACHABLE: Unavailable,
+    codes.WAIT_ENDED: WaitEnded,
     codes.NO_LEADER: Unavailable,
     codes.BAD_REPLY: OutcomeUnknown,
 }

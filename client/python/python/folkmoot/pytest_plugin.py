@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from typing import Literal
 
 import pytest
 
@@ -12,14 +13,19 @@ from folkmoot.testing import Server, ServerError
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Adds the setting `folkmoot_plugins`."""
+    """Adds the settings `folkmoot_plugins` and `folkmoot_clean`."""
     text = "the standard plugins that `folkmoot_server` installs, or `none` (default: all)"
     parser.addini("folkmoot_plugins", text, type="args")
+    parser.addini("folkmoot_clean", "whether each test gets a new server", type="bool")
 
 
-@pytest.fixture(scope="session")
+def _scope(fixture_name: str, config: pytest.Config) -> Literal["function", "session"]:
+    return "function" if config.getini("folkmoot_clean") else "session"
+
+
+@pytest.fixture(scope=_scope)
 def folkmoot_server(pytestconfig: pytest.Config) -> Iterator[Server]:
-    """A Folkmoot server on free ports, which all tests share."""
+    """A Folkmoot server on free ports, which all tests share unless `folkmoot_clean` is set."""
     names: list[str] = pytestconfig.getini("folkmoot_plugins")
     try:
         server = Server([name for name in names if name != "none"] if names else None)

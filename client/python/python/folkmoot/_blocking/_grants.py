@@ -7,11 +7,19 @@ import json
 import warnings
 from collections.abc import Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from folkmoot import _native
 from folkmoot._values import Guard, Leader, to_json
-from folkmoot.errors import GrantLost, Held, NotHeld, OutcomeUnknown, SessionEnded, WaitEnded
+from folkmoot.errors import (
+    GrantLost,
+    Held,
+    NotHeld,
+    OutcomeUnknown,
+    SessionEnded,
+    Stopped,
+    WaitEnded,
+)
 
 from ._base import Scoped, Stream
 from ._style import caller, opens, runs_beside
@@ -87,7 +95,11 @@ class Grant(Scoped):
         connection = self.session._connection
         self._waits.add(waiting := self._native.wait(lost))
         try:
-            return connection.closing or self.session._wait(waiting, timeout)
+            return connection.closing or self.session._wait_for_others(
+                waiting, timeout, endless=timeout is None
+            )
+        except Stopped:
+            return True
         except (WaitEnded, NotHeld):
             return connection.closing or self._native.time_until(lost) == 0
         finally:
@@ -217,12 +229,15 @@ class GrantRequest(Entered[Grant]):
             return recipes.acquire(self._arguments, timeout)
         return recipes.hold(self._operation, self._arguments.encode(), timeout)
 
+    def _grant(self, native: _native.Grant) -> Grant:
+        return Grant(self._session, native)
+
     def _acquire(self, timeout: float | None) -> Grant | None:
-        native = self._session._wait(self._ask(timeout))
+        native = self._session._wait_for_others(self._ask(timeout), endless=timeout is None)
         if native is None:
             return None
         try:
-            grant = Grant(self._session, native)
+            grant = self._grant(native)
             self._session._connection.held.add(grant)
             if self._session._connection.closing:
                 raise SessionEnded("the session is being closed")
@@ -282,6 +297,29 @@ class Semaphore(GrantRequest):
     """Some of a semaphore's permits. The configuration of the mount sets their total."""
 
 
+class Leadership(Grant):
+    """The grant of an election's leader."""
+
+    def __init__(self, session: Session, native: _native.Grant, mount: str) -> None:
+        super().__init__(session, native)
+        self._unguarded = session
+        self._mount = mount
+
+    def proclaim(self, data: str) -> None:
+        """Changes the data that observers see, as `Election.proclaim` does."""
+        _proclaim(self._unguarded, self._mount, self, data)
+
+
+def _proclaim(session: Session, mount: str, grant: Grant, data: str) -> None:
+    argument = {"token": grant.token, "guard": grant.reply["guard"], "data": data}
+    session.call(mount, "proclaim", argument)
+
+
+class _Campaign(GrantRequest):
+    def _grant(self, native: _native.Grant) -> Grant:
+        return Leadership(self._session, native, self._mount)
+
+
 class Election:
     """An election with one leader at a time."""
 
@@ -293,14 +331,19 @@ class Election:
     @opens
     def campaign(
         self, id: str, data: str = "", *, priority: int = 0, timeout: float | None = None
-    ) -> Grant:
+    ) -> Leadership:
         """Waits until this candidate leads, which lasts until it releases the grant.
 
         Observers see `id` and `data`. Of the waiting candidates, the first one with the highest
         priority leads next. Raises `Held` after `timeout` seconds.
         """
         arguments = {"name": self._name, "id": id, "data": data, "priority": priority}
-        return GrantRequest(self._session, self._mount, arguments).acquire(timeout)
+        request = _Campaign(self._session, self._mount, arguments)
+        return cast(Leadership, request.acquire(timeout))
+
+    def proclaim(self, grant: Grant, data: str) -> None:
+        """Changes the leader's data, and keeps its token. Raises `Rejected` after its end."""
+        _proclaim(self._session, self._mount, grant, data)
 
     @opens
     def observe(self) -> Stream[Leader | None]:

@@ -103,9 +103,12 @@ class Discovery(Stream[list[MemberInfo]]):
         super().__init__(connection, changes, lambda _: members_of(copy.members()))
         self._copy = copy
 
+    def _current(self) -> _native.Discovery:
+        return self._copy
+
     def members(self) -> list[MemberInfo]:
         """Returns the members, ordered by id, without asking the cluster."""
-        return members_of(self._copy.members())
+        return members_of(self._current().members())
 
     def age(self) -> float:
         """Returns how many seconds old the copy may be: 0 while an active session updates it."""
@@ -124,14 +127,17 @@ class Router(Stream[list[Route]]):
         super().__init__(connection, changes, lambda _: _routes(copy))
         self._copy = copy
 
+    def _current(self) -> _native.Router:
+        return self._copy
+
     def route(self, key: bytes | str) -> Route | None:
         """Returns the route for a key, or `None` if no partition contains it."""
-        route = json.loads(self._copy.route(to_bytes(key)))
+        route = json.loads(self._current().route(to_bytes(key)))
         return None if route is None else route_of(route)
 
     def routes(self) -> list[Route]:
         """Returns the routes of all partitions, ordered by id."""
-        return _routes(self._copy)
+        return _routes(self._current())
 
     def age(self) -> float:
         """Returns how many seconds old the copy may be: 0 while the session is active."""

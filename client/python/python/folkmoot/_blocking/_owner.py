@@ -20,7 +20,7 @@ from folkmoot._values import (
 )
 from folkmoot.errors import FolkmootError, MemberLeft
 
-from ._base import Scoped, Stream
+from ._base import Scoped, Stream, stop_of, unless_stopped
 from ._style import CANCELLATIONS, Dispatcher, Pool, caller
 
 if TYPE_CHECKING:
@@ -222,7 +222,8 @@ class PartitionOwner(Scoped):
         Raises any other cause of the end, such as `SessionEnded`. All callbacks have returned.
         """
         self._native.layout()  # Raises `Forked`.
-        if not self._dispatcher.join(timeout):
+        stop = stop_of(self._session._connection, at_once=timeout is None)
+        if not unless_stopped(self._dispatcher.join, timeout, stop):
             return False
         if self._error and not isinstance(self._error, MemberLeft):
             raise self._error

@@ -9,13 +9,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from folkmoot import _native, codes
-from folkmoot._values import Guard, millis
-from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, WaitEnded
+from folkmoot._retry import doubled
+from folkmoot._values import Guard, QueueLength, millis, to_json
+from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, Stopped, WaitEnded
 
 from ._base import Scoped
 from ._grants import Entered, name_at
 from ._nodes import Transaction
-from ._style import opens
+from ._style import opens, sleep
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -30,6 +31,11 @@ class _Named:
     def _call(self, operation: str, **arguments: object) -> Any:
         return self._session.call(self._mount, operation, {"name": self._name, **arguments})
 
+    def _queue_up(self, operation: str, argument: object, limit: float | None) -> None:
+        payload = to_json(argument).encode()
+        calling = self._session._native.call(self._mount, operation, payload, limit)
+        self._session._wait_for_others(calling, endless=limit is None)
+
     def _call_within(
         self, timeout: float | None, rejection: str, operation: str, **arguments: object
     ) -> bool:
@@ -40,7 +46,9 @@ class _Named:
         grace = 0.1 if timeout else self._session.timeout
         limit = None if timeout is None else timeout + grace
         try:
-            self._session.call(self._mount, operation, argument, timeout=limit)
+            self._queue_up(operation, argument, limit)
+        except Stopped:
+            raise
         except FolkmootError as error:
             is_over = error.code in (rejection, codes.DEADLINE_EXCEEDED, WaitEnded.code)
             if not is_over and not self._session._has_timed_out(error, timeout):
@@ -54,6 +62,9 @@ class Delivery(Scoped):
 
     A `with` block acknowledges it at its end, and gives it back after an exception. It is also
     given back when this object is collected, the session ends, or the mount's timeout passes.
+
+    Without the queue's `backoff`, the item keeps its place. A block that fails again then pauses
+    for up to 4 s, so that a short outage does not use up the attempts.
     """
 
     def __init__(
@@ -62,12 +73,18 @@ class Delivery(Scoped):
         self._session = session
         self._native = native
         self._ended = False
+        self._backoff = False
         self.item: Any = json.loads(item)
         self.attempt = attempt
         """The number of deliveries of this item, including this one."""
         self.guard = guard
         """The guard for writes, which holds while this delivery is the current one."""
         native.accept()
+
+    @property
+    def session(self) -> Session:
+        """The session that has taken the item. Its writes do not have the delivery's `guard`."""
+        return self._session
 
     @property
     def token(self) -> int:
@@ -102,6 +119,12 @@ class Delivery(Scoped):
         self._session._wait(operation)
 
     def _end(self, failed: bool) -> None:
+        if failed and not self._ended and not self._backoff:
+            try:
+                sleep(doubled(self.attempt - 1))
+            except BaseException:
+                self._abandon()
+                raise
         if not self._ended:
             (self.release() if failed else self.ack())
 
@@ -111,6 +134,15 @@ class Delivery(Scoped):
 
 class Queue(_Named):
     """A work queue. Each item goes to one worker at a time, until one has acknowledged it."""
+
+    def __init__(self, session: Session, mount: str, name: str, backoff: bool = False) -> None:
+        super().__init__(session, mount, name)
+        self._backoff = backoff
+
+    def length(self) -> QueueLength:
+        """Returns the numbers of items."""
+        reply = self._call("length")
+        return QueueLength(reply["ready"], reply["delayed"], reply["taken"], reply["dead"])
 
     def put(self, item: object, *, priority: int = 0, delay: float = 0) -> None:
         """Adds anything that JSON can represent. Items with a higher priority come first."""
@@ -161,12 +193,16 @@ class Queue(_Named):
         self, count: int, timeout: float | None, ack_timeout: float | None
     ) -> list[Delivery]:
         session = self._session
-        taking = session._native.recipes(self._mount).take(self._name, count, timeout, ack_timeout)
-        taken = session._wait(taking)
-        return [
+        recipes = session._native.recipes(self._mount)
+        taking = recipes.take(self._name, count, timeout, ack_timeout, self._backoff)
+        taken = session._wait_for_others(taking, endless=timeout is None)
+        deliveries = [
             Delivery(session, native, item, attempt, Guard(*guard))
             for native, item, attempt, guard in taken
         ]
+        for delivery in deliveries:
+            delivery._backoff = self._backoff
+        return deliveries
 
 
 class Participant(Scoped):
@@ -183,7 +219,7 @@ class Participant(Scoped):
         with suppress(NotHeld):
             leaving = self._native.leave()
             self._session._connection.held.discard(self)
-            self._session._wait(leaving, timeout)
+            self._session._wait_for_others(leaving, timeout, endless=False)
 
     def _end(self, failed: bool) -> None:
         (self._abandon() if failed else self.leave())
@@ -208,7 +244,7 @@ class Barrier(Entered[Participant]):
         """Waits until all participants are there. Raises `WaitEnded` after `timeout` seconds."""
         session = self._session
         entering = session._native.recipes(self._mount).enter(self._name, self._participants)
-        native, guard = session._wait(entering, timeout)
+        native, guard = session._wait_for_others(entering, timeout, endless=timeout is None)
         try:
             participant = Participant(session, native, Guard(*guard))
             session._connection.held.add(participant)
@@ -286,7 +322,7 @@ class RateLimit(_Named):
 
     def take(self, permits: int = 1) -> None:
         """Waits for the permits, in the order of the requests."""
-        self._call("take", permits=permits)
+        self._queue_up("take", {"name": self._name, "permits": permits}, None)
 
     def try_take(self, permits: int = 1, timeout: float = 0) -> bool:
         """Takes the permits if they are available within `timeout`, and returns whether it did."""

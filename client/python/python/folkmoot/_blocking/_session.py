@@ -6,8 +6,9 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, Literal, TypeVar
 
 from folkmoot import _connections, _native, codes
@@ -21,7 +22,7 @@ from folkmoot.errors import (
     OutcomeUnknown,
 )
 
-from ._base import Scoped, Stream, wait
+from ._base import Scoped, Stream, stop_of, wait
 from ._grants import Election, Grant, GrantRequest, Lock, Semaphore, name_at
 from ._groups import Group
 from ._nodes import Transaction, Watch
@@ -30,6 +31,9 @@ from ._recipes import Barrier, Counter, Latch, Queue, RateLimit
 from ._style import opens, runs_beside, sleep
 
 _T = TypeVar("_T")
+
+CONNECT_STOP: ContextVar[Callable[[], bool] | None] = ContextVar("stop", default=None)
+"""The condition that ends a service's `connect`, whose arguments are all the program's."""
 
 
 @opens
@@ -88,7 +92,7 @@ def connect(
         connect_timeout=connect_timeout,
         request_timeout=request_timeout,
     )
-    native = wait(None, _native.connect(settings))
+    native = wait(None, _native.connect(settings), stop=CONNECT_STOP.get())
     return Session(native, _connections.register(native))
 
 
@@ -117,11 +121,21 @@ class Session(Scoped):
     def _wait(self, operation: _native.Operation[_T], timeout: float | None = None) -> _T:
         return wait(self._connection, operation, timeout)
 
+    def _wait_for_others(
+        self, operation: _native.Operation[_T], timeout: float | None = None, *, endless: bool
+    ) -> _T:
+        """Does the same as `_wait`, but ends when a service stops."""
+        stop = stop_of(self._connection, at_once=endless)
+        return wait(self._connection, operation, timeout, stop)
+
+    def _has_ended(self) -> bool:
+        return self.state in (SessionState.CLOSED, SessionState.EXPIRED)
+
     def _has_timed_out(self, error: FolkmootError, timeout: float | None) -> bool:
         """Returns whether a call with this timeout has failed only because no server answers."""
         if not timeout or error.code != codes.OUTCOME_UNKNOWN:
             return False
-        return self.state not in (SessionState.CLOSED, SessionState.EXPIRED)
+        return not self._has_ended()
 
     @property
     def state(self) -> SessionState:
@@ -292,7 +306,8 @@ class Session(Scoped):
         self, mount: str, operation: str, payload: bytes | str, *, timeout: float | None = None
     ) -> bytes:
         """Does the same as `call`, for a plugin that does not use JSON."""
-        return self._wait(self._native.call(mount, operation, to_bytes(payload), timeout))
+        calling = self._native.call(mount, operation, to_bytes(payload), timeout)
+        return self._wait_for_others(calling, endless=False)
 
     def grant(
         self,
@@ -320,9 +335,9 @@ class Session(Scoped):
         """Returns an election."""
         return Election(self, mount, name)
 
-    def queue(self, name: str, *, mount: str = "/queues") -> Queue:
-        """Returns a work queue."""
-        return Queue(self, mount, name)
+    def queue(self, name: str, *, mount: str = "/queues", backoff: bool = False) -> Queue:
+        """Returns a work queue. With `backoff`, each failed attempt delays its item for longer."""
+        return Queue(self, mount, name, backoff)
 
     def barrier(self, name: str, participants: int, *, mount: str = "/barriers") -> Barrier:
         """Returns a double barrier for this number of participants."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import inspect
 import threading
 from collections.abc import Callable
@@ -10,7 +11,10 @@ from typing import TypeAlias
 from folkmoot._connections import CallbackDispatcher
 
 Event: TypeAlias = threading.Event
+Answer: TypeAlias = bool
 Returned: TypeAlias = object
+
+_RESPAWN_PATIENCE = 5.0
 
 
 def is_set_within(event: Event, timeout: float | None) -> bool:
@@ -18,9 +22,21 @@ def is_set_within(event: Event, timeout: float | None) -> bool:
 
 
 def spawn(work: Callable[[], None]) -> None:
-    CallbackDispatcher(target=work, name="folkmoot-cache", daemon=True).start()
+    CallbackDispatcher(target=work, name="folkmoot-service", daemon=True).start()
+
+
+def respawn(work: Callable[[], None], ready: Event) -> None:
+    """Spawns, and waits briefly, because the first read can come long after the fork."""
+    spawn(work)
+    ready.wait(_RESPAWN_PATIENCE)
+
+
+def setter(event: Event) -> Callable[[], object]:
+    """Returns a function with which a signal's handler can set the event."""
+    # The interrupted thread can hold the event's lock.
+    return lambda: _thread.start_new_thread(event.set, ())
 
 
 def check_work(work: object) -> None:
     if inspect.iscoroutinefunction(work):
-        raise TypeError("the work cannot be `async def`: use `folkmoot.aio.run` for that")
+        raise TypeError("the work cannot be `async def`: use `folkmoot.aio` for that")

@@ -8,10 +8,12 @@ Times are in seconds. You can cancel any wait: whatever it was granted in the me
 
 from folkmoot.aio._base import Stream
 from folkmoot.aio._cache import Cache, cache
-from folkmoot.aio._grants import Election, Grant, GrantRequest, Lock, Semaphore
+from folkmoot.aio._client import Client
+from folkmoot.aio._grants import Election, Grant, GrantRequest, Leadership, Lock, Semaphore
 from folkmoot.aio._groups import Discovery, Group, Member, Router
 from folkmoot.aio._nodes import Transaction, Watch
 from folkmoot.aio._owner import PartitionHandler, PartitionOwner
+from folkmoot.aio._programs import consume, lead
 from folkmoot.aio._recipes import Barrier, Counter, Delivery, Latch, Participant, Queue, RateLimit
 from folkmoot.aio._service import Stop, run
 from folkmoot.aio._session import Session, connect
@@ -19,6 +21,7 @@ from folkmoot.aio._session import Session, connect
 __all__ = [
     "Barrier",
     "Cache",
+    "Client",
     "Counter",
     "Delivery",
     "Discovery",
@@ -27,6 +30,7 @@ __all__ = [
     "GrantRequest",
     "Group",
     "Latch",
+    "Leadership",
     "Lock",
     "Member",
     "Participant",
@@ -43,5 +47,7 @@ __all__ = [
     "Watch",
     "cache",
     "connect",
+    "consume",
+    "lead",
     "run",
 ]

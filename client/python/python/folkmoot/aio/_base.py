@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from types import TracebackType
@@ -10,17 +12,61 @@ from typing import Any, Generic, TypeVar
 from folkmoot import _native
 from folkmoot._connections import Connection
 from folkmoot._values import checked
-from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, WaitEnded
+from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, Stopped, WaitEnded
 
 from ._style import until_done
+from ._tasks import Answer
 
 _T = TypeVar("_T")
 _S = TypeVar("_S", bound="Scoped")
 _I = TypeVar("_I", bound="Stream[Any]")
 
+CHECK_EVERY = 0.1
+# The clean-up after a stop can still get what is free, such as a lock.
+_CLEAN_UP = 1.0
+
+
+def stop_of(connection: Connection, *, at_once: bool) -> Callable[[], bool] | None:
+    """Returns the condition on which a service ends a wait for other clients that begins now.
+
+    Unless `at_once`, it has a session timeout to end by itself, which the work is prepared for.
+    """
+    if not (is_stopped := connection.is_stopped):
+        return None
+    grace = (_CLEAN_UP if is_stopped() else 0) if at_once else connection.native.timeout()
+    deadline = math.inf
+
+    def is_over() -> bool:
+        nonlocal deadline
+        if is_stopped():
+            deadline = min(deadline, time.monotonic() + grace)
+        return time.monotonic() >= deadline
+
+    return is_over
+
+
+async def unless_stopped(
+    ends_within: Callable[[float | None], Answer],
+    timeout: float | None,
+    stop: Callable[[], bool] | None,
+) -> bool:
+    """Returns `ends_within(timeout)`, or raises `Stopped`."""
+    if not stop:
+        return await ends_within(timeout)
+    deadline = math.inf if timeout is None else time.monotonic() + timeout
+    while not await ends_within(max(0, min(deadline - time.monotonic(), CHECK_EVERY))):
+        if time.monotonic() >= deadline:
+            return False
+        if stop():
+            raise Stopped("the work must stop")
+    return True
+
 
 async def wait(
-    connection: Connection | None, operation: _native.Operation[_T], timeout: float | None = None
+    connection: Connection | None,
+    operation: _native.Operation[_T],
+    timeout: float | None = None,
+    stop: Callable[[], bool] | None = None,
 ) -> _T:
     """Returns the result of an operation.
 
@@ -32,7 +78,8 @@ async def wait(
         waiting.add(operation)
         if connection and connection.abandoned:
             operation.close()
-        if not await until_done(operation, None if timeout is None else checked(timeout)):
+        limit = None if timeout is None else checked(timeout)
+        if not await unless_stopped(lambda left: until_done(operation, left), limit, stop):
             raise WaitEnded(f"still waiting after {timeout} s")
         return operation.take()
     except NotHeld:
@@ -90,7 +137,8 @@ class Stream(Scoped, Generic[_T]):
 
     async def _next(self, timeout: float | None) -> list[_T]:
         while (items := self._pop()) == []:
-            await wait(self._connection, self._native.ready(), timeout)
+            stop = stop_of(self._connection, at_once=timeout is None)
+            await wait(self._connection, self._native.ready(), timeout, stop)
         return [self._convert(item) for item in items or []]
 
     async def next(self, timeout: float | None = None) -> _T:

@@ -2,32 +2,21 @@
 
 from __future__ import annotations
 
-import logging
 import threading
-import time
 from typing import Any
 
 from folkmoot._cached import CachedNode, CacheView
-from folkmoot._values import checked
-from folkmoot.errors import NoNode, NotHeld, WaitEnded
+from folkmoot._retry import now
+from folkmoot.errors import NoNode, WaitEnded
 
 from ._base import Scoped
+from ._follower import Follower
 from ._nodes import Watch
-from ._service import Stop, run
 from ._session import Session
 from ._style import opens
-from ._tasks import Event, is_set_within, spawn
-
-_log = logging.getLogger("folkmoot")
 
 # A watch that returns nothing for this long has passed on all that has arrived.
 _QUIET = 0.1
-_CLOSE_PATIENCE = 1.0
-
-
-def _now() -> float:
-    """Reads a clock that continues while the machine is suspended."""
-    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 @opens
@@ -40,20 +29,16 @@ async def cache(path: str, *, timeout: float | None = None, **settings: Any) -> 
         settings: The arguments of `connect`, for the cache's own sessions.
     """
     started = Cache(path)
-    try:
-        spawn(lambda: started._run(settings))
-        await started.changed(timeout)
-    except BaseException:
-        started._closed.set()
-        raise
+    await started._follower.start(settings, None, timeout)
     return started
 
 
 class Cache(Scoped):
     """A local copy of a node and everything below it, from `cache`.
 
-    It resumes by itself after outages, compactions and the ends of its sessions, and keeps its last
-    state meanwhile. It lasts until it is closed, or its `with` block ends.
+    It logs every error, resumes by itself, and keeps its last state meanwhile. It lasts until it is
+    closed, or its `with` block ends. After `fork`, its first use starts it again. Without asyncio,
+    that use waits for the current state, for up to 5 s.
     """
 
     def __init__(self, path: str) -> None:
@@ -66,16 +51,20 @@ class Cache(Scoped):
         self._confirmed = 0.0
         # The time for which the copy counts as current after that. Zero without a watch.
         self._grace = 0.0
-        self._error: Exception | None = None
-        self._changed, self._closed, self._ended = Event(), Event(), Event()
+        self._follower = Follower(f"the cache of {path}", self._follow, self._forked)
+
+    def _forked(self) -> None:
+        self._lock, self._grace = threading.RLock(), 0.0
 
     def get(self, path: str) -> CachedNode | None:
         """Returns the node with this full path, without asking the cluster."""
+        self._follower.resume()
         with self._lock:
             return self._nodes.get(path)
 
     def view(self) -> CacheView:
         """Returns a copy of all nodes."""
+        self._follower.resume()
         with self._lock:
             return CacheView(self._zxid, self._nodes.copy())
 
@@ -84,58 +73,37 @@ class Cache(Scoped):
 
         A silent failure shows after two thirds of the session timeout.
         """
-        age = _now() - self._confirmed
-        return 0.0 if age < self._grace and not self._closed.is_set() else age
+        self._follower.resume()
+        age = now() - self._confirmed
+        return 0.0 if age < self._grace and not self._follower.closed.is_set() else age
 
     async def changed(self, timeout: float | None = None) -> None:
         """Waits until the copy has changed or was read again, since the last call.
 
-        Raises `WaitEnded` after `timeout` seconds, `NotHeld` after `close`, or the error that has
-        ended the cache, such as `AccessDenied`.
+        Raises `WaitEnded` after `timeout` seconds, and `NotHeld` after `close`.
         """
-        if not await is_set_within(self._changed, None if timeout is None else checked(timeout)):
-            raise WaitEnded(f"the cache of {self._path} has no update after {timeout} s")
-        self._changed.clear()
-        if self._closed.is_set():
-            self._changed.set()
-            raise self._error or NotHeld("the cache was closed")
+        await self._follower.changed(timeout)
 
     async def close(self) -> None:
         """Ends the updates. If closing the session takes over a second, that continues alone."""
-        self._end_updates()
-        await is_set_within(self._ended, _CLOSE_PATIENCE)
+        await self._follower.close()
 
     async def _abandon(self) -> None:
         await self.close()
 
-    def _end_updates(self) -> None:
-        self._closed.set()
-        self._changed.set()
-
-    async def _run(self, settings: dict[str, Any]) -> None:
-        try:
-            await run(self._follow, shutdown=self._closed, **settings)
-        except Exception as error:
-            self._error = error
-            if self._confirmed:
-                _log.warning("the cache of %s gets no more updates: %s", self._path, error)
-        finally:
-            self._end_updates()
-            self._ended.set()
-
-    async def _follow(self, session: Session, stop: Stop) -> None:
-        asked = _now()
+    async def _follow(self, session: Session) -> None:
+        asked = now()
         async with session.watch(self._path, "recursive", snapshot=True) as watch:
             nodes = {node.path: CachedNode(node.data, node.version) for node in watch.snapshot}
             watch.snapshot.clear()
             with self._lock:
                 self._nodes, self._zxid = nodes, watch.position
             self._confirmed, self._grace = asked, session.timeout * 2 / 3
-            self._changed.set()
+            self._follower.updated()
             try:
-                while not stop.is_set():
+                while not self._follower.closed.is_set():
                     await self._apply_next(watch)
-                    if _now() - self._confirmed >= session.timeout / 5:
+                    if now() - self._confirmed >= session.timeout / 5:
                         await self._confirm(session, watch)
             finally:
                 self._grace = 0.0
@@ -145,7 +113,7 @@ class Cache(Scoped):
 
         An active session proves less, because its watch can still be catching up.
         """
-        asked = _now()
+        asked = now()
         try:
             zxid = (await session.linearizable().get(self._path)).zxid
         except NoNode:
@@ -168,5 +136,5 @@ class Cache(Scoped):
                 else:
                     self._nodes[change.path] = CachedNode(change.data, change.version)
             self._zxid = event.zxid
-        self._changed.set()
+        self._follower.updated()
         return True

@@ -8,13 +8,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from folkmoot import _native, codes
-from folkmoot._values import Guard, millis
-from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, WaitEnded
+from folkmoot._retry import doubled
+from folkmoot._values import Guard, QueueLength, millis, to_json
+from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, Stopped, WaitEnded
 
 from ._base import Scoped
 from ._grants import Entered, name_at
 from ._nodes import Transaction
-from ._style import opens
+from ._style import opens, sleep
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -29,6 +30,11 @@ class _Named:
     async def _call(self, operation: str, **arguments: object) -> Any:
         return await self._session.call(self._mount, operation, {"name": self._name, **arguments})
 
+    async def _queue_up(self, operation: str, argument: object, limit: float | None) -> None:
+        payload = to_json(argument).encode()
+        calling = self._session._native.call(self._mount, operation, payload, limit)
+        await self._session._wait_for_others(calling, endless=limit is None)
+
     async def _call_within(
         self, timeout: float | None, rejection: str, operation: str, **arguments: object
     ) -> bool:
@@ -39,7 +45,9 @@ class _Named:
         grace = 0.1 if timeout else self._session.timeout
         limit = None if timeout is None else timeout + grace
         try:
-            await self._session.call(self._mount, operation, argument, timeout=limit)
+            await self._queue_up(operation, argument, limit)
+        except Stopped:
+            raise
         except FolkmootError as error:
             is_over = error.code in (rejection, codes.DEADLINE_EXCEEDED, WaitEnded.code)
             if not is_over and not self._session._has_timed_out(error, timeout):
@@ -53,6 +61,9 @@ class Delivery(Scoped):
 
     A `with` block acknowledges it at its end, and gives it back after an exception. It is also
     given back when this object is collected, the session ends, or the mount's timeout passes.
+
+    Without the queue's `backoff`, the item keeps its place. A block that fails again then pauses
+    for up to 4 s, so that a short outage does not use up the attempts.
     """
 
     def __init__(
@@ -61,12 +72,18 @@ class Delivery(Scoped):
         self._session = session
         self._native = native
         self._ended = False
+        self._backoff = False
         self.item: Any = json.loads(item)
         self.attempt = attempt
         """The number of deliveries of this item, including this one."""
         self.guard = guard
         """The guard for writes, which holds while this delivery is the current one."""
         native.accept()
+
+    @property
+    def session(self) -> Session:
+        """The session that has taken the item. Its writes do not have the delivery's `guard`."""
+        return self._session
 
     @property
     def token(self) -> int:
@@ -101,6 +118,12 @@ class Delivery(Scoped):
         await self._session._wait(operation)
 
     async def _end(self, failed: bool) -> None:
+        if failed and not self._ended and not self._backoff:
+            try:
+                await sleep(doubled(self.attempt - 1))
+            except BaseException:
+                await self._abandon()
+                raise
         if not self._ended:
             await (self.release() if failed else self.ack())
 
@@ -110,6 +133,15 @@ class Delivery(Scoped):
 
 class Queue(_Named):
     """A work queue. Each item goes to one worker at a time, until one has acknowledged it."""
+
+    def __init__(self, session: Session, mount: str, name: str, backoff: bool = False) -> None:
+        super().__init__(session, mount, name)
+        self._backoff = backoff
+
+    async def length(self) -> QueueLength:
+        """Returns the numbers of items."""
+        reply = await self._call("length")
+        return QueueLength(reply["ready"], reply["delayed"], reply["taken"], reply["dead"])
 
     async def put(self, item: object, *, priority: int = 0, delay: float = 0) -> None:
         """Adds anything that JSON can represent. Items with a higher priority come first."""
@@ -160,12 +192,16 @@ class Queue(_Named):
         self, count: int, timeout: float | None, ack_timeout: float | None
     ) -> list[Delivery]:
         session = self._session
-        taking = session._native.recipes(self._mount).take(self._name, count, timeout, ack_timeout)
-        taken = await session._wait(taking)
-        return [
+        recipes = session._native.recipes(self._mount)
+        taking = recipes.take(self._name, count, timeout, ack_timeout, self._backoff)
+        taken = await session._wait_for_others(taking, endless=timeout is None)
+        deliveries = [
             Delivery(session, native, item, attempt, Guard(*guard))
             for native, item, attempt, guard in taken
         ]
+        for delivery in deliveries:
+            delivery._backoff = self._backoff
+        return deliveries
 
 
 class Participant(Scoped):
@@ -182,7 +218,7 @@ class Participant(Scoped):
         with suppress(NotHeld):
             leaving = self._native.leave()
             self._session._connection.held.discard(self)
-            await self._session._wait(leaving, timeout)
+            await self._session._wait_for_others(leaving, timeout, endless=False)
 
     async def _end(self, failed: bool) -> None:
         await (self._abandon() if failed else self.leave())
@@ -207,7 +243,7 @@ class Barrier(Entered[Participant]):
         """Waits until all participants are there. Raises `WaitEnded` after `timeout` seconds."""
         session = self._session
         entering = session._native.recipes(self._mount).enter(self._name, self._participants)
-        native, guard = await session._wait(entering, timeout)
+        native, guard = await session._wait_for_others(entering, timeout, endless=timeout is None)
         try:
             participant = Participant(session, native, Guard(*guard))
             session._connection.held.add(participant)
@@ -285,7 +321,7 @@ class RateLimit(_Named):
 
     async def take(self, permits: int = 1) -> None:
         """Waits for the permits, in the order of the requests."""
-        await self._call("take", permits=permits)
+        await self._queue_up("take", {"name": self._name, "permits": permits}, None)
 
     async def try_take(self, permits: int = 1, timeout: float = 0) -> bool:
         """Takes the permits if they are available within `timeout`, and returns whether it did."""

@@ -1,0 +1,52 @@
+"""Whether and when services and local copies try again."""
+
+from __future__ import annotations
+
+import random
+import time
+
+from folkmoot import codes
+from folkmoot.errors import FolkmootError, Forked, Stopped
+
+_PAUSE_FIRST = 0.1
+_PAUSE_LAST = 4.0
+# After an attempt that has lasted this long, the pauses are short again.
+_STEADY = 30.0
+
+
+def now() -> float:
+    """Reads a clock that continues while the machine is suspended."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+def doubled(failures: int, first: float = _PAUSE_FIRST, last: float = _PAUSE_LAST) -> float:
+    """Returns the pause after this many failures."""
+    return min(first * 2.0 ** min(failures - 1, 32), last) if failures > 0 else 0
+
+
+class Pauses:
+    """The pauses before attempts, of which the first is zero."""
+
+    def __init__(self) -> None:
+        self._failures = 0
+        self._began = now()
+
+    def next(self) -> float:
+        if now() - self._began >= _STEADY:
+            self._failures = 1
+        pause = doubled(self._failures) * random.uniform(0.5, 1)
+        self._failures, self._began = self._failures + 1, now() + pause
+        return pause
+
+
+def is_curable(error: BaseException, has_worked: bool) -> bool:
+    """Looks an error up in the table. Only what `has_worked` waits for an operator."""
+    if isinstance(error, Forked | Stopped):
+        return isinstance(error, Stopped)
+    if isinstance(error, FolkmootError):
+        cure = codes._cures.get(error.code)
+        return error.retryable or cure == "new-session" or (has_worked and cure == "operator")
+    # A task group raises a group of exceptions, whose class Python 3.10 lacks.
+    if isinstance(grouped := getattr(error, "exceptions", None), tuple):
+        return all(is_curable(inner, has_worked) for inner in grouped)
+    return error.__cause__ is not None and is_curable(error.__cause__, has_worked)

@@ -1,0 +1,131 @@
+"""Leaders, consumers, and the client's own session."""
+
+import asyncio
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+import folkmoot
+from folkmoot import aio
+from folkmoot.testing import Server
+from support import Child, eventually, until, waiters
+
+
+def test_a_client_renews_its_session(
+    session: folkmoot.Session, folkmoot_server: Server, name: str
+) -> None:
+    folkmoot_server.run("partition", "create", name, "--ranges", "1")
+    with folkmoot.Client() as client, ThreadPoolExecutor() as pool:
+        (first,) = set(pool.map(lambda _: client.session(), range(4)))
+        grant = first.lock(name).acquire()
+        assert client.session().lock(name).try_acquire() is None
+        cache, router = client.cache(f"/{name}"), client.router(name)
+        folkmoot_server.run("session", "expire", str(first.id), "--now")
+        until(lambda: router.routes() and client.session() is not first)
+        assert not grant.is_safe()
+        session.create(f"/{name}")
+        with session.group(name).join("a", "a:1") as member, member.partitions():
+            assert any(routes[0].owner for routes in router)
+        until(lambda: cache.get(f"/{name}") and router.age() == 0)
+        second = client.session()
+    assert second.state == "closed" and list(router) == [] and router.age() > 0
+    with pytest.raises(folkmoot.NotHeld):
+        client.session()
+
+
+def test_copies_start_again_after_fork(session: folkmoot.Session, name: str) -> None:
+    with Child(f"""
+        client = folkmoot.Client()
+        cache, group = folkmoot.cache("/{name}"), client.discover("{name}")
+        if os.fork():
+            sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+        client.session().create("/{name}")
+        client.session().group("{name}").join("a", "a:1")
+        while not cache.get("/{name}"):
+            cache.changed(30)
+        while not group.next(30):
+            pass
+    """) as child:
+        code, errors = child.end()
+        assert code == 0, errors
+
+
+def test_a_leader_campaigns_again(
+    session: folkmoot.Session, folkmoot_server: Server, name: str
+) -> None:
+    tokens = []
+
+    def work(leadership: folkmoot.Leadership, stop: folkmoot.Stop) -> None:
+        tokens.append(leadership.token)
+        if len(tokens) == 1:
+            folkmoot_server.run("session", "expire", str(leadership.session.id), "--now")
+            stop.wait()
+
+    handler = signal.getsignal(signal.SIGINT)
+    folkmoot.lead(work, "/elections", name, "a")
+    assert tokens[0] < tokens[1] and signal.getsignal(signal.SIGINT) is handler
+    with pytest.raises(ZeroDivisionError):
+        folkmoot.lead(lambda *_: 1 / 0, "/elections", name, "a")
+
+
+def test_a_leader_proclaims(session: folkmoot.Session, name: str) -> None:
+    election = session.election(name)
+    with election.campaign("a") as leadership, election.observe() as leaders:
+        leaders.next()
+        leadership.proclaim("new")
+        assert leaders.next() == folkmoot.Leader("a", "new", leadership.token)
+
+
+def test_a_signal_ends_all_waiting_tasks(session: folkmoot.Session, name: str) -> None:
+    async def work(*_: object) -> None:
+        pytest.fail("nothing is granted")
+
+    async def main() -> None:
+        both = asyncio.gather(
+            aio.lead(work, "/elections", name, "b"), aio.consume(work, "/queues", name)
+        )
+        await eventually(lambda: waiters(session, name, "/elections"))
+        signal.raise_signal(signal.SIGTERM)
+        await both
+
+    with session.election(name).campaign("a"):
+        asyncio.run(main())
+
+
+def test_a_shutdown_opens_no_latch(session: folkmoot.Session, name: str) -> None:
+    shutdown = threading.Event()
+
+    def work(own: folkmoot.Session, _: folkmoot.Stop) -> None:
+        shutdown.set()
+        own.latch(name).wait()
+        pytest.fail("the latch is closed")
+
+    session.latch(name).close()
+    folkmoot.run(work, shutdown=shutdown)
+
+
+def test_a_consumer_finishes_a_slow_item(session: folkmoot.Session, name: str) -> None:
+    def work(delivery: folkmoot.Delivery, stop: folkmoot.Stop) -> None:
+        if delivery.attempt == 1:
+            raise ConnectionRefusedError
+        signal.raise_signal(signal.SIGINT)
+        stop.wait(4)
+
+    session.queue(name).put("slow")
+    folkmoot.consume(work, "/queues", name, ack_timeout=3)
+    assert session.queue(name).length() == folkmoot.QueueLength(0, 0, 0, 0)
+
+
+def test_each_test_can_have_a_clean_state(tmp_path: Path) -> None:
+    test = "def test_{}(folkmoot_session): folkmoot_session.create('/once')\n"
+    (tmp_path / "test_clean.py").write_text(test.format("one") + test.format("two"))
+    (tmp_path / "pytest.ini").write_text("[pytest]\nfolkmoot_clean=true\nfolkmoot_plugins=none")
+    with Child(f"""
+        import pytest
+        os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+        sys.exit(pytest.main(["-p", "folkmoot.pytest_plugin", "{tmp_path}"]))
+    """) as child:
+        assert child.end()[0] == 0
