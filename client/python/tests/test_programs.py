@@ -129,3 +129,12 @@ def test_each_test_can_have_a_clean_state(tmp_path: Path) -> None:
         sys.exit(pytest.main(["-p", "folkmoot.pytest_plugin", "{tmp_path}"]))
     """) as child:
         assert child.end()[0] == 0
+
+
+def test_a_failing_block_keeps_the_order(session: folkmoot.Session, name: str) -> None:
+    queue = session.queue(name)
+    queue.put_all(["first", "second"])
+    for attempt in (1, 2, 3):
+        with pytest.raises(ConnectionRefusedError), queue.take() as delivery:
+            assert (delivery.item, delivery.attempt) == ("first", attempt)
+            raise ConnectionRefusedError

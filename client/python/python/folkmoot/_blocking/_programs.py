@@ -124,7 +124,7 @@ def consume(
                     _log.warning("the plugin at %s has no backoff: upgrade it", mount)
                 backoff, has_warned = False, True
             else:
-                _Item(delivery, name, ack_timeout).process(work)
+                _Item(delivery, name, ack_timeout).process(work, backoff)
 
     _serve(take_all, shutdown, settings)
 
@@ -139,7 +139,7 @@ class _Item:
         self._due = now() + timeout
         self._done = Event()
 
-    def process(self, work: Callable[[Delivery, Stop], Returned]) -> None:
+    def process(self, work: Callable[[Delivery, Stop], Returned], backoff: bool) -> None:
         delivery, succeeded = self._delivery, False
         stop = Stop(delivery.session, Event())
         stop._is_lost = self._is_lost
@@ -157,7 +157,7 @@ class _Item:
             self._done.set()
         if delivery._ended:
             return
-        delay = 0 if delivery._backoff else doubled(delivery.attempt, 1, 60)
+        delay = 0 if backoff else doubled(delivery.attempt, 1, 60)
         try:
             (delivery.ack() if succeeded else delivery.release(delay))
         except FolkmootError as error:

@@ -123,7 +123,7 @@ async def consume(
                     _log.warning("the plugin at %s has no backoff: upgrade it", mount)
                 backoff, has_warned = False, True
             else:
-                await _Item(delivery, name, ack_timeout).process(work)
+                await _Item(delivery, name, ack_timeout).process(work, backoff)
 
     await _serve(take_all, shutdown, settings)
 
@@ -138,7 +138,7 @@ class _Item:
         self._due = now() + timeout
         self._done = Event()
 
-    async def process(self, work: Callable[[Delivery, Stop], Returned]) -> None:
+    async def process(self, work: Callable[[Delivery, Stop], Returned], backoff: bool) -> None:
         delivery, succeeded = self._delivery, False
         stop = Stop(delivery.session, Event())
         stop._is_lost = self._is_lost
@@ -156,7 +156,7 @@ class _Item:
             self._done.set()
         if delivery._ended:
             return
-        delay = 0 if delivery._backoff else doubled(delivery.attempt, 1, 60)
+        delay = 0 if backoff else doubled(delivery.attempt, 1, 60)
         try:
             await (delivery.ack() if succeeded else delivery.release(delay))
         except FolkmootError as error:

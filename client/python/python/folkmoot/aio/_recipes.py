@@ -8,14 +8,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from folkmoot import _native, codes
-from folkmoot._retry import doubled
 from folkmoot._values import Guard, QueueLength, millis, to_json
 from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, Stopped, WaitEnded
 
 from ._base import Scoped
 from ._grants import Entered, name_at
 from ._nodes import Transaction
-from ._style import opens, sleep
+from ._style import opens
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -61,9 +60,6 @@ class Delivery(Scoped):
 
     A `with` block acknowledges it at its end, and gives it back after an exception. It is also
     given back when this object is collected, the session ends, or the mount's timeout passes.
-
-    Without the queue's `backoff`, the item keeps its place. A block that fails again then pauses
-    for up to 4 s, so that a short outage does not use up the attempts.
     """
 
     def __init__(
@@ -72,7 +68,6 @@ class Delivery(Scoped):
         self._session = session
         self._native = native
         self._ended = False
-        self._backoff = False
         self.item: Any = json.loads(item)
         self.attempt = attempt
         """The number of deliveries of this item, including this one."""
@@ -118,12 +113,6 @@ class Delivery(Scoped):
         await self._session._wait(operation)
 
     async def _end(self, failed: bool) -> None:
-        if failed and not self._ended and not self._backoff:
-            try:
-                await sleep(doubled(self.attempt - 1))
-            except BaseException:
-                await self._abandon()
-                raise
         if not self._ended:
             await (self.release() if failed else self.ack())
 
@@ -195,13 +184,10 @@ class Queue(_Named):
         recipes = session._native.recipes(self._mount)
         taking = recipes.take(self._name, count, timeout, ack_timeout, self._backoff)
         taken = await session._wait_for_others(taking, endless=timeout is None)
-        deliveries = [
+        return [
             Delivery(session, native, item, attempt, Guard(*guard))
             for native, item, attempt, guard in taken
         ]
-        for delivery in deliveries:
-            delivery._backoff = self._backoff
-        return deliveries
 
 
 class Participant(Scoped):
