@@ -138,3 +138,17 @@ def test_a_failing_block_keeps_the_order(session: folkmoot.Session, name: str) -
         with pytest.raises(ConnectionRefusedError), queue.take() as delivery:
             assert (delivery.item, delivery.attempt) == ("first", attempt)
             raise ConnectionRefusedError
+
+
+def test_a_use_after_close_is_not_repeated(session: folkmoot.Session, name: str) -> None:
+    def work(own: folkmoot.Session, _: folkmoot.Stop) -> None:
+        watch = own.watch(f"/{name}")
+        watch.close()
+        watch.next()
+
+    with pytest.raises(folkmoot.NotHeld):
+        folkmoot.run(work)
+    client = folkmoot.Client()
+    client.close()
+    with pytest.raises(folkmoot.NotHeld):
+        client.cache(f"/{name}")

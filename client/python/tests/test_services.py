@@ -66,8 +66,9 @@ def test_each_row_of_the_table_of_errors_reaches_a_service() -> None:
     for code, retry, exit_code in rows:
         error = _create("Refused", code, "why", exit_code == "4", retry == "later", [])
         assert error.code == getattr(folkmoot.codes, code.upper().replace("-", "_"))
-        assert is_curable(error, True) == bool(retry), code
-        assert is_curable(error, False) == (bool(retry) and "operator" not in retry), code
+        passes = bool(retry) and not isinstance(error, folkmoot.NotHeld)
+        assert is_curable(error, True) == passes, code
+        assert is_curable(error, False) == (passes and "operator" not in retry), code
         if (kind := type(error)) is not folkmoot.Refused:
             assert kind.retryable == error.retryable, code
             assert kind.outcome_unknown == error.outcome_unknown, code

@@ -6,7 +6,7 @@ import random
 import time
 
 from folkmoot import codes
-from folkmoot.errors import FolkmootError, Forked, Stopped
+from folkmoot.errors import FolkmootError, Forked, NotHeld
 
 _PAUSE_FIRST = 0.1
 _PAUSE_LAST = 4.0
@@ -41,8 +41,9 @@ class Pauses:
 
 def is_curable(error: BaseException, has_worked: bool) -> bool:
     """Looks an error up in the table. Only what `has_worked` waits for an operator."""
-    if isinstance(error, Forked | Stopped):
-        return isinstance(error, Stopped)
+    # These mistakes of the program only borrow the codes of errors that pass.
+    if isinstance(error, Forked | NotHeld):
+        return False
     if isinstance(error, FolkmootError):
         cure = codes._cures.get(error.code)
         return error.retryable or cure == "new-session" or (has_worked and cure == "operator")
