@@ -152,3 +152,10 @@ def test_a_use_after_close_is_not_repeated(session: folkmoot.Session, name: str)
     client.close()
     with pytest.raises(folkmoot.NotHeld):
         client.cache(f"/{name}")
+
+
+def test_work_that_cannot_be_called_costs_no_attempt(session: folkmoot.Session, name: str) -> None:
+    session.queue(name).put("item")
+    with pytest.raises(TypeError):
+        folkmoot.consume(lambda delivery: None, "/queues", name)
+    assert session.queue(name).take().attempt == 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -104,6 +105,8 @@ async def consume(
         settings: The arguments of `connect`.
     """
     check_work(work)
+    # Otherwise, this mistake would count as a failure of each item, and bury them all.
+    inspect.signature(work, follow_wrapped=False).bind("delivery", "stop")
     if not checked(ack_timeout):
         raise ValueError("`ack_timeout` must be more than 0")
     has_warned = False
