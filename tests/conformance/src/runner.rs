@@ -73,8 +73,11 @@ pub(crate) fn run(trials: &[Trial]) -> Vec<Outcome> {
     };
     std::thread::scope(|scope| {
         for servers in [Servers::One, Servers::Three] {
-            let waiting = waiting(servers, false);
-            scope.spawn(move || run_on(servers, waiting));
+            let (guarded, open): (Vec<_>, Vec<_>) = waiting(servers, false)
+                .into_iter()
+                .partition(|(trial, _)| trial.case.has(Mark::Access));
+            scope.spawn(move || run_on(servers, guarded));
+            scope.spawn(move || run_on(servers, open));
         }
     });
     for servers in [Servers::One, Servers::Three] {

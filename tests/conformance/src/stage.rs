@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -163,6 +163,19 @@ impl<'a> Stage<'a> {
         let mut command = self.adapter.command(&self.world.folder, &proxy.endpoints());
         let process = Process::start_waiting(&mut command);
         Driver::open(process, proxy, self.transcript.clone(), open)
+    }
+
+    /// Starts a client with the credential in `files`: `client.key`, and unless that is a token, `client.pem`.
+    pub(crate) fn client_as(&self, files: &Path) -> Verdict<Driver> {
+        let proxy = Proxy::start(&self.world.servers, self.transport);
+        let mut command = self.adapter.command(&self.world.folder, &proxy.endpoints());
+        let certificate = files.join("client.pem");
+        match certificate.exists() {
+            true => command.env("FOLKMOOT_CERTIFICATE", certificate),
+            false => command.env_remove("FOLKMOOT_CERTIFICATE"),
+        };
+        let process = Process::start_waiting(command.env("FOLKMOOT_KEY", files.join("client.key")));
+        Driver::open(process, proxy, self.transcript.clone(), open(TIMEOUT))
     }
 
     pub(crate) fn cluster(&self) -> MutexGuard<'_, Cluster> {

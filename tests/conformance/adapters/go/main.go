@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"log"
 	"log/slog"
@@ -52,7 +51,7 @@ type owning struct {
 }
 
 var (
-	// objects has the session under the key "session", and the others under the ids of their commands.
+	// objects has the keys "client" and "session", and the others under the ids of their commands.
 	objects sync.Map
 	cancels sync.Map
 	output  sync.Mutex
@@ -103,6 +102,11 @@ func describe(ctx context.Context, err error) fields {
 	return fields{"code": code, "retryable": failure.Retryable, "outcome_unknown": failure.OutcomeUnknown, "message": failure.Message}
 }
 
+func (c command) keep(object any, err error) (fields, error) {
+	objects.Store(c.ID, object)
+	return fields{}, err
+}
+
 func stored[T any](key any) T {
 	object, _ := objects.Load(key)
 	return object.(T)
@@ -139,16 +143,12 @@ func run(ctx context.Context, c command) (fields, error) {
 	switch c.Op {
 	case "open":
 		return open(ctx, c)
-	case "cancel":
+	case "cancel", "shutdown":
 		cancel, _ := cancels.Load(c.Of)
 		cancel.(context.CancelFunc)()
 		return fields{}, nil
 	}
 	s := stored[*folkmoot.Session]("session")
-	keep := func(object any, err error) (fields, error) {
-		objects.Store(c.ID, object)
-		return fields{}, err
-	}
 	limited, cancel := c.limited(ctx)
 	defer cancel()
 	switch c.Op {
@@ -210,6 +210,9 @@ func run(ctx context.Context, c command) (fields, error) {
 		return fields{"item": delivery.Item, "attempt": delivery.Attempt}, nil
 	case "ack":
 		return fields{}, stored[*folkmoot.Delivery](c.Of).Ack(ctx)
+	case "length":
+		length, err := folkmoot.NewQueue(s, c.Mount, c.Name).Length(ctx)
+		return fields{"ready": length.Ready, "delayed": length.Delayed, "taken": length.Taken, "dead": length.Dead}, err
 	case "latch_close":
 		_, err := folkmoot.NewLatch(s, c.Mount, c.Name).Close(ctx, c.Count)
 		return fields{}, err
@@ -219,7 +222,7 @@ func run(ctx context.Context, c command) (fields, error) {
 	case "latch_wait":
 		return fields{}, folkmoot.NewLatch(s, c.Mount, c.Name).Wait(ctx)
 	case "barrier_enter":
-		return keep(folkmoot.NewBarrier(s, c.Mount, c.Name).Enter(ctx, c.Participants))
+		return c.keep(folkmoot.NewBarrier(s, c.Mount, c.Name).Enter(ctx, c.Participants))
 	case "barrier_leave":
 		return fields{}, stored[*folkmoot.Participant](c.Of).Leave(ctx)
 	case "rate_try":
@@ -240,7 +243,7 @@ func run(ctx context.Context, c command) (fields, error) {
 	case "members":
 		return members(ctx, s, c)
 	case "own":
-		return keep(own(ctx, s, c))
+		return c.keep(own(ctx, s, c))
 	case "proceed":
 		stored[*owning](c.Of).proceed()
 		return fields{}, nil
@@ -257,7 +260,7 @@ func run(ctx context.Context, c command) (fields, error) {
 		}
 		return fields{"token": nil}, nil
 	case "router":
-		return keep(folkmoot.NewGroup(s, c.Group).Router(ctx))
+		return c.keep(folkmoot.NewGroup(s, c.Group).Router(ctx))
 	case "route":
 		router := stored[*folkmoot.Router](c.Of)
 		reply := fields{"partition": nil, "owner": nil, "address": nil, "age_ms": router.Age().Milliseconds()}
@@ -268,7 +271,7 @@ func run(ctx context.Context, c command) (fields, error) {
 		}
 		return reply, nil
 	}
-	return nil, fmt.Errorf("unknown operation %q", c.Op)
+	return ofClient(ctx, c)
 }
 
 func open(ctx context.Context, c command) (fields, error) {
@@ -286,6 +289,7 @@ func open(ctx context.Context, c command) (fields, error) {
 	if err != nil {
 		return nil, err
 	}
+	objects.Store("client", client)
 	objects.Store("session", session)
 	return fields{"session": session.ID()}, nil
 }
@@ -340,6 +344,9 @@ func watch(ctx context.Context, s *folkmoot.Session, c command) (fields, error) 
 }
 
 func acquire(ctx, limited context.Context, s *folkmoot.Session, c command) (fields, error) {
+	if c.Of != 0 {
+		s = stored[*folkmoot.Session](c.Of)
+	}
 	isTry := c.Wait != nil && *c.Wait == 0
 	lock, semaphore := folkmoot.NewLock(s, c.Mount, c.Name), folkmoot.NewSemaphore(s, c.Mount, c.Name)
 	if c.Shared {
@@ -381,7 +388,7 @@ func observe(ctx context.Context, s *folkmoot.Session, c command) (fields, error
 			if leader == nil {
 				c.event("leader", fields{"leader": nil})
 			} else {
-				c.event("leader", fields{"leader": leader.ID})
+				c.event("leader", fields{"leader": leader.ID, "data": leader.Data, "token": leader.Token})
 			}
 		}
 	}()

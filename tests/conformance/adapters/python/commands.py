@@ -133,13 +133,60 @@ async def work_under(id: int, grant: api.Grant, entered: Event) -> None:
 
 async def report_leaders(of: int, leaders: api.Stream[folkmoot.Leader | None]) -> None:
     async for leader in leaders:
-        write(event="leader", of=of, leader=leader and leader.id)
+        facts = {"data": leader.data, "token": leader.token} if leader else {}
+        write(event="leader", of=of, leader=leader and leader.id, **facts)
+
+
+class Service:
+    """The work of the commands `run`, `lead` and `consume`."""
+
+    def __init__(self, c: Json) -> None:
+        self.c, self.of = c, c["id"]
+        self.ack_timeout = c.get("timeout_ms", 0) / 1000
+        self.finish, self.shutdown = Event(), Event()
+
+    async def serve(self, settings: Json) -> None:
+        c, settings = self.c, {**settings, "shutdown": self.shutdown}
+        mount, name = c["mount"], c["name"]
+        if c["op"] == "lead":
+            await api.lead(self.lead, mount, name, c["candidate"], **settings)
+        elif c["op"] == "consume":
+            await api.consume(self.consume, mount, name, ack_timeout=self.ack_timeout, **settings)
+        else:
+            await api.run(self.run, **settings)
+
+    async def lead(self, leadership: api.Leadership, stop: api.Stop) -> None:
+        if "data" in self.c:
+            await leadership.proclaim(self.c["data"])
+        write(event="work", of=self.of, token=leadership.token, session=leadership.session.id)
+        await stop.wait()
+        write(event="stop", of=self.of)
+        await self.finish.wait()
+
+    async def work_on(self, delivery: api.Delivery) -> None:
+        write(event="work", of=self.of, item=delivery.item, attempt=delivery.attempt)
+        await self.finish.wait()
+
+    async def consume(self, delivery: api.Delivery, stop: api.Stop) -> None:
+        await self.work_on(delivery)
+        write(event="returning", of=self.of, stopped=stop.is_set())
+        if delivery.attempt <= self.c.get("failures", 0):
+            raise RuntimeError("the case has asked for a failure")
+
+    async def run(self, session: api.Session, stop: api.Stop) -> None:
+        queue = session.queue(self.c["name"], mount=self.c["mount"])
+        while True:
+            delivery = await queue.take(ack_timeout=self.ack_timeout)
+            await self.work_on(delivery)
+            await delivery.ack()
 
 
 class Commands:
     """The session, and the objects of the commands."""
 
     session: api.Session
+    client: api.Client
+    settings: Json
 
     def __init__(self, runtime: Runtime) -> None:
         self.runtime = runtime
@@ -153,6 +200,7 @@ class Commands:
                 if "request_timeout_ms" in c:
                     settings["request_timeout"] = c["request_timeout_ms"] / 1000
                 self.session = await api.connect(**settings)
+                self.client, self.settings = api.Client(**settings), settings
                 threads = self.runtime.thread_per_command
                 return {"session": self.session.id, "thread_per_command": threads}
             case "until_signal":
@@ -165,6 +213,13 @@ class Commands:
                 return await self.of_nodes(c)
             case "join" | "leave" | "members" | "own" | "proceed" | "owns" | "router" | "route":
                 return await self.of_groups(c)
+            case "session" | "cache" | "cached" | "discover" | "discovered" | "client_router":
+                return await self.of_client(c)
+            case "run" | "lead" | "consume":
+                service = self.objects[c["id"]] = Service(c)
+                await service.serve(self.settings)
+            case "finish" | "shutdown":
+                getattr(self.objects[c["of"]], c["op"]).set()
             case "age":
                 return {"age_ms": int(self.objects[c["of"]].age() * 1000)}
             case "record":
@@ -187,6 +242,26 @@ class Commands:
             # An interrupt or a cancellation is the expected end.
             if isinstance(error, Exception):
                 raise
+
+    async def of_client(self, c: Json) -> Json | None:
+        client, objects = self.client, self.objects
+        match c["op"]:
+            case "session":
+                session = objects[c["id"]] = await client.session()
+                return {"session": session.id}
+            case "cache":
+                objects[c["id"]] = await client.cache(c["path"])
+            case "cached":
+                node, age = objects[c["of"]].get(c["path"]), objects[c["of"]].age()
+                return {"data": node and node.data.decode(), "age_ms": int(age * 1000)}
+            case "discover":
+                objects[c["id"]] = await client.discover(c["group"])
+            case "discovered":
+                members, age = objects[c["of"]].members(), objects[c["of"]].age()
+                return {"members": [member.id for member in members], "age_ms": int(age * 1000)}
+            case "client_router":
+                objects[c["id"]] = await client.router(c["group"])
+        return None
 
     async def of_nodes(self, c: Json) -> Json | None:
         session = self.session
@@ -227,7 +302,8 @@ class Commands:
         return None
 
     async def acquire(self, c: Json) -> api.Grant | None:
-        session, name, mount = self.session, c["name"], c["mount"]
+        session: api.Session = self.objects[c["of"]] if "of" in c else self.session
+        name, mount = c["name"], c["mount"]
         request: api.GrantRequest
         if c["recipe"] == "election":
             return await session.election(name, mount=mount).campaign(c["candidate"])
@@ -274,6 +350,8 @@ class Commands:
                 return {"item": delivery.item, "attempt": delivery.attempt}
             case "ack":
                 await objects[c["of"]].ack()
+            case "length":
+                return asdict(await session.queue(name, mount=mount).length())
             case "latch_close":
                 await session.latch(name, mount=mount).close(c["count"])
             case "latch_count_down":

@@ -1,6 +1,7 @@
 //! The adapter of the Rust client.
 
 mod protocol;
+mod services;
 
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
@@ -11,10 +12,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_client::{
-    Barrier, ChangeKind, Client, ClientConfig, Counter, DataState, Delivery, Election, Grant,
-    GrantGuard, GrantRequest, Group, Guard, Latch, Lock, Member, MemberSpec, Multi, NodeKind,
-    Participant, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, Preparation,
-    PrepareError, Queue, RateLimit, Router, Semaphore, Session, Watch, WatchOptions,
+    Barrier, Cache, ChangeKind, Client, ClientConfig, Counter, DataState, Delivery, Discovery,
+    Election, Grant, GrantGuard, GrantRequest, Group, Guard, Latch, Lock, Member, MemberSpec,
+    Multi, NodeKind, Participant, PartitionHandler, PartitionId, PartitionKey, PartitionOwner,
+    Preparation, PrepareError, Queue, RateLimit, Router, Semaphore, Session, Watch, WatchOptions,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use self::protocol::{Acquire, Command, Error, Line, Operation, Recipe};
+use self::services::Service;
 
 /// Runs the commands on stdin until its end.
 pub fn run() {
@@ -57,6 +59,7 @@ fn text(bytes: &[u8]) -> String {
 
 #[derive(Default)]
 struct Adapter {
+    client: OnceCell<Client>,
     session: OnceCell<Session>,
     commands: RefCell<HashMap<u64, JoinHandle<()>>>,
     objects: RefCell<HashMap<u64, Rc<dyn Any>>>,
@@ -67,6 +70,15 @@ struct Adapter {
 impl Adapter {
     fn session(&self) -> &Session {
         self.session.get().expect("`open` is the first command")
+    }
+
+    fn client(&self) -> &Client {
+        self.client.get().expect("`open` is the first command")
+    }
+
+    fn service(&self, id: u64, service: Service) -> Rc<Service> {
+        self.store(id, service);
+        self.object(id)
     }
 
     fn store(&self, id: u64, object: impl Any) {
@@ -103,7 +115,8 @@ impl Adapter {
                 if let Some(limit) = request_timeout_ms {
                     config = config.request_timeout(Duration::from_millis(limit));
                 }
-                let session = Client::connect(config).await?.open_session().await?;
+                let client = Client::connect(config).await?;
+                let session = self.client.get_or_init(|| client).open_session().await?;
                 return Ok(json!({"session": self.session.get_or_init(|| session).id()}));
             }
             Command::Close => self.session().close().await?,
@@ -231,8 +244,13 @@ impl Adapter {
                     .await?;
                 spawn_local(async move {
                     while let Some(Ok(leader)) = leaders.next().await {
-                        let leader = leader.map(|leader| leader.id);
-                        emit(&json!({"event": "leader", "of": id, "leader": leader}));
+                        let mut event = json!({"event": "leader", "of": id, "leader": null});
+                        if let Some(leader) = leader {
+                            event["leader"] = json!(leader.id);
+                            event["data"] = json!(leader.data);
+                            event["token"] = json!(leader.token);
+                        }
+                        emit(&event);
                     }
                 });
             }
@@ -261,6 +279,12 @@ impl Adapter {
                 return Ok(json!({"item": item, "attempt": attempt}));
             }
             Command::Ack { of } => self.take::<Delivery>(of).ack().await?,
+            Command::Length { mount, name } => {
+                let it = Queue::new(self.session(), &mount, &name).length().await?;
+                return Ok(
+                    json!({"ready": it.ready, "delayed": it.delayed, "taken": it.taken, "dead": it.dead}),
+                );
+            }
             Command::LatchClose { mount, name, count } => {
                 Latch::new(self.session(), &mount, &name)
                     .close(count)
@@ -373,12 +397,38 @@ impl Adapter {
                     json!({"partition": partition, "owner": owner, "address": address, "age_ms": age}),
                 );
             }
+            Command::Session => {
+                let session = self.client().session().await?;
+                self.store(id, session.clone());
+                return Ok(json!({"session": session.id()}));
+            }
+            Command::Cache { path } => self.store(id, self.client().cache(&path).await?),
+            Command::Cached { of, path } => {
+                let cache = self.object::<Cache>(of);
+                let data = cache.get(&path).map(|node| text(&node.data));
+                return Ok(json!({"data": data, "age_ms": cache.age().as_millis()}));
+            }
+            Command::Discover { group } => self.store(id, self.client().discover(&group).await?),
+            Command::Discovered { of } => {
+                let discovery = self.object::<Discovery>(of);
+                let (view, age) = (discovery.view(), discovery.age_reader());
+                let members = Vec::from_iter(view.members.iter().map(|member| &member.id));
+                return Ok(json!({"members": members, "age_ms": age().as_millis()}));
+            }
+            Command::ClientRouter { group } => self.store(id, self.client().router(&group).await?),
+            Command::Run(it) => self.service(id, it).run(id, self.client()).await?,
+            Command::Lead(it) => self.service(id, it).lead(id, self.client()).await?,
+            Command::Consume(it) => self.service(id, it).consume(id, self.client()).await?,
+            Command::Finish { of } => _ = self.object::<Service>(of).finish.send_replace(true),
+            Command::Shutdown { of } => self.object::<Service>(of).shutdown.notify_one(),
         }
         Ok(json!({}))
     }
 
     async fn acquire(&self, acquire: Acquire) -> Result<Option<GrantGuard>, Error> {
-        let (session, mount, name) = (self.session(), &acquire.mount, &acquire.name);
+        let shared = acquire.of.map(|of| self.object::<Session>(of));
+        let session = shared.as_deref().unwrap_or(self.session());
+        let (mount, name) = (&acquire.mount, &acquire.name);
         let lock = || match acquire.shared {
             true => Lock::shared(session, mount, name),
             false => Lock::new(session, mount, name),

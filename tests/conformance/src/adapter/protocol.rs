@@ -2,11 +2,13 @@
 
 use folkmoot_admin::Failure;
 use folkmoot_client::{
-    CallError, ConfigError, ConnectError, GrantError, MapError, ReadError, WatchError, WriteError,
-    Zxid,
+    CacheError, CallError, ConfigError, ConnectError, GrantError, MapError, ReadError,
+    ServiceError, WatchError, WriteError, Zxid,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use super::services::Service;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Line {
@@ -40,6 +42,7 @@ pub(super) enum Command {
     Put { mount: String, name: String, item: String },
     Take { mount: String, name: String, wait_ms: Option<u64> },
     Ack { of: u64 },
+    Length { mount: String, name: String },
     LatchClose { mount: String, name: String, count: u64 },
     LatchCountDown { mount: String, name: String },
     LatchWait { mount: String, name: String },
@@ -56,6 +59,17 @@ pub(super) enum Command {
     Owns { of: u64, partition: u32 },
     Router { group: String },
     Route { of: u64, key: String },
+    Session,
+    Cache { path: String },
+    Cached { of: u64, path: String },
+    Discover { group: String },
+    Discovered { of: u64 },
+    ClientRouter { group: String },
+    Run(Service),
+    Lead(Service),
+    Consume(Service),
+    Finish { of: u64 },
+    Shutdown { of: u64 },
 }
 
 #[derive(Debug, Deserialize)]
@@ -70,6 +84,7 @@ pub(super) enum Operation {
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Acquire {
+    pub(super) of: Option<u64>,
     pub(super) recipe: Recipe,
     pub(super) mount: String,
     pub(super) name: String,
@@ -139,6 +154,18 @@ convert! {
     MapError: error => error.is_retryable(), false;
     WriteError: error => error.is_retryable(), error.outcome_is_unknown();
     CallError: error => error.is_retryable(), error.outcome_is_unknown();
+}
+
+impl From<CacheError> for Error {
+    fn from(error: CacheError) -> Self {
+        Self::new(error.kind().code(), error)
+    }
+}
+
+impl From<ServiceError> for Error {
+    fn from(error: ServiceError) -> Self {
+        Self::new("service-ended", error)
+    }
 }
 
 impl From<GrantError> for Error {

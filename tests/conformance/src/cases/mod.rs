@@ -11,8 +11,10 @@ mod nodes;
 mod outages;
 mod ranges;
 mod recipes;
+mod renewals;
 mod replicas;
 mod scale;
+mod services;
 mod stopping;
 mod stores;
 
@@ -46,6 +48,8 @@ pub(crate) enum Mark {
     BothPythons,
     /// The sample has Go behind one address. These cases need no plugin, which a second cluster would compile.
     Balanced,
+    /// The case applies an access document, so it shares a cluster only with others that do.
+    Access,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +81,14 @@ pub const CASES: &[Case] = cases![
     One leases::late_acknowledgement,
     One leases::pause_beyond_the_lease,
     One leases::partition_revoked_while_cut_off,
+    One renewals::renewed_certificate Access,
+    One renewals::renewed_token Access,
+    One renewals::restored_permission Access,
+    One renewals::renewed_session BothPythons,
+    One services::lead_after_losses BothPythons,
+    One services::consume_a_slow_item BothPythons,
+    One services::consume_a_failing_item,
+    One services::late_ack_in_a_service BothPythons,
     One grants::revoked_grant,
     One grants::deleted_grant,
     One outages::read_after_an_unknown_outcome Balanced,
@@ -119,6 +131,8 @@ pub const CASES: &[Case] = cases![
     One recipes::latch,
     One recipes::barrier,
     One recipes::rate_limit,
+    One services::proclaimed_data,
+    One services::queue_length,
     One scale::many_partitions Alone Large,
     One scale::many_waiters Alone Large,
 ];

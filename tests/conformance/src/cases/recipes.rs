@@ -9,7 +9,7 @@ use crate::stage::Stage;
 use crate::verdict::{Verdict, ensure, same};
 
 /// Returns a command for the object `a` of a mount.
-fn command(op: &str, mount: &str) -> Value {
+pub(super) fn command(op: &str, mount: &str) -> Value {
     json!({"op": op, "mount": mount, "name": "a"})
 }
 
