@@ -52,8 +52,8 @@ func (c *Client) Lead(ctx context.Context, candidate Candidate, work func(contex
 		if err != nil {
 			return err
 		}
-		// If ctx has ended, the close of the session waits for the release.
-		defer grant.Release(ctx)
+		// The close of the session waits for the release, and unlike Release, no longer than the lease.
+		defer func() { grant.release.start(s, grant.giveUp(s.ctx, grant.claim.releaseWith)) }()
 		stop := context.AfterFunc(ctx, func() { grant.work.end(context.Cause(ctx)) })
 		defer stop()
 		if grant.Err() == nil && ctx.Err() == nil {
