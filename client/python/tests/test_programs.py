@@ -5,11 +5,13 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 
 import folkmoot
 from folkmoot import aio
+from folkmoot.errors import _create
 from folkmoot.testing import Server
 from support import Child, eventually, until, waiters
 
@@ -159,3 +161,16 @@ def test_work_that_cannot_be_called_costs_no_attempt(session: folkmoot.Session, 
     with pytest.raises(TypeError):
         folkmoot.consume(lambda delivery: None, "/queues", name)
     assert session.queue(name).take().attempt == 1
+
+
+def test_only_a_running_service_waits_for_a_certificate(
+    session: folkmoot.Session, other: folkmoot.Session
+) -> None:
+    refused = _create("Refused", "no-server-reachable", "expired certificate", False, False, [])
+    work = Mock(side_effect=[folkmoot.GrantLost(), None])
+    outcomes = [refused, session, refused, other]
+    with patch("folkmoot._blocking._service.connect", side_effect=outcomes):
+        with pytest.raises(folkmoot.Unavailable):
+            folkmoot.run(lambda *_: work())
+        folkmoot.run(lambda *_: work())
+    assert work.call_count == 2

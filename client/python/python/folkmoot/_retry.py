@@ -6,7 +6,7 @@ import random
 import time
 
 from folkmoot import codes
-from folkmoot.errors import FolkmootError, Forked, NotHeld
+from folkmoot.errors import FolkmootError, Forked, NotHeld, Stopped
 
 _PAUSE_FIRST = 0.1
 _PAUSE_LAST = 4.0
@@ -41,6 +41,8 @@ class Pauses:
 
 def is_curable(error: BaseException, has_worked: bool) -> bool:
     """Looks an error up in the table. Only what `has_worked` waits for an operator."""
+    if isinstance(error, Stopped):
+        return True
     # These mistakes of the program only borrow the codes of errors that pass.
     if isinstance(error, Forked | NotHeld):
         return False

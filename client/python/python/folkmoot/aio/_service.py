@@ -91,7 +91,8 @@ async def serve(
         try:
             session = await connect_unless(event, settings)
         except FolkmootError as error:
-            if not is_curable(error, has_worked):
+            # Settings that have worked are no mistake, and a refused certificate has no own code.
+            if not has_worked and not is_curable(error, has_worked=False):
                 raise
             if not event.is_set():
                 _log.warning("cannot open a session: trying again: %s", error)
