@@ -147,7 +147,7 @@ impl Cache {
     ///
     /// # Errors
     ///
-    /// The client is closed, or its cluster was replaced. The cache keeps its last state.
+    /// The client is closed, or bound to a former cluster. The cache keeps its last state.
     pub async fn changed(&mut self) -> Result<(), CacheError> {
         self.0.changed().await
     }

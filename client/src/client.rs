@@ -42,7 +42,7 @@ use crate::transport::wire::{Transport, failed};
 /// ```
 #[derive(Clone)]
 pub struct Client {
-    links: Links,
+    pub(crate) links: Links,
     pub(crate) shared: SharedSession,
 }
 
@@ -145,11 +145,13 @@ impl Client {
     }
 
     /// Returns the id of the cluster, which never changes for a client. A restored cluster has a new id.
+    /// After this call, services and copies do not follow a restore either.
     ///
     /// # Errors
     ///
     /// The connection was lost, and no server can be reached.
     pub async fn cluster_id(&self) -> Result<ClusterId, ConnectError> {
+        self.shared.bind();
         Ok(self.links.link(None, Urgency::New).await?.cluster)
     }
 
@@ -171,14 +173,6 @@ impl Client {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.shared.is_closed() || self.links.is_closed()
-    }
-
-    /// Gives later sessions a new connection, for which the files of the credentials are read again.
-    pub(crate) async fn reconnect(&self) {
-        if let Ok(former) = self.links.link(None, Urgency::New).await {
-            // After a failure, the former connection stays in use.
-            let _ = self.links.link(Some(former.generation), Urgency::New).await;
-        }
     }
 }
 

@@ -11,8 +11,8 @@ use std::pin::pin;
 
 use tokio::sync::watch;
 
-use self::retry::{Pauses, can_pass, row};
-use crate::{Client, ErrorKind, Session, SessionState};
+use self::retry::{Pauses, Stage, cure, is_denied, repeats};
+use crate::{Client, Session, SessionState};
 
 /// Any error of a service's work. [`Client::run`] looks for this crate's errors in it, and among its
 /// sources.
@@ -69,7 +69,7 @@ impl Client {
     ///
     /// Any other error of the work while its session lives, or a
     /// [`ConnectError`](crate::ConnectError) that is not retryable, before the first session or after
-    /// the cluster was replaced.
+    /// a restore that the client [does not follow](Client::cluster_id).
     pub async fn run<Work: Future<Output = Result<(), ServiceError>>>(
         &self,
         shutdown: impl Future,
@@ -79,16 +79,13 @@ impl Client {
             shutdown.await;
         });
         let mut pauses = Pauses::new();
-        let (mut is_repeat, mut has_worked, mut was_denied) = (false, false, false);
+        let (mut is_repeat, mut stage, mut was_denied) = (false, Stage::Starting, false);
         loop {
             let opening = async {
                 if is_repeat {
                     pauses.wait().await;
                 }
-                if was_denied {
-                    self.reconnect().await;
-                }
-                self.open_session().await
+                self.open_for_service(was_denied).await
             };
             let opened = tokio::select! {
                 biased;
@@ -98,13 +95,13 @@ impl Client {
             (is_repeat, was_denied) = (true, false);
             let session = match opened {
                 Ok(session) => session,
-                Err(error) if can_pass(&error, has_worked) && !self.is_closed() => {
+                Err(error) if repeats(self.stage(stage), Err(cure(&error))) => {
                     tracing::warn!(%error, "cannot open a session: trying again");
                     continue;
                 }
                 Err(error) => return Err(error.into()),
             };
-            has_worked = true;
+            stage = Stage::Working;
 
             let end = async {
                 tokio::select! {
@@ -117,18 +114,29 @@ impl Client {
             // After an error, the session has ended already, or expires.
             let _ = session.close().await;
 
+            let reached = if has_expired { Stage::Expired } else { stage };
+            let outcome = result.as_ref().copied().map_err(|error| cure(&**error));
+            if !repeats(reached, outcome) {
+                return result;
+            }
             match result {
-                Err(error) if !has_expired && !can_pass(&*error, true) => return Err(error),
-                Ok(()) if !has_expired => return Ok(()),
                 Ok(()) => tracing::warn!("the service's session has expired"),
                 Err(error) => {
-                    was_denied = row(&*error) == Some(ErrorKind::AccessDenied);
+                    was_denied = is_denied(&*error);
                     tracing::warn!(%error, "the service's work has failed");
                 }
             }
             if is_last == Some(true) {
                 return Ok(());
             }
+        }
+    }
+
+    fn stage(&self, reached: Stage) -> Stage {
+        if self.is_closed() {
+            Stage::Closed
+        } else {
+            reached
         }
     }
 }

@@ -370,7 +370,7 @@ impl Discovery {
     ///
     /// # Errors
     ///
-    /// The session of [`Group::discover`] ended, the client is closed, or its cluster was replaced.
+    /// The session of [`Group::discover`] ended, the client is closed, or bound to a former cluster.
     /// The copy keeps its last state.
     pub async fn changed(&mut self) -> Result<GroupView, WatchError> {
         self.0.changed().await.map_err(CacheError::into_watch)?;

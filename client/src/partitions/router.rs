@@ -175,7 +175,7 @@ impl Router {
     ///
     /// # Errors
     ///
-    /// The client is closed, or its cluster was replaced. For [`Group::router`], the session ended, or
+    /// The client is closed, or bound to a former cluster. For [`Group::router`], the session ended, or
     /// the server stopped sending the map, which the router then requests again. It keeps the last copy.
     pub async fn changed(&mut self) -> Result<(), MapError> {
         self.0.changed().await.map_err(CacheError::into_map)

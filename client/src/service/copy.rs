@@ -7,7 +7,7 @@ use folkmoot_proto::Tick;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::retry::{Pauses, can_pass, is_replaced};
+use super::retry::{Pauses, Stage, cure, is_denied, is_replaced, repeats};
 use crate::session::clock;
 use crate::{CacheError, Client, ErrorKind, Session, WatchError};
 
@@ -39,6 +39,59 @@ impl Origin {
         };
         let (feed, view) = F::open(&session, name).await?;
         Ok((feed, view, session))
+    }
+
+    /// Reads the state again, and follows it until the next error. The shared session keeps the
+    /// credentials of its connection, and others hold grants on it. So if it is denied, the copy tries
+    /// a session of its own.
+    async fn resume<F: Feed>(
+        &self,
+        name: &str,
+        view: &watch::Sender<F::View>,
+        health: &watch::Sender<Health>,
+    ) -> CacheError {
+        let publish = |current: F::View, session: Session| {
+            // Under the view's lock, so that nobody sees the new age with the former view.
+            view.send_modify(|view| {
+                *view = current;
+                health.send_replace(Health::new(session));
+            });
+        };
+        let error = match self.open::<F>(name).await {
+            Ok((feed, current, session)) => {
+                publish(current, session);
+                return feed.follow(view).await;
+            }
+            Err(error) => error,
+        };
+        let client = match self {
+            Self::Client(client) if is_denied(&error) => client,
+            _ => return error,
+        };
+        let own = match client.open_for_service(true).await {
+            Ok(own) => own,
+            Err(error) => return CacheError::Connect(error),
+        };
+        let error = match F::open(&own, name).await {
+            Ok((feed, current)) => {
+                publish(current, own.clone());
+                feed.follow(view).await
+            }
+            Err(error) => error,
+        };
+        tokio::spawn(async move { tokio::time::timeout(own.timeout(), own.close()).await });
+        error
+    }
+
+    /// Ends the updates when the client closes, even if their session never learns of its end.
+    async fn until_closed(&self, updates: impl Future<Output = CacheError>) -> CacheError {
+        let Self::Client(client) = self else {
+            return updates.await;
+        };
+        tokio::select! {
+            error = updates => error,
+            error = client.shared.until_closed() => CacheError::Connect(error),
+        }
     }
 
     fn has_ended(&self, error: &CacheError) -> bool {
@@ -116,7 +169,11 @@ impl<V: Send + Sync + 'static> LocalCopy<V> {
         let (feed, first, session) = loop {
             match origin.open::<F>(name).await {
                 Ok(opened) => break opened,
-                Err(error) if waits && !origin.has_ended(&error) && can_pass(&error, false) => {
+                Err(error)
+                    if waits
+                        && !origin.has_ended(&error)
+                        && repeats(Stage::Starting, Err(cure(&error))) =>
+                {
                     tracing::warn!(%error, of = %name, "cannot read a copy: trying again");
                 }
                 Err(error) => return Err(error),
@@ -153,7 +210,7 @@ async fn keep<F: Feed>(
     health: watch::Sender<Health>,
 ) {
     let mut pauses = Pauses::new();
-    let mut error = feed.follow(&view).await;
+    let mut error = origin.until_closed(feed.follow(&view)).await;
     loop {
         health.send_modify(Health::mark_broken);
         if origin.has_ended(&error) {
@@ -167,17 +224,9 @@ async fn keep<F: Feed>(
             view.send_modify(|_| {});
         }
         pauses.wait().await;
-        error = match origin.open::<F>(&name).await {
-            Ok((feed, current, session)) => {
-                // Under the view's lock, so that nobody sees the new age with the former view.
-                view.send_modify(|view| {
-                    *view = current;
-                    health.send_replace(Health::new(session));
-                });
-                feed.follow(&view).await
-            }
-            Err(error) => error,
-        };
+        // In a box, because most copies never need its memory.
+        let resuming = Box::pin(origin.resume::<F>(&name, &view, &health));
+        error = origin.until_closed(resuming).await;
     }
 }
 

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use crate::access::AccessError;
 use crate::transport::connector::secure_bytes;
 use crate::{
-    Attempt, AttemptError, CacheError, CallError, ConnectError, ErrorKind, GrantError,
-    InstallError, MapError, ReadError, Refusal, WatchError, WriteError,
+    Attempt, AttemptError, CacheError, CallError, ConfigError, ConnectError, ErrorKind, GrantError,
+    InstallError, MapError, NoResponse, ReadError, Refusal, WatchError, WriteError,
 };
 
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -43,25 +43,86 @@ impl Pauses {
     }
 }
 
-/// Returns whether to try again. Only what `has_worked` waits for an operator.
-pub(super) fn can_pass(error: &(dyn Error + 'static), has_worked: bool) -> bool {
-    match row(error).map(|kind| kind.facts().retry) {
-        None | Some(Retry::Never) => false,
-        Some(Retry::Operator) => has_worked,
-        Some(_) => true,
+/// How far a service has come when an attempt ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It has never had a session.
+    Starting,
+    Working,
+    /// The work's session has expired, which can be the cause of any result.
+    Expired,
+    /// The program has closed the client.
+    Closed,
+}
+
+/// Returns whether a service tries again, after a success or after an error with this cure.
+pub(super) fn repeats(stage: Stage, outcome: Result<(), Retry>) -> bool {
+    match (stage, outcome) {
+        (Stage::Expired, _) => true,
+        (Stage::Closed, _) | (_, Ok(()) | Err(Retry::Never)) => false,
+        (_, Err(Retry::Operator)) => stage == Stage::Working,
+        (_, Err(_)) => true,
     }
 }
 
-/// Returns whether only servers of another cluster answer. The program then needs a new client.
+pub(super) fn cure(error: &(dyn Error + 'static)) -> Retry {
+    row(error).map_or(Retry::Never, |kind| kind.facts().retry)
+}
+
+/// Returns whether other credentials could help an open connection.
+pub(super) fn is_denied(error: &(dyn Error + 'static)) -> bool {
+    matches!(
+        row(error),
+        Some(ErrorKind::AccessDenied | ErrorKind::Forbidden)
+    )
+}
+
+fn is_other(attempt: &Attempt) -> bool {
+    matches!(attempt.error, AttemptError::OtherCluster { .. })
+}
+
+/// Returns whether all known servers belong to another cluster.
 pub(super) fn is_replaced(error: &ConnectError) -> bool {
-    let is_other = |attempt: &Attempt| matches!(attempt.error, AttemptError::OtherCluster { .. });
     matches!(error, ConnectError::NoServerReachable { attempts }
-        if !error.is_retryable() && attempts.iter().any(is_other))
+        if !attempts.is_empty() && attempts.iter().all(is_other))
+}
+
+/// Returns whether all `configured` endpoints belong to another cluster. With fewer, one can be wrong.
+pub(super) fn is_replaced_at(error: &ConnectError, configured: &[String]) -> bool {
+    let ConnectError::NoServerReachable { attempts } = error else {
+        return false;
+    };
+    let is_taken = |own: &String| {
+        attempts
+            .iter()
+            .any(|it| it.endpoint == *own && is_other(it))
+    };
+    !configured.is_empty() && configured.iter().all(is_taken)
+}
+
+/// Returns whether the program uses a session that it has closed, or a malformed endpoint. These
+/// share their codes with errors that can pass.
+fn is_mistake(error: &(dyn Error + 'static)) -> bool {
+    use {ConfigError::BadEndpoint, ConfigError::NoEndpoints, NoResponse::SessionEnded};
+    macro_rules! is {
+        ($pattern:pat) => {
+            matches!(error.downcast_ref(), Some(&$pattern))
+        };
+    }
+    is!(WriteError::NoResponse(SessionEnded { expired: false, .. }))
+        || is!(ReadError::NoResponse(SessionEnded { expired: false, .. }))
+        || is!(CallError::NoResponse(SessionEnded { expired: false, .. }))
+        || is!(WatchError::SessionEnded { expired: false })
+        || is!(MapError::SessionEnded { expired: false })
+        || is!(ConnectError::Config(NoEndpoints | BadEndpoint { .. }))
 }
 
 /// Finds the row of the table of errors, for this error or one of its sources. A plugin's rejection
-/// has the row of its code.
+/// has the row of its code. A program's own error has none.
 pub(super) fn row(error: &(dyn Error + 'static)) -> Option<ErrorKind> {
+    if is_mistake(error) {
+        return None;
+    }
     if let Some(CacheError::Connect(error)) = error.downcast_ref::<CacheError>() {
         return row(error);
     }
@@ -106,7 +167,66 @@ mod tests {
     struct Wrapped(#[source] MapError);
 
     fn passes(error: impl Error + 'static) -> [bool; 2] {
-        [false, true].map(|has_worked| can_pass(&error, has_worked))
+        [Stage::Starting, Stage::Working].map(|stage| repeats(stage, Err(cure(&error))))
+    }
+
+    #[test]
+    fn every_state_repeats_or_ends() {
+        let stages = [
+            Stage::Starting,
+            Stage::Working,
+            Stage::Expired,
+            Stage::Closed,
+        ];
+        for (outcome, expected) in [
+            (Ok(()), [false, false, true, false]),
+            (Err(Retry::Never), [false, false, true, false]),
+            (Err(Retry::Operator), [false, true, true, false]),
+            (Err(Retry::NewSession), [true, true, true, false]),
+            (Err(Retry::Later), [true, true, true, false]),
+        ] {
+            assert_eq!(
+                stages.map(|stage| repeats(stage, outcome)),
+                expected,
+                "{outcome:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_mistake_of_the_program_ends_its_service() {
+        for expired in [false, true] {
+            let ended = || NoResponse::SessionEnded {
+                expired,
+                sent: false,
+            };
+            assert_eq!(passes(WriteError::NoResponse(ended())), [expired; 2]);
+            assert_eq!(passes(ReadError::NoResponse(ended())), [expired; 2]);
+            let call = CallError::NoResponse(ended());
+            assert_eq!(passes(GrantError::Call(call)), [expired; 2]);
+            assert_eq!(passes(WatchError::SessionEnded { expired }), [expired; 2]);
+            assert_eq!(
+                passes(Wrapped(MapError::SessionEnded { expired })),
+                [expired; 2]
+            );
+        }
+        assert_eq!(
+            passes(ConnectError::Config(ConfigError::NoEndpoints)),
+            [false; 2]
+        );
+    }
+
+    #[test]
+    fn one_wrong_endpoint_is_no_restore() {
+        let [expected, actual] = [[1; 16], [2; 16]].map(folkmoot_proto::ClusterId);
+        let (endpoint, error) = (
+            "a".to_owned(),
+            AttemptError::OtherCluster { expected, actual },
+        );
+        let attempts = vec![Attempt { endpoint, error }];
+        let error = ConnectError::NoServerReachable { attempts };
+        assert!(is_replaced_at(&error, &["a".into()]));
+        assert!(!is_replaced_at(&error, &["a".into(), "b".into()]));
     }
 
     #[test]

@@ -3,9 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use folkmoot_io::urgency::Urgency;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use super::retry::is_replaced_at;
+use crate::transport::links::Links;
 use crate::{Attempt, AttemptError, Client, ConnectError, Session, SessionState};
 
 /// The time for which a caller waits to learn whether a session without a lease still lives.
@@ -20,7 +23,11 @@ pub(crate) struct SharedSession(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     opening: Option<Opening>,
-    is_closed: bool,
+    is_closed: watch::Sender<bool>,
+    /// The connections to the cluster that has replaced the client's first one.
+    successor: Option<Links>,
+    /// The program knows the cluster's id, and can have data that fits no other cluster.
+    is_bound: bool,
 }
 
 impl Client {
@@ -44,9 +51,56 @@ impl Client {
         result.and_then(|it| it.clone()).ok_or_else(closed)?
     }
 
+    /// Opens a session, also in a restored cluster. After a denial, it gets a new connection, for which
+    /// the files of the credentials are read again.
+    pub(super) async fn open_for_service(&self, was_denied: bool) -> Result<Session, ConnectError> {
+        let client = self.in_present_cluster();
+        let (links, config) = (&client.links, self.links.config());
+        if was_denied && let Ok(former) = links.link(None, Urgency::New).await {
+            // After a failure, the former connection stays in use.
+            let _ = links.link(Some(former.generation), Urgency::New).await;
+        }
+        let opened = client.open_session().await;
+        let is_bound = self.shared.state().is_bound;
+        let is_replaced = matches!(&opened, Err(error) if is_replaced_at(error, &config.endpoints));
+        if is_bound || !is_replaced {
+            return opened;
+        }
+        tracing::warn!("the cluster was replaced: continuing there after a session timeout");
+        // The new cluster does not wait for the leases of this service's other processes.
+        sleep(config.session_timeout).await;
+        self.replace_links(links)?;
+        self.in_present_cluster().open_session().await
+    }
+
+    fn in_present_cluster(&self) -> Self {
+        let state = self.shared.state();
+        let successor = state.successor.as_ref().filter(|_| !state.is_bound);
+        let (links, shared) = (
+            successor.unwrap_or(&self.links).clone(),
+            self.shared.clone(),
+        );
+        Self { links, shared }
+    }
+
+    /// The sessions of the former cluster keep their connector, so none of them reaches the new one.
+    fn replace_links(&self, former: &Links) -> Result<(), ConnectError> {
+        let mut state = self.shared.state();
+        if *state.is_closed.borrow() {
+            return Err(closed());
+        }
+        let present = state.successor.as_ref().unwrap_or(&self.links);
+        if let (Links::Cluster(former), Links::Cluster(present)) = (former, present)
+            && Arc::ptr_eq(former, present)
+        {
+            state.successor = Some(Links::Cluster(Arc::new(former.successor())));
+        }
+        Ok(())
+    }
+
     fn opening(&self) -> Result<Opening, ConnectError> {
         let mut state = self.shared.state();
-        if state.is_closed {
+        if *state.is_closed.borrow() {
             return Err(closed());
         }
         if let Some(opening) = state.opening.clone().filter(is_usable) {
@@ -55,7 +109,7 @@ impl Client {
         let (client, (result, opening)) = (self.clone(), watch::channel(None));
         // A task of its own lets the attempt outlast a caller that gives up.
         tokio::spawn(async move {
-            let opened = client.open_session().await;
+            let opened = client.open_for_service(false).await;
             result.send_replace(Some(opened));
         });
         Ok(state.opening.insert(opening).clone())
@@ -64,7 +118,7 @@ impl Client {
 
 impl SharedSession {
     pub(crate) async fn close(&self) {
-        self.state().is_closed = true;
+        self.state().is_closed.send_replace(true);
         let session = self.current();
         self.state().opening = None;
         if let Some(session) = session {
@@ -74,10 +128,24 @@ impl SharedSession {
                 .time_until(SessionState::LeaseExpired);
             let _ = timeout(lease, session.close()).await;
         }
+        let successor = self.state().successor.take();
+        if let Some(links) = successor {
+            links.close().await;
+        }
+    }
+
+    pub(crate) fn bind(&self) {
+        self.state().is_bound = true;
+    }
+
+    pub(super) async fn until_closed(&self) -> ConnectError {
+        let mut is_closed = self.state().is_closed.subscribe();
+        let _ = is_closed.wait_for(|it| *it).await;
+        closed()
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.state().is_closed
+        *self.state().is_closed.borrow()
     }
 
     fn current(&self) -> Option<Session> {

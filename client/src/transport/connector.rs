@@ -109,12 +109,21 @@ impl Connector {
             check_endpoint(endpoint)?;
         }
         let renewal = Arc::new(Renewal::new(&config)?);
+        Ok(Self::with_renewal(config, renewal))
+    }
+
+    /// Returns a connector with the same endpoints and credentials, which knows no cluster yet.
+    pub(crate) fn successor(&self) -> Self {
+        Self::with_renewal(self.config.clone(), self.renewal.clone())
+    }
+
+    fn with_renewal(config: ClientConfig, renewal: Arc<Renewal>) -> Self {
         let first = secure_u64() as usize % config.endpoints.len();
         let state = Mutex::new(State {
             turn: first,
             ..State::default()
         });
-        Ok(Self {
+        Self {
             home: config.endpoints.get(first).cloned().unwrap_or_default(),
             patience: Arc::new(Patience::new(config.session_timeout)),
             config,
@@ -125,7 +134,7 @@ impl Connector {
             shared: watch::Sender::default(),
             looked: watch::Sender::default(),
             state,
-        })
+        }
     }
 
     pub(crate) fn config(&self) -> &ClientConfig {

@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{
-    Consumer, ErrorKind, Group, MemberSpec, Multi, NodeKind, Queue, ReadError, SessionState,
+    Client, Consumer, ContextChoice, ErrorKind, Group, MemberSpec, Multi, NodeKind, Queue,
+    ReadError, SessionState,
 };
 use folkmoot_conformance::start_cluster;
-use folkmoot_e2e::wait_until;
+use folkmoot_e2e::{free_ports, wait_until};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
@@ -134,5 +135,87 @@ fn a_consumer_keeps_an_item_whose_own_acknowledgement_has_failed() {
         client.close().await;
         assert_ne!(session.state(), SessionState::Active);
         assert!(client.session().await.is_err());
+    });
+}
+
+#[test]
+fn a_cache_follows_a_restore_unless_the_program_knows_its_cluster() {
+    let mut cluster = start_cluster(1);
+    let (cli, runtime) = (cluster.cli(), Runtime::new().unwrap());
+    cli.run_ok(&["create", "/kept", "x"]);
+    cli.run_ok(&["backup", "create", "saved"]);
+    cli.run_ok(&["create", "/lost", "x"]);
+    let (client, bound, mut cache) = finish(&runtime, async {
+        let client = connect(&cluster, Duration::from_secs(2)).await;
+        let bound = connect(&cluster, Duration::from_secs(2)).await;
+        bound.cluster_id().await.unwrap();
+        let cache = client.cache("/lost").await.unwrap();
+        (client, bound, cache)
+    });
+    assert!(cache.get("/lost").is_some());
+    let _ = cluster.stop(1);
+    let endpoint = cluster.endpoint(1);
+    let (host, port) = endpoint.rsplit_once(':').unwrap();
+    let servers = format!("1={host}:{}/{port}", free_ports(1)[0]);
+    let options = ["--authority", "cluster", "--out", "new"];
+    cli.run_ok(&[["restore", "saved", "--servers", &servers], options].concat());
+    let (folder, new) = (
+        cluster.server_folder(1),
+        cluster.folder().with_file_name("new"),
+    );
+    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::rename(new.join("server-1"), folder).unwrap();
+    cluster.start_server(1);
+    finish(&runtime, async {
+        while cache.get("/lost").is_some() {
+            cache.changed().await.unwrap();
+        }
+        for (client, follows) in [(&client, true), (&bound, false)] {
+            let service = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
+            assert_eq!(service.await.is_ok(), follows);
+            assert!(client.open_session().await.is_err());
+        }
+    });
+}
+
+#[test]
+fn a_denied_cache_reads_its_credentials_again() {
+    let cluster = start_cluster(1);
+    let (cli, runtime) = (cluster.cli(), Runtime::new().unwrap());
+    let file = |name: &str| cluster.folder().with_file_name(name);
+    let permit = |path: &str| {
+        let admin = "[role.admin]\nmembers = ['client']\nmanage = ['*']";
+        let roles = format!("{admin}\n[role.web]\nmembers = ['web']\nread = ['{path}']");
+        std::fs::write(file("access.toml"), roles).unwrap();
+        cli.run_ok(&["auth", "apply", "access.toml"]);
+    };
+    permit("/a");
+    cli.run_ok(&["certificate", "client", "--name", "web", "--out", "web"]);
+    let choice = ContextChoice {
+        context: Some(file("web").join("context.toml")),
+        ..ContextChoice::default()
+    };
+    let config = choice
+        .resolve()
+        .unwrap()
+        .session_timeout(Duration::from_secs(2));
+    let client = finish(&runtime, Client::connect(config)).unwrap();
+    let mut cache = finish(&runtime, client.cache("/a")).unwrap();
+    permit("/b");
+    cli.run_ok(&["create", "/a", "x"]);
+    finish(&runtime, async {
+        // The shared session works, with the former identity.
+        while !matches!(client.session().await, Ok(it) if it.exists("/b").await.is_ok()) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert!(cache.get("/a").is_none());
+        for name in ["client.pem", "client.key"] {
+            std::fs::copy(cluster.folder().join(name), file("web").join(name)).unwrap();
+        }
+        while cache.get("/a").is_none() {
+            cache.changed().await.unwrap();
+        }
+        client.close().await;
+        while cache.changed().await.is_ok() {}
     });
 }
