@@ -1,13 +1,13 @@
 //! `run`, `lead` and `consume`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use folkmoot_client::{Guard, PutOptions, Queue, SessionId, Zxid};
 use folkmoot_e2e::PATIENCE;
 use serde_json::{Value, json};
 
 use super::recipes::command;
-use super::with;
+use super::{touch, with};
 use crate::driver::{Driver, Id, eventually, number};
 use crate::stage::{Stage, TIMEOUT};
 use crate::verdict::{Verdict, ensure, same};
@@ -66,6 +66,7 @@ pub(super) fn late_ack_in_a_service(stage: &Stage) -> Verdict {
 pub(super) fn lead_after_losses(stage: &Stage) -> Verdict {
     const AGAIN: &str = "a leader campaigns again after a loss";
     const KEEPS: &str = "a leadership is released after its work has returned";
+    const STOPS: &str = "a shutdown stops a leader";
     const STANDBY: &str = "a standby waits until its shutdown";
     let mount = stage.mount("election", "");
     let lead = |id: &str| with(command("lead", &mount), "candidate", id);
@@ -78,6 +79,7 @@ pub(super) fn lead_after_losses(stage: &Stage) -> Verdict {
     };
     stage.must(stage.direct.revoke(&grant));
     client.event("a revocation stops the work", leader, "stop")?;
+    touch(stage, &mut client)?;
     client.still_waits(KEEPS, leader)?;
     same(KEEPS, stage.created(&grant.path), Some(grant.token))?;
     tell(&mut client, leader, "finish")?;
@@ -91,7 +93,18 @@ pub(super) fn lead_after_losses(stage: &Stage) -> Verdict {
     queued(STANDBY, stage, &mount)?;
     shut_down(STANDBY, &mut client, standby)?;
     same(STANDBY, client.events(standby, "work")?.len(), 0)?;
-    shut_down("a shutdown stops a leader", &mut client, leader)?;
+    shut_down(STOPS, &mut client, leader)?;
+
+    // Unlike the first leader's, this work has had no `finish`, so it outlasts its shutdown.
+    let slow = client.begin(lead("carol"));
+    let token = number(&work("a candidate leads", &mut client, slow, 0)?["token"])?;
+    tell(&mut client, slow, "shutdown")?;
+    client.event(STOPS, slow, "stop")?;
+    touch(stage, &mut client)?;
+    client.still_waits(KEEPS, slow)?;
+    same(KEEPS, stage.created(&grant.path), Some(Zxid(token)))?;
+    tell(&mut client, slow, "finish")?;
+    client.finish(slow)?;
     same(KEEPS, stage.created(&grant.path), None)
 }
 
@@ -145,27 +158,36 @@ pub(super) fn consume_a_slow_item(stage: &Stage) -> Verdict {
 
 pub(super) fn consume_a_failing_item(stage: &Stage) -> Verdict {
     const AGAIN: &str = "a consumer continues after a failure";
-    /// Less than the plugin's first delay.
-    const DELAY_MIN: Duration = Duration::from_millis(500);
-    let mount = stage.mount("queue", "");
+    // No delay ends during the case, so its verdict does not depend on the machine's speed.
+    let settings = r#"{"timeout_ms": 600000, "backoff_ms": 600000, "backoff_max_ms": 600000}"#;
+    let mount = stage.mount("queue", settings);
+    let queue = Queue::new(&stage.direct, &mount, "a");
+    stage.must(queue.put_all(&["succeeding", "failing"], PutOptions::default()));
+    let first_attempt = stage.must(queue.take());
     let mut client = stage.client()?;
     let consume = with(command("consume", &mount), "timeout_ms", 600_000);
     let service = client.begin(with(consume, "failures", 1));
-    stage.must(Queue::new(&stage.direct, &mount, "a").put(&"failing"));
     work("a consumer gets an item", &mut client, service, 0)?;
-    let failed = Instant::now();
     tell(&mut client, service, "finish")?;
-    let attempt = number(&work(AGAIN, &mut client, service, 1)?["attempt"])?;
-    let delay = failed.elapsed();
-    ensure(
+    queued(AGAIN, stage, &mount)?;
+    has_length(
         "a failed item is delayed",
-        delay >= DELAY_MIN,
-        format!("{delay:?}"),
+        &mut client,
+        &mount,
+        [0, 1, 1, 0],
     )?;
+
+    stage.must(first_attempt.release(Duration::ZERO));
+    let attempt = number(&work(AGAIN, &mut client, service, 1)?["attempt"])?;
     same(AGAIN, attempt, 2)?;
     queued(AGAIN, stage, &mount)?;
     shut_down("a shutdown ends waiting", &mut client, service)?;
-    has_length("a success is acknowledged", &mut client, &mount, [0; 4])
+    has_length(
+        "a success is acknowledged",
+        &mut client,
+        &mount,
+        [0, 1, 0, 0],
+    )
 }
 
 pub(super) fn queue_length(stage: &Stage) -> Verdict {
