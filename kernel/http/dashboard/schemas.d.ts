@@ -522,6 +522,11 @@ export type Plugins = {
   usage_error: string | null;
 };
 
+export type PrometheusTarget = {
+  labels: Record<string, string>;
+  targets: Array<string>;
+};
+
 export type RangeKey = {
   range: HashRange;
 };
@@ -687,6 +692,7 @@ export interface Get {
   "/v1/groups/{group}/map/overview": MapOverview;
   "/v1/groups/{group}/map/ranges": MapRanges;
   "/v1/groups/{group}/route": KeyRoute;
+  "/v1/groups/{group}/targets": Array<PrometheusTarget>;
   "/v1/mounts": {
     mounts: Array<MountSummary>;
     next: string | null;

@@ -166,7 +166,7 @@ RELEASED: Final = "released"
 MOUNT_IN_USE: Final = "mount-in-use"
 MOUNT_CHANGED: Final = "mount-changed"
 
-# What cures the errors that are not retryable.
+# What lets an error pass that is not retryable.
 _cures: Final[dict[str, str]] = {
     GUARD_FAILED: "new-session",
     UNKNOWN_MOUNT: "operator",
