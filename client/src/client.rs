@@ -145,13 +145,11 @@ impl Client {
     }
 
     /// Returns the id of the cluster, which never changes for a client. A restored cluster has a new id.
-    /// After this call, services and copies do not follow a restore either.
     ///
     /// # Errors
     ///
     /// The connection was lost, and no server can be reached.
     pub async fn cluster_id(&self) -> Result<ClusterId, ConnectError> {
-        self.shared.bind();
         Ok(self.links.link(None, Urgency::New).await?.cluster)
     }
 

@@ -69,7 +69,7 @@ impl Client {
     ///
     /// Any other error of the work while its session lives, or a
     /// [`ConnectError`](crate::ConnectError) that is not retryable, before the first session or after
-    /// a restore that the client [does not follow](Client::cluster_id).
+    /// a restore that the client [does not follow](Client::follow_restores).
     pub async fn run<Work: Future<Output = Result<(), ServiceError>>>(
         &self,
         shutdown: impl Future,

@@ -26,8 +26,7 @@ struct State {
     is_closed: watch::Sender<bool>,
     /// The connections to the cluster that has replaced the client's first one.
     successor: Option<Links>,
-    /// The program knows the cluster's id, and can have data that fits no other cluster.
-    is_bound: bool,
+    follows_restores: bool,
 }
 
 impl Client {
@@ -51,7 +50,14 @@ impl Client {
         result.and_then(|it| it.clone()).ok_or_else(closed)?
     }
 
-    /// Opens a session, also in a restored cluster. After a denial, it gets a new connection, for which
+    /// Lets services, copies and the shared session continue in a restored cluster, once it answers at
+    /// all configured endpoints. Versions and counters can go back there, so the program must keep none
+    /// from one session to the next. [`Client::open_session`] stays bound to the first cluster.
+    pub fn follow_restores(&self) {
+        self.shared.state().follows_restores = true;
+    }
+
+    /// Opens a session in the present cluster. After a denial, it gets a new connection, for which
     /// the files of the credentials are read again.
     pub(super) async fn open_for_service(&self, was_denied: bool) -> Result<Session, ConnectError> {
         let client = self.in_present_cluster();
@@ -61,9 +67,9 @@ impl Client {
             let _ = links.link(Some(former.generation), Urgency::New).await;
         }
         let opened = client.open_session().await;
-        let is_bound = self.shared.state().is_bound;
+        let follows = self.shared.state().follows_restores;
         let is_replaced = matches!(&opened, Err(error) if is_replaced_at(error, &config.endpoints));
-        if is_bound || !is_replaced {
+        if !follows || !is_replaced {
             return opened;
         }
         tracing::warn!("the cluster was replaced: continuing there after a session timeout");
@@ -75,7 +81,7 @@ impl Client {
 
     fn in_present_cluster(&self) -> Self {
         let state = self.shared.state();
-        let successor = state.successor.as_ref().filter(|_| !state.is_bound);
+        let successor = state.successor.as_ref();
         let (links, shared) = (
             successor.unwrap_or(&self.links).clone(),
             self.shared.clone(),
@@ -132,10 +138,6 @@ impl SharedSession {
         if let Some(links) = successor {
             links.close().await;
         }
-    }
-
-    pub(crate) fn bind(&self) {
-        self.state().is_bound = true;
     }
 
     pub(super) async fn until_closed(&self) -> ConnectError {

@@ -139,7 +139,7 @@ fn a_consumer_keeps_an_item_whose_own_acknowledgement_has_failed() {
 }
 
 #[test]
-fn a_cache_follows_a_restore_unless_the_program_knows_its_cluster() {
+fn a_cache_follows_a_restore_only_if_the_program_asks() {
     let mut cluster = start_cluster(1);
     let (cli, runtime) = (cluster.cli(), Runtime::new().unwrap());
     cli.run_ok(&["create", "/kept", "x"]);
@@ -148,7 +148,7 @@ fn a_cache_follows_a_restore_unless_the_program_knows_its_cluster() {
     let (client, bound, mut cache) = finish(&runtime, async {
         let client = connect(&cluster, Duration::from_secs(2)).await;
         let bound = connect(&cluster, Duration::from_secs(2)).await;
-        bound.cluster_id().await.unwrap();
+        client.follow_restores();
         let cache = client.cache("/lost").await.unwrap();
         (client, bound, cache)
     });
