@@ -217,6 +217,17 @@ mod tests {
     }
 
     #[test]
+    fn a_wait_that_the_program_has_limited_is_not_repeated() {
+        for kind in [
+            ErrorKind::DeadlineExceeded,
+            ErrorKind::Held,
+            ErrorKind::WaitEnded,
+        ] {
+            assert!(!repeats(Stage::Working, Err(kind.facts().retry)));
+        }
+    }
+
+    #[test]
     fn one_wrong_endpoint_is_no_restore() {
         let [expected, actual] = [[1; 16], [2; 16]].map(folkmoot_proto::ClusterId);
         let (endpoint, error) = (

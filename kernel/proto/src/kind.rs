@@ -187,7 +187,7 @@ kinds! {
         "The leader has failed to compile the plugin, and tries again or gives up its leadership: try again."
     MountThrottled "mount-throttled"                  Later      [1]           [429]      [-8]   WRITES
         "The plugin is slow or faulty: try later."
-    DeadlineExceeded "deadline-exceeded"              NewSession [1]           [409]      [-8]   WRITES
+    DeadlineExceeded "deadline-exceeded"              Never      [1]           [409]      [-8]   WRITES
         "The wait's deadline has passed: call again."
     WaitCancelled "wait-cancelled"                    NewSession [1]           [409]      [-8]   WRITES
         "The wait was cancelled: call again."
@@ -291,9 +291,9 @@ kinds! {
         "The heartbeat extended no lease: release revoked grants, and repeat it."
     OldRelease "old-release"                          Later      [3]           [503]      []     CLIENTS
         "The leader's release reports no use of plugins: upgrade it."
-    Held "held"                                       NewSession [75]          [409]      []     JOBS
+    Held "held"                                       Never      [75]          [409]      []     JOBS
         "Nothing was granted in time: try later."
-    WaitEnded "wait-ended"                            NewSession [75]          [409]      []     JOBS
+    WaitEnded "wait-ended"                            Never      [75]          [409]      []     JOBS
         "The call still waited after `--wait`: wait longer."
     GrantLost "grant-lost"                            NewSession [75]          []         []     JOBS
         "The grant was lost: check the job's work."
