@@ -9,6 +9,7 @@ pub(crate) mod shared;
 use std::error::Error;
 use std::pin::pin;
 
+use folkmoot_proto::Retry;
 use tokio::sync::watch;
 
 use self::retry::{Pauses, Stage, cure, is_denied, repeats};
@@ -45,7 +46,8 @@ impl Client {
     /// after `shutdown` has completed, or when the work is done while its session lives.
     ///
     /// The work must return when its [`Stop`] is requested. Only then is its session closed, so two
-    /// runs never overlap. The pauses between them grow from 0.1 to 4 s. The work also runs again
+    /// runs never overlap. The pauses between them grow from 0.1 to 4 s, or to 30 s for an operator.
+    /// The work also runs again
     /// after an error that time or an operator can cure, such as an outage, a lost grant, a missing
     /// mount or a withdrawn right. Each one is logged.
     ///
@@ -97,6 +99,7 @@ impl Client {
                 Ok(session) => session,
                 Err(error) if repeats(self.stage(stage), Err(cure(&error))) => {
                     tracing::warn!(%error, "cannot open a session: trying again");
+                    pauses.adapt(cure(&error));
                     continue;
                 }
                 Err(error) => return Err(error.into()),
@@ -119,6 +122,7 @@ impl Client {
             if !repeats(reached, outcome) {
                 return result;
             }
+            pauses.adapt(outcome.err().unwrap_or(Retry::NewSession));
             match result {
                 Ok(()) => tracing::warn!("the service's session has expired"),
                 Err(error) => {

@@ -213,6 +213,7 @@ async fn keep<F: Feed>(
     let mut error = origin.until_closed(feed.follow(&view)).await;
     loop {
         health.send_modify(Health::mark_broken);
+        pauses.adapt(cure(&error));
         if origin.has_ended(&error) {
             tracing::info!(%error, of = %name, "a copy has ended with its session or client");
             health.send_modify(|health| health.reported = Some(error));

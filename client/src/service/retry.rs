@@ -15,12 +15,15 @@ use crate::{
 
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_LAST: Duration = Duration::from_secs(4);
+/// An operator takes longer, and each attempt of a denied fleet costs the servers a handshake.
+const PAUSE_FOR_OPERATOR: Duration = Duration::from_secs(30);
 /// After an attempt that has lasted this long, the pauses are short again.
 const STEADY: Duration = Duration::from_secs(30);
 
 /// Growing pauses between attempts.
 pub(super) struct Pauses {
     next: Duration,
+    limit: Duration,
     attempted: Instant,
 }
 
@@ -28,8 +31,24 @@ impl Pauses {
     pub(super) fn new() -> Self {
         Self {
             next: PAUSE_FIRST,
+            limit: PAUSE_LAST,
             attempted: Instant::now(),
         }
+    }
+
+    /// Limits the next pauses by the cure of the last attempt's error.
+    pub(super) fn adapt(&mut self, cure: Retry) {
+        self.limit = if matches!(cure, Retry::Operator) {
+            PAUSE_FOR_OPERATOR
+        } else {
+            PAUSE_LAST
+        };
+    }
+
+    fn advance(&mut self) -> Duration {
+        let pause = self.next.min(self.limit);
+        self.next = pause * 2;
+        pause
     }
 
     /// Waits for a random time between half the pause and all of it, so that clients do not act together.
@@ -38,8 +57,8 @@ impl Pauses {
             self.next = PAUSE_FIRST;
         }
         let [random, ..] = secure_bytes();
-        tokio::time::sleep(self.next * (257 + u32::from(random)) / 512).await;
-        (self.next, self.attempted) = ((self.next * 2).min(PAUSE_LAST), Instant::now());
+        tokio::time::sleep(self.advance() * (257 + u32::from(random)) / 512).await;
+        self.attempted = Instant::now();
     }
 }
 
@@ -224,6 +243,20 @@ mod tests {
             ErrorKind::WaitEnded,
         ] {
             assert!(!repeats(Stage::Working, Err(kind.facts().retry)));
+        }
+    }
+
+    #[test]
+    fn only_the_pauses_for_an_operator_grow_long() {
+        let mut pauses = Pauses::new();
+        for (cure, seconds) in [
+            (Retry::Later, 4),
+            (Retry::Operator, 30),
+            (Retry::NewSession, 4),
+        ] {
+            pauses.adapt(cure);
+            let longest = (0..20).map(|_| pauses.advance()).max();
+            assert_eq!(longest, Some(Duration::from_secs(seconds)));
         }
     }
 
