@@ -176,13 +176,15 @@ func New(config Config) (*Client, error) {
 
 var errClientClosed = ErrSessionEnded.because("the client is closed: create another one")
 
-// Close closes all sessions, as [Session.Close] does, and ends all caches, discoveries and routers.
+// Close closes all sessions, as [Session.Close] does, and ends all caches, discoveries and routers. If no
+// server answers, it gives up when the leases end, and the sessions expire.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.cancel()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
 	for _, session := range sessions {
+		session.closesWithinLease.Store(true)
 		session.beginClose()
 	}
 	var failures []error

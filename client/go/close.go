@@ -107,6 +107,14 @@ func (s *Session) finish() {
 func (s *Session) sendClose() *Error {
 	// After its timeout, the session ends without a close.
 	limit := min(s.timeout, s.client.config.RequestTimeout)
+	if s.closesWithinLease.Load() {
+		s.mu.Lock()
+		limit = min(limit, s.client.now().until(s.until.expiry))
+		s.mu.Unlock()
+		if limit <= 0 {
+			return gaveUp(context.DeadlineExceeded, false, errExpired)
+		}
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	closing := request{method: "DELETE", path: "/v1/session", session: s.header}

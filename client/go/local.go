@@ -85,7 +85,7 @@ func (r *replica) keep(ctx context.Context, own *Session, update updater) *Error
 			return err
 		}
 		r.report(err)
-		pause.wait(ctx, r.client, began)
+		pause.wait(ctx, r.client, began, err.plain())
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ func TestTheProgramOfTheManualRunsInItsOwnModule(t *testing.T) {
 func TestTheOtherExamplesOfTheManualAreInThisFile(t *testing.T) {
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	source, examples := words(string(folkmoot.Must(os.ReadFile("manual_test.go")))), blocks("go")[1:]
-	folkmoot.Equal(t, len(examples), 6)
+	folkmoot.Equal(t, len(examples), 7)
 	for _, example := range examples {
 		if !strings.Contains(source, words(example)) {
 			t.Errorf("no test runs:\n%s", example)
@@ -170,6 +170,32 @@ func TestTheWebServiceOfTheManualOutlivesItsSession(t *testing.T) {
 	folkmoot.Equal(t, succeeds(), true)
 	expire(t, folkmoot.Must(client.Session(ctx)))
 	folkmoot.Equal(t, succeeds(), true)
+}
+
+func schedule(ctx context.Context, client *folkmoot.Client) error {
+	return client.Lead(ctx, folkmoot.Candidate{Name: "mailer", ID: "w1"}, func(ctx context.Context, l *folkmoot.Leadership) error {
+		outbox := folkmoot.NewQueue(l.Session(), folkmoot.Queues, "outbox")
+		if length, err := outbox.Length(ctx); err != nil || length.Ready > 0 {
+			return err
+		}
+		return outbox.Put(ctx, "hello")
+	})
+}
+
+func sendMail(ctx context.Context, client *folkmoot.Client, send func([]byte) error) error {
+	return client.Consume(ctx, folkmoot.Consumer{Name: "outbox"}, func(_ context.Context, d *folkmoot.Delivery) error {
+		return send(d.Item) // nil acknowledges the item
+	})
+}
+
+func TestTheLeaderOfTheManualFeedsItsConsumer(t *testing.T) {
+	client := newClient(t, server(t, "election", "queue").Config())
+	running, stop := context.WithTimeout(ctx, folkmoot.Patience)
+	defer stop()
+	var sent string
+	folkmoot.Is(t, schedule(running, client), nil)
+	folkmoot.Is(t, sendMail(running, client, func(item []byte) error { sent = string(item); stop(); return nil }), nil)
+	folkmoot.Equal(t, sent, `"hello"`)
 }
 
 func TestVisits(t *testing.T) {

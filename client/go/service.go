@@ -1,7 +1,6 @@
 package folkmoot
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -10,6 +9,8 @@ import (
 const (
 	servicePauseFirst = 100 * time.Millisecond
 	servicePauseLast  = 4 * time.Second
+	// An operator takes long, and the handshakes of a refused fleet would overload the servers meanwhile.
+	servicePauseForOperator = 30 * time.Second
 	// After work that has lasted for serviceSteady, the pauses are short again.
 	serviceSteady = 30 * time.Second
 )
@@ -18,7 +19,8 @@ const (
 // the context has ended, or when the work is done while its session lives.
 //
 // The work must return when its own context ends, which that does with ctx and with the session. Only then
-// does Run close the session, so two calls never overlap. The pauses between them grow from 0.1 to 4 s.
+// does Run close the session, so two calls never overlap. The pauses between them grow from 0.1 to 4 s,
+// or to 30 s after errors that need an operator. No close waits beyond the lease of its session.
 //
 // The work also runs again after an error that time, a new session or an operator can cure, as the manual's
 // table of errors defines. Run logs these. It returns any other error of the work while its session lives, and
@@ -43,7 +45,7 @@ func (c *Client) Run(ctx context.Context, work func(context.Context, *Session) e
 			return err
 		default:
 			c.report("trying again with a new session", "error", err)
-			pause.wait(ctx, c, began)
+			pause.wait(ctx, c, began, err)
 		}
 	}
 	return nil
@@ -52,11 +54,15 @@ func (c *Client) Run(ctx context.Context, work func(context.Context, *Session) e
 // servicePause is the growing pause between the attempts of a service or a local copy.
 type servicePause struct{ last time.Duration }
 
-func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Time) {
+func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Time, err error) {
 	if time.Since(attemptBegan) >= serviceSteady {
 		p.last = 0
 	}
-	p.last = min(max(2*p.last, servicePauseFirst), servicePauseLast)
+	limit := servicePauseLast
+	if needsOperator(err) {
+		limit = servicePauseForOperator
+	}
+	p.last = min(max(2*p.last, servicePauseFirst), limit)
 	select {
 	case <-c.after(jitter(p.last / 2)):
 	case <-ctx.Done():
@@ -67,11 +73,16 @@ func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Ti
 func runOnce(service context.Context, s *Session, work func(context.Context, *Session) error) (repeats bool, _ error) {
 	// After an error, the session expires.
 	defer s.Close()
+	defer s.closesWithinLease.Store(true)
 	ctx, cancel := either(service, s.ctx)
 	defer cancel()
 	err := work(ctx, s)
 	if ended := s.ended(); ended != nil && ended != errClosed {
-		return true, cmp.Or(err, ended.plain())
+		// A cancellation is only the effect of that end.
+		if err == nil || errors.Is(err, context.Canceled) {
+			return true, ended
+		}
+		return true, err
 	}
 	is := func(target error) bool { return err != nil && errors.Is(err, target) }
 	if is(service.Err()) || is(context.Cause(service)) {
@@ -91,6 +102,11 @@ func isCurable(err error, awaitsOperator bool) bool {
 	}
 	// The Err of a grant or a partition is context.Canceled.
 	return canRetry(err) || errors.Is(err, context.Canceled)
+}
+
+// needsOperator includes a refused certificate, which has no code of its own.
+func needsOperator(err error) bool {
+	return !isCurable(err, false) && (isCurable(err, true) || errors.Is(err, ErrNoServerReachable))
 }
 
 func canRetry(err error) bool {

@@ -47,6 +47,8 @@ type Session struct {
 	tasks    sync.WaitGroup
 	finished chan struct{}
 	closeErr *Error
+	// With closesWithinLease, the close is given up when the lease ends.
+	closesWithinLease atomic.Bool
 	// taking ends when the session accepts no more grants and items, because it closes.
 	taking     context.Context
 	stopTaking context.CancelCauseFunc

@@ -10,7 +10,7 @@ import pytest
 
 import folkmoot
 from folkmoot import aio
-from folkmoot._retry import is_curable
+from folkmoot._retry import Pauses, is_curable
 from folkmoot.errors import _create
 from folkmoot.testing import Server
 from support import Child, paused, silent_endpoint, until
@@ -149,3 +149,18 @@ def test_the_start_of_a_cache_can_fail(session: folkmoot.Session) -> None:
     assert refused.value.code == "bad-path"
     with silent_endpoint() as endpoint, pytest.raises(folkmoot.WaitEnded):
         folkmoot.cache("/", timeout=0.3, endpoints=endpoint, connect_timeout=0.05)
+
+
+def test_only_pauses_for_an_operator_grow_long() -> None:
+    pauses = Pauses()
+
+    def after(name: str, code: str, retryable: bool) -> float:
+        pauses.failed(_create(name, code, "", False, retryable, []))
+        return pauses.next()
+
+    assert pauses.next() == 0
+    for kind in ("Refused", "access-denied"), ("Unavailable", "no-server-reachable"):
+        lengths = [after(*kind, False) for _ in range(10)]
+        assert lengths[0] <= 8
+        assert 15 <= lengths[-1] <= 30
+        assert 2 <= after("Unavailable", "no-server-reachable", True) <= 4

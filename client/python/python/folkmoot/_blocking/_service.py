@@ -54,10 +54,11 @@ def run(
     """Runs `work` with a session, and again with a new one whenever that has expired.
 
     The session is closed only after the work has returned, so two runs never overlap. The pauses
-    between them grow from 0.1 to 4 s. The work also runs again after an error that time, a new
-    session or an operator can cure. Only the first connection waits for no operator. Any other
-    result of the work while its session lives ends the service, and so do an interrupt and a
-    cancellation.
+    between them grow from 0.1 to 4 s, or to 30 s after errors that need an operator.
+
+    The work also runs again after an error that time, a new session or an operator can cure. Only
+    the first connection waits for no operator. Any other result of the work while its session lives
+    ends the service, and so do an interrupt and a cancellation.
 
     Args:
         work: The function to run in this thread or task. It must return when its `Stop` is set.
@@ -97,10 +98,11 @@ def serve(
                 raise
             if not event.is_set():
                 _log.warning("cannot open a session: trying again: %s", error)
+            pauses.failed(error)
             continue
         has_worked = True
         session._connection.is_stopped = shutdown.is_set if shutdown else None
-        reason = _run_once(work, session, event, expiry_excuses)
+        reason = _run_once(work, session, event, pauses, expiry_excuses)
         if reason is None or event.is_set() or _connections.exiting:
             return
         _log.warning("continuing with a new session: %s", reason)
@@ -110,6 +112,7 @@ def _run_once(
     work: Callable[[Session, Stop], Returned],
     session: Session,
     shutdown: Event,
+    pauses: Pauses,
     expiry_excuses: bool,
 ) -> str | None:
     """Runs the work, and closes its session. Returns the reason to run it again, if any."""
@@ -125,6 +128,7 @@ def _run_once(
         session.__exit__(type(error), error, error.__traceback__)
         if not repeats:
             raise
+        pauses.failed(error)
         return repr(error)
     reason = "the session has expired" if is_excused() else None
     # After an error, the session has ended already, or expires.

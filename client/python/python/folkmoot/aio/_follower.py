@@ -128,6 +128,7 @@ class Follower:
                 if not self._has_worked and not is_curable(error, has_worked=False):
                     raise
                 _log.warning("%s gets no updates: trying again: %r", self._what, error)
+                pauses.failed(error)
             # A new connection can help, but others hold grants in the shared session.
             client = None if shared and not shared._has_ended() else self._client
 
