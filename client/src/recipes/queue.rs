@@ -29,7 +29,7 @@ use crate::session::pending::{FollowUp, OnAbandoned, PendingRequest};
 /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
 /// use folkmoot_client::Queue;
 ///
-/// let mail = Queue::new(&session, "/queues", "mail");
+/// let mail = Queue::new(&session, "/queues", "mail").with_backoff();
 /// mail.put(&"to: ada").await?;
 /// let delivery = mail.take().await?;
 /// println!("send {}", delivery.item::<String>()?);
@@ -465,7 +465,7 @@ impl Delivery {
     /// ```no_run
     /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
     /// # use folkmoot_client::Queue;
-    /// let mut delivery = Queue::new(&session, "/queues", "mail").take().await?;
+    /// let mut delivery = Queue::new(&session, "/queues", "mail").with_backoff().take().await?;
     /// loop {
     ///     println!("send {}", delivery.item::<String>()?);
     ///     delivery = delivery.next().await?; // acknowledges the item, and waits for the next one
