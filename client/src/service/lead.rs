@@ -132,7 +132,7 @@ async fn lead_once<Work: Future<Output = Result<(), ServiceError>>>(
             |stop: Stop| (*work.lock().unwrap_or_else(PoisonError::into_inner))(leadership, stop);
         let (result, cause) = supervise(begin, stop.or(grant.jeopardy())).await;
         result?;
-        // The work can notice a loss before it is stopped.
+        // The work can detect a loss before its stop is requested.
         if cause.flatten().is_none() && grant.is_safe() {
             return Ok(());
         }
