@@ -109,11 +109,9 @@ func (s *Session) sendClose() *Error {
 	limit := min(s.timeout, s.client.config.RequestTimeout)
 	if s.closesWithinLease.Load() {
 		s.mu.Lock()
-		limit = min(limit, s.client.now().until(s.until.expiry))
+		// A session can outlive its lease, so the close always gets a chance.
+		limit = min(limit, max(s.client.now().until(s.until.expiry), time.Second))
 		s.mu.Unlock()
-		if limit <= 0 {
-			return gaveUp(context.DeadlineExceeded, false, errExpired)
-		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 )
 
 func TestOnlyPausesForAnOperatorGrowLong(t *testing.T) {
-	c := &Client{after: func(time.Duration) <-chan time.Time { return time.After(0) }}
+	c := &Client{ctx: context.Background(), after: func(time.Duration) <-chan time.Time { return time.After(0) }}
 	var pause servicePause
 	for _, err := range []error{ErrAccessDenied, ErrUnauthenticated, unreachable("a", errors.New("remote error: tls: bad certificate"))} {
 		for range 10 {

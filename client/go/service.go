@@ -20,7 +20,7 @@ const (
 //
 // The work must return when its own context ends, which that does with ctx and with the session. Only then
 // does Run close the session, so two calls never overlap. The pauses between them grow from 0.1 to 4 s,
-// or to 30 s after errors that need an operator. No close waits beyond the lease of its session.
+// or to 30 s after errors that need an operator. A close waits until the lease ends, or for a second.
 //
 // The work also runs again after an error that time, a new session or an operator can cure, as the manual's
 // table of errors defines. Run logs these. It returns any other error of the work while its session lives, and
@@ -65,6 +65,7 @@ func (p *servicePause) wait(ctx context.Context, c *Client, attemptBegan time.Ti
 	p.last = min(max(2*p.last, servicePauseFirst), limit)
 	select {
 	case <-c.after(jitter(p.last / 2)):
+	case <-c.ctx.Done():
 	case <-ctx.Done():
 	}
 }
