@@ -335,7 +335,7 @@ async fn delete(session: &Session, path: &str) -> Result<bool, Failure> {
 }
 
 /// Runs `body` with a new session.
-async fn in_session<T>(
+pub(crate) async fn in_session<T>(
     config: ClientConfig,
     body: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
 ) -> Result<T, Failure> {

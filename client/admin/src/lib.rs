@@ -22,6 +22,7 @@ pub mod join;
 pub mod multi;
 pub mod nodes;
 mod pki;
+mod record;
 mod renamed;
 pub mod retry;
 pub mod servers;

@@ -14,6 +14,7 @@
 //! - [`partition`]: partition maps.
 //! - [`detector`]: the configured failure detectors.
 //! - [`bootstrap`]: the first entry of the log. [`servers`]: the servers since then.
+//! - [`cluster`]: the cluster's record of itself. [`expected`]: the parts that it should have.
 //! - [`join`]: the certificates of new servers.
 //! - [`zookeeper`]: requests of the gateway for ZooKeeper's clients. [`import`]: copies of its nodes.
 //! - [`codec`]: the primitives of the compact encoding.
@@ -28,11 +29,13 @@ pub mod batch;
 pub mod bootstrap;
 pub mod calendar;
 pub mod client;
+pub mod cluster;
 pub mod codec;
 pub mod detector;
 pub mod effect;
 pub mod ended;
 pub mod entry;
+pub mod expected;
 pub mod frame;
 pub mod group;
 pub mod group_call;

@@ -350,6 +350,7 @@ impl<V: View> Writer<'_, V> {
             KernelOperation::LimitRanges(call) => manage(Target::Group(&call.group)),
             KernelOperation::SplitRange(call) => manage(Target::Group(&call.group)),
             KernelOperation::MergeRanges(call) => manage(Target::Group(&call.group)),
+            KernelOperation::AmendCluster(_) => manage(Target::Cluster(ClusterPart::Servers)),
             KernelOperation::EnsureMap(call) => manage(Target::Group(&call.group)),
             KernelOperation::SetOnLoss(call) => manage(Target::Group(&call.group)),
             KernelOperation::AcceptLoss(call) => manage(Target::Group(&call.group)),

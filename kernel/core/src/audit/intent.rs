@@ -128,6 +128,10 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         KernelOperation::SetAccess { .. } => {
             set(call, "", Some(&Target::Cluster(ClusterPart::Access).text()));
         }
+        KernelOperation::AmendCluster(amendment) => {
+            let target = Target::Cluster(ClusterPart::Servers).text();
+            set(call, &amendment.describe(), Some(&target));
+        }
         KernelOperation::AddPartitions(add) => {
             set("partitions", "add", Some(&group_target(&add.group)))
         }

@@ -194,6 +194,7 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
         | KernelOperation::Expire(_)
         | KernelOperation::RemoveName(_)
         | KernelOperation::SkipEvent(_)
+        | KernelOperation::AmendCluster(_)
         | KernelOperation::SetAccess { .. }
         | KernelOperation::DeclinePartitions(_)
         | KernelOperation::CordonMember(_)

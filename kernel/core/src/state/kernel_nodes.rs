@@ -6,6 +6,7 @@
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::ChangeKind;
+use folkmoot_proto::cluster::CLUSTER;
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::GROUPS;
 use folkmoot_proto::import::IMPORTS;
@@ -56,7 +57,7 @@ pub fn is_reserved(path: &str) -> bool {
 }
 
 /// Returns whether the node is derived from a record and therefore has no effects of its own. This
-/// holds for all of the kernel's nodes except those of servers, groups, failure detectors,
+/// holds for all of the kernel's nodes except those of the cluster, servers, groups, failure detectors,
 /// imports, previous plugins, installations, revocations, removed mounts and suspended work.
 #[must_use]
 pub(super) fn mirrors_records(path: &str) -> bool {
@@ -64,6 +65,7 @@ pub(super) fn mirrors_records(path: &str) -> bool {
     let is_below = |directory| path != directory && is_within(path, directory);
     let is_of_servers = is_below(SERVERS) || is_below(MEMBERS);
     let is_of_operators = [
+        CLUSTER,
         DETECTORS,
         IMPORTS,
         PREVIOUS,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use folkmoot_proto::access::{Access, Credential};
 use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::cluster::{CLUSTER, ClusterRecord};
 use folkmoot_proto::effect::{MountEvent, SessionEnd};
 use folkmoot_proto::group::{GROUPS, live_path};
 use folkmoot_proto::limits::{Limits, UPLOAD_IDLE_MS_MAX};
@@ -55,6 +56,17 @@ pub trait View {
     /// Returns the names of a node's children in ascending order: those after `after`, at most
     /// `limit`. Empty if the node does not exist.
     fn children(&self, path: &str, after: Option<&str>, limit: usize) -> Vec<String>;
+
+    /// Returns the cluster's record, which is the default until its first change. Each call decodes a
+    /// small node.
+    fn cluster_record(&self) -> ClusterRecord {
+        let node = self.node(CLUSTER);
+        match node.map(|node| serde_json::from_slice(node.data)) {
+            None => ClusterRecord::default(),
+            Some(Ok(record)) => record,
+            Some(Err(error)) => panic!("cannot decode {CLUSTER}: {error}"),
+        }
+    }
 
     /// Returns the attributes of a node, if it has any.
     fn attributes(&self, path: &str) -> Option<&Attributes>;

@@ -3,7 +3,7 @@
 //!
 //! - `builder`: a transaction during its execution. `bounds`: how much it can write.
 //! - [`detectors`]: the failure detector of each group. [`maps`]: the record of a partition map.
-//! - [`servers`]: the nodes that list the servers.
+//! - [`servers`]: the nodes that list the servers. [`cluster`]: the cluster's record.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
 //! - [`shares`]: the part of a pool that a team can hold. `component_pool`: the room for components.
 //! - [`group_pool`]: the creation and the removal of groups.
@@ -18,6 +18,7 @@ pub(crate) mod access;
 pub(crate) mod below_mounts;
 mod bounds;
 mod builder;
+pub(crate) mod cluster;
 mod component_names;
 pub(crate) mod component_pool;
 pub(crate) mod components;

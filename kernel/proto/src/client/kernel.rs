@@ -2,6 +2,7 @@
 
 use super::Operation;
 use crate::Zxid;
+use crate::cluster::Amendment;
 use crate::group_call::{
     AcceptLoss, AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions,
     LimitRanges, MergeRanges, RemoveGroup, SetOnLoss, SplitRange,
@@ -72,6 +73,8 @@ pub enum KernelOperation {
     ReplacePlugin(Box<ReplacePlugin>),
     /// Replies with an [`Ensured`](crate::partition::Ensured). Since protocol 5.
     EnsureMap(Box<EnsureMap>),
+    /// Replies with `null`. Since feature level 4 and protocol 5.
+    AmendCluster(Box<Amendment>),
 }
 
 impl KernelOperation {
@@ -117,6 +120,7 @@ impl KernelOperation {
             Self::DeclinePartitions(_) | Self::CordonMember(_) | Self::RemoveGroup(_) => call(),
             Self::LimitRanges(_) | Self::MergeRanges(_) | Self::SetOnLoss(_) => call(),
             Self::ReplacePlugin(_) => call(),
+            Self::AmendCluster(_) => call() + size_of::<Amendment>(),
             Self::EnsureMap(map) => match &map.layout {
                 Some(Layout::Names(names)) => call() + text * names.len(),
                 _ => call(),

@@ -75,7 +75,7 @@ impl KernelOperation {
     pub(super) const fn first_version(&self) -> Version {
         match self {
             Self::SetOnLoss(_) | Self::AcceptLoss(_) => Version::V5,
-            Self::ReplacePlugin(_) | Self::EnsureMap(_) => Version::V5,
+            Self::ReplacePlugin(_) | Self::EnsureMap(_) | Self::AmendCluster(_) => Version::V5,
             _ => Version::V4,
         }
     }
@@ -90,6 +90,7 @@ impl KernelOperation {
             Self::SkipEvent(_) => "skip-event",
             Self::ReplacePlugin(_) => "replace-plugin",
             Self::EnsureMap(_) => "ensure-map",
+            Self::AmendCluster(_) => "amend-cluster",
             Self::SetAccess { .. } => "set-access",
             Self::AddPartitions(_) => "add-partitions",
             Self::DropPartitions(_) => "drop-partitions",
@@ -119,6 +120,7 @@ impl KernelOperation {
             Self::SkipEvent(arguments) => json(arguments),
             Self::ReplacePlugin(arguments) => json(arguments),
             Self::EnsureMap(arguments) => json(arguments),
+            Self::AmendCluster(arguments) => json(arguments),
             Self::AddPartitions(arguments) => json(arguments),
             Self::DropPartitions(arguments) => json(arguments),
             Self::DeclinePartitions(arguments) => json(arguments),
@@ -157,6 +159,7 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "skip-event" => Decoded::SkipEvent(arguments(payload)?),
         "replace-plugin" => Decoded::ReplacePlugin(arguments(payload)?),
         "ensure-map" => Decoded::EnsureMap(arguments(payload)?),
+        "amend-cluster" => Decoded::AmendCluster(arguments(payload)?),
         "set-access" => Decoded::SetAccess {
             json: payload.to_vec(),
         },

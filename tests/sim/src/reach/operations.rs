@@ -82,6 +82,7 @@ kinds!(KernelKind of KernelOperation {
     SplitRange = KernelOperation::SplitRange { .. },
     MergeRanges = KernelOperation::MergeRanges { .. },
     EnsureMap = KernelOperation::EnsureMap { .. },
+    AmendCluster = KernelOperation::AmendCluster { .. },
     SetOnLoss = KernelOperation::SetOnLoss { .. },
     AcceptLoss = KernelOperation::AcceptLoss { .. },
     RemoveGroup = KernelOperation::RemoveGroup { .. },

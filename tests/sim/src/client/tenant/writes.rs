@@ -214,6 +214,8 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
     let group = groups::group(dice);
     let kind = KernelKind::draw_by(dice, |kind| match kind {
         KernelKind::ImportCopy => 8,
+        // It shares the draws of `ImportCompare`, so that recorded seeds keep their worlds.
+        KernelKind::AmendCluster => 0,
         KernelKind::RemoveName | KernelKind::SkipEvent => 4,
         KernelKind::SetAccess
         | KernelKind::Revoke
@@ -358,7 +360,13 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             nodes::import_step(dice, oracle).to_compact(),
         ),
         KernelKind::ImportRemove => ("import-remove", nodes::path(dice).to_compact()),
-        KernelKind::ImportCompare => ("import-compare", nodes::copied(dice, oracle).to_compact()),
+        KernelKind::ImportCompare | KernelKind::AmendCluster => {
+            let compared = nodes::copied(dice, oracle).to_compact();
+            match oracle.zxid.0 % 2 {
+                0 => ("import-compare", compared),
+                _ => ("amend-cluster", br#"{"retire":"backups"}"#.to_vec()),
+            }
+        }
         KernelKind::Unknown => ("evict", b"{}".to_vec()),
         KernelKind::Malformed => (
             dice.one_of(&["revoke", "drop-partitions", "import-copy"]),

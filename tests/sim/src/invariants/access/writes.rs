@@ -223,6 +223,7 @@ fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Op
             KernelOperation::DropPartitions(drop) => on_group(Right::Manage, &drop.group),
             KernelOperation::DeclinePartitions(call) => on_group(Right::Write, &call.group),
             KernelOperation::LimitRanges(call) => on_group(Right::Manage, &call.group),
+            KernelOperation::AmendCluster(_) => has(Right::Manage, "cluster:servers"),
             KernelOperation::EnsureMap(call) => on_group(Right::Manage, &call.group),
             KernelOperation::SetOnLoss(call) => on_group(Right::Manage, &call.group),
             KernelOperation::AcceptLoss(call) => on_group(Right::Manage, &call.group),

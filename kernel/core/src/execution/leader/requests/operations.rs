@@ -19,8 +19,8 @@ use crate::state::{
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
-    TransactionBuilder, access, below_mounts, components, detectors, groups, import, policies,
-    previous, revocations, succession, zookeeper,
+    TransactionBuilder, access, below_mounts, cluster, components, detectors, groups, import,
+    policies, previous, revocations, succession, zookeeper,
 };
 
 /// Executes an operation that needs no guest, and whose guards hold. After a refusal, the caller
@@ -105,6 +105,7 @@ fn kernel_operation(
         KernelOperation::Expire(expire) => revocations::expire(draft, session, expire),
         KernelOperation::RemoveName(name) => components::remove_name(draft, session, &name),
         KernelOperation::SkipEvent(skip) => skip_event(draft, &skip),
+        KernelOperation::AmendCluster(amendment) => cluster::amend(draft, *amendment),
         KernelOperation::ReplacePlugin(call) => panic!("{call:?} is not a native operation"),
         KernelOperation::SetAccess { json } => access::set(draft, session, &json),
         KernelOperation::AddPartitions(add) => change_group(draft, &add.group.clone(), |draft| {

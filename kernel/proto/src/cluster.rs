@@ -1,0 +1,35 @@
+//! The cluster's record of itself, and the changes that operators make to it. Since feature level 4.
+
+use serde::{Deserialize, Serialize};
+
+use crate::expected::{Expected, Service};
+
+/// The node with the [`ClusterRecord`], as JSON. It exists from the first change of the record.
+pub const CLUSTER: &str = "/folkmoot/cluster";
+
+/// The facts about the whole cluster that can change after its creation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterRecord {
+    pub expected: Expected,
+}
+
+/// An operator's change of the [`ClusterRecord`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum Amendment {
+    /// Stops expecting a service where it is missing.
+    Retire(Service),
+}
+
+impl Amendment {
+    /// Returns the text for the audit log.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Retire(service) => format!("retire {}", service.name()),
+        }
+    }
+}
