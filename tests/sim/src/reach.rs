@@ -52,9 +52,9 @@ pub(crate) trait Kind: Copy + 'static {
         dice.one_of(Self::ALL)
     }
 
-    /// Draws a kind in proportion to its weight. Every kind has a chance.
+    /// Draws a kind in proportion to its weight.
     fn draw_by(dice: &mut Dice, weight: impl Fn(Self) -> u64) -> Self {
-        let weights: Vec<_> = Self::ALL.iter().map(|kind| weight(*kind).max(1)).collect();
+        let weights: Vec<_> = Self::ALL.iter().map(|kind| weight(*kind)).collect();
         Self::ALL[dice.weighted(&weights)]
     }
 }
