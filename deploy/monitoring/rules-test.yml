@@ -129,6 +129,22 @@ tests:
           - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="audit"}', value: 1}
           - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="buffers"}', value: 1}
 
+  - name: the cluster lacks a service, voters and its history
+    interval: 1m
+    input_series:
+      - *scraped
+      - *current
+      - {series: 'folkmoot_problem_present{cluster_id="bad", server_id="1", code="lost-service"}', values: 0 1x14}
+      - {series: 'folkmoot_problem_present{cluster_id="bad", server_id="1", code="voters"}', values: 0 1x14}
+      - {series: 'folkmoot_problem_present{cluster_id="bad", server_id="1", code="history"}', values: 0 1x14}
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever
+        exp_samples:
+          - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="lost-service"}', value: 1}
+          - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="voters"}', value: 1}
+          - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="history"}', value: 1}
+
   - name: a server survives a bug, and work is suspended
     interval: 1m
     input_series:

@@ -37,6 +37,10 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// The time for which the note of a cluster can delay a start.
 const NOTE_WITHIN: Duration = Duration::from_secs(5);
 
+pub(crate) fn has_history() -> bool {
+    history::History::from_variables().is_some()
+}
+
 /// Returns the id of a server that has found its cluster before.
 pub(crate) fn stored_id(config: &ServerConfig) -> Result<ServerId, Failure> {
     match Files::new(config).record()? {

@@ -7,6 +7,8 @@ use folkmoot_client::{
     ChangeError, ClusterId, Context, ServerChange, ServerId, change_servers, transfer_leadership,
 };
 use folkmoot_io::text;
+use folkmoot_proto::cluster::{CLUSTER, ClusterRecord};
+use folkmoot_proto::expected::Service;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::{Addresses, ServerSpec};
@@ -18,6 +20,8 @@ use crate::{Admin, Code, Failure, files, init};
 
 /// The pause between two looks at the progress of a change.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The time for which a warning about backups can delay a change.
+const WARN_WITHIN: Duration = Duration::from_secs(5);
 
 /// A server to add.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,6 +69,10 @@ impl Admin<'_> {
             return Err(Failure::configuration(text));
         }
         let invitation = Invitation::prepare(self, &authority, new).await?;
+        let warning = match new.replaces {
+            Some(server) => self.backup_warning(server).await,
+            None => None,
+        };
         let change = ServerChange::Add {
             peer_address: new.addresses.peer(),
             client_address: new.addresses.client(),
@@ -72,6 +80,7 @@ impl Admin<'_> {
             replaces: new.replaces,
         };
         let id = change_servers(self.config.clone(), change).await?;
+        warning.into_iter().for_each(self.note);
         let invited = async {
             let leader = self.committed(|leader| leader.listed(id).is_some()).await?;
             let addresses = new.addresses.clone();
@@ -106,7 +115,9 @@ impl Admin<'_> {
             accept_fewer_failures,
         };
         let mut config = self.config.clone();
+        let warning = self.backup_warning(server).await;
         change_servers(config.clone(), change).await?;
+        warning.into_iter().for_each(self.note);
         let leader = self
             .committed(|leader| leader.listed(server).is_none())
             .await?;
@@ -119,6 +130,30 @@ impl Admin<'_> {
             (self.note)(text);
         }
         Ok(())
+    }
+
+    /// Returns a warning if only this server makes backups.
+    async fn backup_warning(&self, server: ServerId) -> Option<String> {
+        let read = join::in_session(self.config.clone(), async |session| {
+            let node = session.get(CLUSTER).await?;
+            serde_json::from_slice::<ClusterRecord>(&node.data).map_err(Failure::configuration)
+        });
+        let makers = match tokio::time::timeout(WARN_WITHIN, read).await {
+            Ok(Ok(record)) => record.expected.providers(Service::Backups),
+            // The record needs feature level 4 and a permission. The status lacks servers that are down.
+            _ => {
+                let status = self.status().await.ok()?;
+                let makers = status.servers().filter(|own| own.last_backup_ms.is_some());
+                Vec::from_iter(makers.map(|own| own.server))
+            }
+        };
+        let is_last = !makers.is_empty() && makers.iter().all(|maker| *maker == server);
+        is_last.then(|| {
+            format!(
+                "warning: only server {server} makes backups, so they end when it leaves: add \
+                 [backups] to the server.toml of another server"
+            )
+        })
     }
 
     /// Changes the addresses of a server.

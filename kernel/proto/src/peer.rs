@@ -381,6 +381,8 @@ pub enum LeaderMessage {
     },
     /// A client reads the lines of plugins (`Query::PluginLog`). Since feature level 4.
     ReadPluginLog(Box<(RecordingReader, PluginLogQuery)>),
+    /// The sender's services, which differ from the cluster's record. Since feature level 4.
+    Services(Vec<crate::expected::Service>),
 }
 
 /// The fields of [`LeaderMessage::OpenSession`], and the client.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use folkmoot_host::Compiler;
 use folkmoot_proto::ServerId;
+use folkmoot_proto::expected::Service;
 
 use crate::metrics::Metrics;
 use crate::problems::Problems;
@@ -27,6 +28,8 @@ pub struct ServerOptions {
     pub problems: Problems,
     /// The metrics to update. Without them, the server measures nothing.
     pub metrics: Option<Metrics>,
+    /// The services of the process, whose later loss is a problem. With `None`, the record stays as it is.
+    pub services: Option<Vec<Service>>,
     /// The commit from which the program was built, for the status and the log.
     pub commit: Option<&'static str>,
 }

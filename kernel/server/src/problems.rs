@@ -20,6 +20,12 @@ pub enum ProblemKind {
     LogOutput,
     /// A regular backup or the archived log cannot be written.
     BackupStore,
+    /// The cluster has lost its backups, a port or another service. Only the leader reports it.
+    LostService,
+    /// The cluster lacks voters, or a replacement is incomplete.
+    Voters,
+    /// `[auto]` cannot note that this cluster serves.
+    History,
     /// A peer's name cannot be resolved, or only slowly.
     NameServer,
     /// The process has nearly as many open files as it may have.
@@ -75,9 +81,12 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 28] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::LogOutput,
         Self::BackupStore,
+        Self::LostService,
+        Self::Voters,
+        Self::History,
         Self::NameServer,
         Self::OpenFiles,
         Self::Plugin,
@@ -111,6 +120,9 @@ impl ProblemKind {
         match self {
             Self::LogOutput => "log-output",
             Self::BackupStore => "backup-store",
+            Self::LostService => "lost-service",
+            Self::Voters => "voters",
+            Self::History => "history",
             Self::NameServer => "name-server",
             Self::OpenFiles => "open-files",
             Self::Plugin => "plugin",
@@ -195,7 +207,7 @@ impl Problems {
     }
 
     /// Begins and logs a problem, or ends it without a `message`. One that continues counts once.
-    pub(crate) fn update(&self, kind: ProblemKind, message: Option<String>) {
+    pub fn update(&self, kind: ProblemKind, message: Option<String>) {
         let Some(message) = message else {
             self.end(kind, "");
             return;

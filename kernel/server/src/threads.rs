@@ -262,6 +262,7 @@ fn create_execution(
     let config = ExecutionConfig {
         container_check_ms: container_check_ms.unwrap_or(ExecutionConfig::CONTAINER_CHECK_MS),
         contains_panics: true,
+        services: parts.options.services.clone(),
         read_bytes_max: buffers.bytes_max() / 4,
         watch_bytes_max: buffers.watch_bytes_max(),
         ..ExecutionConfig::new(server, run)

@@ -15,6 +15,7 @@ mod detection;
 mod dev;
 mod documented_commands;
 mod examples;
+mod expected;
 mod fallback;
 mod first_release;
 mod go;

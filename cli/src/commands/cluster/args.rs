@@ -3,10 +3,12 @@
 use std::path::PathBuf;
 
 use crate::commands::server::config::Setting;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use folkmoot_admin::addresses::{Addresses, ServerSpec};
 use folkmoot_admin::certificates::Owner;
 use folkmoot_admin::init::SEGMENT_BYTES;
+use folkmoot_proto::expected::Service;
 
 use crate::args::{size, whole_seconds};
 
@@ -113,6 +115,12 @@ pub(crate) enum Cluster {
         #[arg(long)]
         accept_fewer_failures: bool,
     },
+    /// Accept the loss of backups, a port or another service, which the status reports as a problem.
+    Retire {
+        /// Service that the problem names.
+        #[arg(value_parser = service_parser())]
+        service: Service,
+    },
     /// Change the addresses of a server.
     Move {
         /// Id of the server.
@@ -156,4 +164,9 @@ pub(crate) struct AddServer {
     /// Size of the new server's log segments, in bytes or such as 64MiB.
     #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     pub(crate) segment_bytes: u64,
+}
+
+fn service_parser() -> impl TypedValueParser<Value = Service> {
+    PossibleValuesParser::new(Service::ALL.map(Service::name))
+        .try_map(|name: String| serde_json::from_value::<Service>(name.into()))
 }

@@ -53,6 +53,7 @@ pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Resul
             let text = format!("Removed server {server}. Its process ends by itself.");
             out.print(&text, &Changed::Removed(server))
         }
+        Cluster::Retire { service } => servers::retire(global, service, out).await,
         Cluster::Move { server, to } => {
             admin(global)?.move_server(ServerId(server), &to).await?;
             let text = format!(

@@ -1,10 +1,12 @@
-//! `folkmoot cluster add | replace` and `folkmoot rebuild`: new servers in a running cluster.
+//! `folkmoot cluster add | replace | retire` and `folkmoot rebuild`: the servers of a running cluster.
 
 use std::time::Duration;
 
 use folkmoot_admin::servers::{Changed, NewServer};
 use folkmoot_client::{Context, ServerId};
 use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::cluster::Amendment;
+use folkmoot_proto::expected::Service;
 use folkmoot_server::set_data_aside;
 
 use super::certificate::authority_directory;
@@ -57,6 +59,19 @@ pub(crate) async fn add(
         "The token works once. Keep it secret until then: its holder can become this server.",
     ];
     out.print_lines(lines, &Changed::Added { server, file })
+}
+
+#[derive(serde::Serialize)]
+struct Retired {
+    retired: Service,
+}
+
+/// Accepts the loss of a service.
+pub(crate) async fn retire(global: &Global, service: Service, out: Output) -> Result<(), Failure> {
+    admin(global)?.amend(Amendment::Retire(service)).await?;
+    let name = service.name();
+    let text = format!("The cluster no longer expects {name} from servers without that setting.");
+    out.print(&text, &Retired { retired: service })
 }
 
 /// Starts a server with an empty data directory, if the cluster works without its data.

@@ -129,7 +129,8 @@ pub(crate) async fn serve(
     let audit = config.audit.as_ref().map(|audit| audit.directory.clone());
     // No other server can have belonged to this cluster, so its first start waits for none.
     let first_server = vec![config.id];
-    let (server, http, _monitor) = server::start(config, first_server).await?;
+    // Its ports come and go with the options of each run.
+    let (server, http, _monitor) = server::start(config, first_server, None).await?;
     let urls = http.as_ref().map(|http| http.urls().to_vec());
     let address = server.client_address();
     let context = write_context(&directory)?;

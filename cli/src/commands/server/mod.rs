@@ -15,6 +15,7 @@ use std::pin::pin;
 use folkmoot_commit::COMMIT;
 use folkmoot_http::{Http, Listeners, Monitor};
 use folkmoot_proto::ServerId;
+use folkmoot_proto::expected::Service;
 use folkmoot_server::{Compiler, Metrics, RunError, Server, ServerConfig, ServerOptions};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -40,7 +41,9 @@ pub(crate) async fn run(file: &ConfigFile, never_started: Vec<u64>) -> Result<()
             Some(settings) => Some(auto::find_cluster(&mut config, settings, read).await?),
             None => None,
         };
-        let started = start(config, never_started.into_iter().map(ServerId).collect()).await;
+        let services = services(&config, port.is_some() && auto::has_history());
+        let never_started = never_started.into_iter().map(ServerId).collect();
+        let started = start(config, never_started, Some(services)).await;
         match port {
             Some(port) => Ok((started.map_err(auto::advise)?, Some(port))),
             None => started.map(|started| (started, None)),
@@ -92,6 +95,21 @@ pub(crate) async fn run(file: &ConfigFile, never_started: Vec<u64>) -> Result<()
     }
 }
 
+fn services(config: &ServerConfig, has_history: bool) -> Vec<Service> {
+    let (zookeeper, http) = (config.zookeeper.as_ref(), config.http.as_ref());
+    let is_on = |service: &Service| match service {
+        Service::Backups => config.backups.is_some(),
+        Service::Audit => config.audit.is_some(),
+        Service::History => has_history,
+        Service::Zookeeper => zookeeper.is_some_and(|table| table.listen.is_some()),
+        Service::ZookeeperTls => zookeeper.is_some_and(|table| table.tls.is_some()),
+        Service::Http => http.is_some_and(|table| table.listen.is_some()),
+        Service::HttpTls => http.is_some_and(|table| table.tls.is_some()),
+        Service::Monitor => config.monitor.is_some(),
+    };
+    Service::ALL.into_iter().filter(is_on).collect()
+}
+
 /// Stops the HTTP API while the server still runs, so that it can close its sessions.
 pub(crate) async fn stop_http(http: Option<Http>) {
     if let Some(http) = http {
@@ -131,6 +149,7 @@ fn notify(state: &str) {
 pub(crate) async fn start(
     config: ServerConfig,
     never_started: Vec<ServerId>,
+    services: Option<Vec<Service>>,
 ) -> Result<(Server, Option<Http>, Option<Monitor>), Failure> {
     tokio::spawn(log::watch_writes());
     let monitor = config.monitor.as_ref().map(|monitor| monitor.listen);
@@ -149,6 +168,7 @@ pub(crate) async fn start(
     let options = ServerOptions {
         compiler: Some(Compiler::Child { program, arguments }),
         never_started,
+        services,
         problems: log::PROBLEMS.clone(),
         metrics: metrics.clone(),
         commit: COMMIT,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use folkmoot_proto::access::{Access, Credential};
 use folkmoot_proto::client::{ClientFrame, ControlReply, PluginUsage, ServerFrame};
+use folkmoot_proto::expected::Service;
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::session::ClientProcess;
@@ -68,6 +69,8 @@ pub struct ExecutionConfig {
     /// Whether a panic costs only the request or the work that has caused it (rule R63). Tests leave
     /// this off, so that a panic fails them.
     pub contains_panics: bool,
+    /// This server's services, for the cluster's record. With `None`, it sends no report.
+    pub services: Option<Vec<Service>>,
 }
 
 impl ExecutionConfig {
@@ -96,6 +99,7 @@ impl ExecutionConfig {
             recount_interval_ms: 600_000,
             recount_records_max: 256,
             contains_panics: false,
+            services: None,
         }
     }
 }

@@ -23,6 +23,7 @@ mod quotas;
 mod recounts;
 mod request;
 mod results;
+mod service_reports;
 pub mod testbed;
 #[cfg(test)]
 mod tests;
@@ -43,6 +44,7 @@ pub use self::leader::FailingEvent;
 use self::leader::{Bequest, Leader};
 pub use self::losses::DataLoss;
 use self::recounts::Recounts;
+use self::service_reports::ServiceReports;
 use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
 pub use crate::partitions::ranges::RangeChanges;
@@ -76,6 +78,7 @@ pub struct Execution {
     bequest: Option<Bequest>,
     hashes: Hashes,
     recounts: Recounts,
+    service_reports: ServiceReports,
     /// The applied entry that was last reported to consensus.
     reported: LogIndex,
     /// A snapshot replaces the state. Further inputs follow on the new state.
@@ -105,6 +108,7 @@ impl Execution {
             bequest: None,
             hashes: Hashes::default(),
             recounts: Recounts::new(now.tick),
+            service_reports: ServiceReports::default(),
         }
     }
 
@@ -363,6 +367,8 @@ impl Execution {
             return Progress::Idle;
         }
         self.recounts.step(&mut self.cx);
+        self.service_reports
+            .step(&mut self.cx, self.frontend.leader());
         let more_for_clients = self.frontend.step(&mut self.cx);
         self.handle_own_messages();
         let leader = self.leader.as_mut();

@@ -1,18 +1,22 @@
 //! The nodes below `/folkmoot/servers`, from which clients learn the servers of the cluster.
 
+use std::collections::BTreeMap;
+
+use folkmoot_proto::ServerId;
+use folkmoot_proto::expected::Service;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 
 use super::TransactionBuilder;
 use super::groups::json;
 use super::tree::{delete_unchecked, put};
-use crate::state::View;
 use crate::state::kernel_nodes::{MEMBERS, SERVERS};
+use crate::state::{LEVEL_OF_CLUSTER_RECORD, View};
 
 /// The value of a server's node.
 #[derive(serde::Serialize)]
 struct ServerNode<'a> {
-    id: folkmoot_proto::ServerId,
+    id: ServerId,
     peer_address: &'a str,
     client_address: &'a str,
     /// `None` for a voter.
@@ -35,6 +39,20 @@ pub(crate) fn publish(draft: &mut TransactionBuilder, servers: &Servers) -> Resu
         publish_in(draft, MEMBERS, servers)?;
     }
     publish_in(draft, SERVERS, servers)
+}
+
+/// Updates the services in the cluster's record.
+pub(crate) fn record_services(
+    draft: &mut TransactionBuilder,
+    servers: &Servers,
+    reports: &BTreeMap<ServerId, Vec<Service>>,
+) -> Result<(), Refusal> {
+    if draft.view().feature_level() < LEVEL_OF_CLUSTER_RECORD {
+        return Ok(());
+    }
+    let mut record = draft.view().cluster_record();
+    record.expected.update(servers, reports);
+    super::cluster::store(draft, &record)
 }
 
 fn publish_in(

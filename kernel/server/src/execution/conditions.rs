@@ -28,6 +28,10 @@ type Subject = (ProblemKind, String);
 fn delays_ms(kind: ProblemKind) -> (u64, u64) {
     match kind {
         ProblemKind::StuckEvents => (5_000, 0),
+        // The servers of a restored cluster report one after the other.
+        ProblemKind::LostService => (3_000, 0),
+        // Each new or rebuilt server needs time to catch up.
+        ProblemKind::Voters => (30_000, 0),
         // Each start of an application, each failover and each burst passes through these.
         ProblemKind::Ownerless | ProblemKind::Replicas | ProblemKind::Quota => (30_000, 0),
         // A mount is throttled for moments, again and again.
@@ -76,6 +80,7 @@ impl Conditions {
         if now >= self.due {
             self.due = now.plus_millis(REVIEW_EVERY_MS);
             let mut found = review_maps(execution.state(), &self.census);
+            found.extend(super::expected::review(execution.state()));
             found.extend(review_mounts(execution));
             found.extend(review_quotas(execution.state()));
             self.report(found, services, now);
@@ -96,8 +101,10 @@ impl Conditions {
             seen.last = now;
             let lasted_ms = observed.millis_since(seen.first);
             if lasted_ms < delays_ms(kind).0 {
-                // A new leader must not seem healthy while it learns of a stuck event again.
-                if lasted_ms >= PENDING_MS || kind == ProblemKind::StuckEvents {
+                // A new leader must not seem healthy while it learns of these again.
+                if lasted_ms >= PENDING_MS
+                    || matches!(kind, ProblemKind::StuckEvents | ProblemKind::LostService)
+                {
                     services.pending.begin(kind, &subject, &message);
                 }
             } else if seen.reported.as_ref() != Some(&message) {

@@ -5,6 +5,7 @@
 mod announcements;
 mod bugs;
 mod conditions;
+mod expected;
 mod losses;
 pub(crate) mod plugins;
 mod policies;

@@ -192,6 +192,10 @@ impl Frontend {
         self.connections.leader().is_some()
     }
 
+    pub(super) fn leader(&self) -> Option<ServerId> {
+        self.connections.leader()
+    }
+
     /// See [`ExecutionStatus::has_caught_up`](super::ExecutionStatus::has_caught_up).
     pub(super) fn has_caught_up(&self, state: &State) -> bool {
         self.connections.has_caught_up(state)

@@ -109,7 +109,7 @@ jobs! {
     session_cleanup: session_cleanup::SessionCleanup,
     upload_expiry: super::mounts::examinations::UploadExpiry,
     node_expiry: node_expiry::NodeExpiry,
-    servers: servers::ServerNodes,
+    pub(super) servers: servers::ServerNodes,
     pub(super) detection: crate::detection::Detection,
     pub(super) session_expiry: super::sessions::expiry::SessionExpiry,
     pub(super) policy_requests: policy_requests::PolicyRequests,

@@ -133,6 +133,7 @@ impl Leader {
                     .maps
                     .samples_reported(cx.overlay(), active, session, &group, &ranges);
             }
+            LeaderMessage::Services(services) => self.jobs.servers.reported(from, services),
             LeaderMessage::Ceilings { term, sessions } => self.inherit(term, sessions),
             LeaderMessage::ReadLoads(read) => {
                 let reply = self

@@ -21,6 +21,7 @@ mod batching;
 mod bounds;
 mod detectors;
 mod ended;
+mod expected;
 mod expiry_under_load;
 mod groups;
 mod imports;

@@ -1,6 +1,10 @@
-//! Updates the nodes of the servers once a change of the servers is complete.
+//! Updates the nodes of the servers, and the record of their services, unless the voters are changing.
 
+use std::collections::BTreeMap;
+
+use folkmoot_proto::ServerId;
 use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::expected::Service;
 
 use super::Job;
 use crate::execution::context::Context;
@@ -11,8 +15,21 @@ use crate::transaction::servers;
 use crate::turn::{Turn, Work};
 
 #[derive(Debug, Default)]
-pub(super) struct ServerNodes {
+pub(in crate::execution::leader) struct ServerNodes {
     are_current: bool,
+    /// The last report of each server to this leader.
+    reports: BTreeMap<ServerId, Vec<Service>>,
+}
+
+impl ServerNodes {
+    pub(in crate::execution::leader) fn reported(
+        &mut self,
+        server: ServerId,
+        services: Vec<Service>,
+    ) {
+        self.reports.insert(server, services);
+        self.are_current = false;
+    }
 }
 
 impl Job for ServerNodes {
@@ -25,10 +42,11 @@ impl Job for ServerNodes {
             && !current.is_joint()
         {
             leader.jobs.servers.are_current = true;
-            let current = current.clone();
-            leader
-                .turn(cx)
-                .transact(|draft| servers::publish(draft, &current));
+            let (current, reports) = (current.clone(), leader.jobs.servers.reports.clone());
+            leader.turn(cx).transact(|draft| {
+                servers::publish(draft, &current)?;
+                servers::record_services(draft, &current, &reports)
+            });
         }
     }
 

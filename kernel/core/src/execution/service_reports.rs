@@ -1,0 +1,32 @@
+//! Sends this server's services to the leader, until the cluster's record has them.
+
+use folkmoot_proto::peer::LeaderMessage;
+use folkmoot_proto::{ServerId, Tick};
+
+use super::context::Context;
+use crate::state::{LEVEL_OF_CLUSTER_RECORD, View as _};
+
+/// The least time between two comparisons with the record. The periodic turns of a server suffice, so
+/// this sets no timeout.
+const COMPARE_EVERY_MS: u64 = 1000;
+
+#[derive(Debug, Default)]
+pub(super) struct ServiceReports {
+    due: Tick,
+}
+
+impl ServiceReports {
+    pub(super) fn step(&mut self, cx: &mut Context, leader: Option<ServerId>) {
+        if cx.tick() >= self.due
+            && cx.state().feature_level() >= LEVEL_OF_CLUSTER_RECORD
+            && let Some(leader) = leader
+            && let Some(own) = cx.config.services.clone()
+        {
+            self.due = cx.tick().plus_millis(COMPARE_EVERY_MS);
+            let expected = cx.state().cluster_record().expected;
+            if expected.provided_by(cx.server()) != own.as_slice() {
+                cx.send_to_leader(leader, LeaderMessage::Services(own));
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! A cluster reports the services that it has lost.
+
+use folkmoot_e2e::{Cluster, wait_until};
+
+use crate::support::words;
+
+/// Starts a cluster whose last server makes backups, and waits until it has recorded that.
+fn with_backups(servers: usize) -> Cluster {
+    let cluster = Cluster::init(servers);
+    cluster.configure(servers as u64, |config| {
+        let backups = toml::toml! { directory = "backups" };
+        config.insert("backups".to_owned(), backups.into());
+    });
+    let cluster = cluster.start_all();
+    let read = || cluster.cli().run(&words("get /folkmoot/cluster"));
+    let is_recorded = || read().stdout.contains("backups").then_some(());
+    wait_until("the record", is_recorded, || read().to_string());
+    cluster.wait_for_agreement();
+    cluster
+}
+
+#[test]
+fn a_restored_cluster_lacks_its_backups_until_they_are_retired() {
+    let former = with_backups(1);
+    let file = former.folder().join("today.backup").display().to_string();
+    former.cli().run_ok(&["backup", "create", &file]);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let restored = Cluster::restore_in(folder, 1, &file).start_all();
+    let message = restored.wait_for_problem(1, "lost-service", true);
+    assert!(
+        message.contains("`folkmoot cluster retire backups`"),
+        "{message}"
+    );
+    restored.cli().run_ok(&words("cluster retire backups"));
+    restored.wait_for_problem(1, "lost-service", false);
+}
+
+#[test]
+fn taking_the_last_maker_of_backups_warns_even_if_it_is_down() {
+    let mut cluster = with_backups(3);
+    cluster.kill(3);
+    cluster.leader_of(2);
+    let warns = |command: &str| {
+        let ran = cluster.cli().run(&words(command)).succeeded();
+        ran.stderr.contains("makes backups")
+    };
+    let address = folkmoot_e2e::Address::free();
+    assert!(warns(&format!("cluster replace 3 {address}")));
+    assert!(!warns("cluster remove 4"));
+    assert!(warns("cluster remove 3"));
+}
