@@ -33,9 +33,10 @@ impl History {
     /// The chart uses variables, because servers of c9ed6cbd refuse a file with an unknown key.
     pub(super) fn from_variables() -> Option<Self> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let api = variable("KUBERNETES_SERVICE_HOST").zip(variable("KUBERNETES_SERVICE_PORT"));
         Some(Self {
             directory: variable("FOLKMOOT_HISTORY")?.into(),
-            url: variable("FOLKMOOT_HISTORY_URL")?,
+            url: at_address(variable("FOLKMOOT_HISTORY_URL")?, api),
         })
     }
 
@@ -103,5 +104,35 @@ impl History {
             .body(serde_json::to_vec(&BTreeMap::from([("data", facts)]))?);
         request.send().await?.error_for_status()?;
         Ok(())
+    }
+}
+
+/// Replaces the name of the API by the host and port that a pod gets. Kubernetes promises a valid certificate
+/// only for these. The chart cannot insert them, because an IPv6 address needs brackets.
+fn at_address(url: String, api: Option<(String, String)>) -> String {
+    match url.strip_prefix("https://kubernetes.default.svc/").zip(api) {
+        Some((path, (host, port))) if host.contains(':') => {
+            format!("https://[{host}]:{port}/{path}")
+        }
+        Some((path, (host, port))) => format!("https://{host}:{port}/{path}"),
+        None => url,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_history_uses_the_address_that_kubernetes_gives_a_pod() {
+        let at = |url: &str, host: &str| at_address(url.into(), Some((host.into(), "6443".into())));
+        let (named, other) = (
+            "https://kubernetes.default.svc/api",
+            "https://localhost/api",
+        );
+        assert_eq!(at(named, "127.0.0.1"), "https://127.0.0.1:6443/api");
+        assert_eq!(at(named, "::1"), "https://[::1]:6443/api");
+        assert_eq!(at(other, "::1"), other);
+        assert_eq!(at_address(named.into(), None), named);
     }
 }

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use folkmoot_auto::{Instructions, Own, Record, Step, Traces, Write};
 use folkmoot_core::state::State;
 use folkmoot_proto::{ClusterId, ServerId};
-use folkmoot_server::ServerConfig;
+use folkmoot_server::{ProblemKind, ServerConfig};
 
 pub(crate) use self::change::check_change;
 use self::files::Files;
@@ -29,6 +29,7 @@ use self::port::Question;
 pub(crate) use self::running::{advise, run};
 pub(crate) use self::settings::Settings;
 use crate::failure::Failure;
+use crate::ui::log::PROBLEMS;
 
 /// The pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -222,10 +223,17 @@ impl Search<'_> {
 async fn leave_trace(config: &ServerConfig, instructions: &Instructions, own: &Own) -> bool {
     let left = traces::leave(config, instructions, own);
     let failure = match tokio::time::timeout(NOTE_WITHIN, left).await {
-        Ok(Ok(())) => return true,
+        Ok(Ok(())) => {
+            PROBLEMS.update(ProblemKind::History, None);
+            return true;
+        }
         Ok(Err(failure)) => failure.message,
         Err(_) => "no answer".to_owned(),
     };
-    tracing::warn!("cannot note this cluster, for the time when all volumes are lost: {failure}");
+    let message = format!(
+        "cannot note this cluster in the history or beside the backups ({failure}), so an empty one \
+         could begin after the loss of all volumes: let this server reach them"
+    );
+    PROBLEMS.update(ProblemKind::History, Some(message));
     false
 }

@@ -6,17 +6,20 @@ use std::time::{Duration, Instant};
 use folkmoot_auto::{Instructions, Write};
 use folkmoot_client::{Client, ClientConfig};
 use folkmoot_proto::access::ROOT;
-use folkmoot_server::{Entrance, Presented, ServerConfig};
+use folkmoot_server::{Entrance, Presented, ProblemKind, ServerConfig};
 
 use super::history::History;
 use super::{Port, Settings, files, leave_trace};
 use crate::components::standard::install_all;
 use crate::failure::{Code, Failure};
+use crate::ui::log::PROBLEMS;
 
 /// The time between two rounds of questions, and between two attempts to install the plugins.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 /// The time between two attempts to leave the note of the cluster.
 const NOTE_EVERY: Duration = Duration::from_secs(10);
+/// The time that listed servers get to become voters, before their absence is a problem.
+const VOTE_WITHIN: Duration = Duration::from_secs(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Lets others join, and keeps asking them. Returns once this server must stop, because a listed one belongs
@@ -30,6 +33,7 @@ pub(crate) async fn run(
     let mut servers = port.memory().instructions.servers.clone();
     let watch = async {
         let mut note_due = Some(Instant::now());
+        let mut complete_at = Instant::now();
         loop {
             tokio::time::sleep(ASK_EVERY).await;
             if let Some((config, settings)) = read() {
@@ -52,6 +56,9 @@ pub(crate) async fn run(
                 }
                 servers = instructions.servers;
             }
+            if let Ok(own) = port.files.own() {
+                report_voters(&own.missing_voters(&servers), &mut complete_at);
+            }
             if let Ok((own, answers)) = port.ask_all(&servers).await
                 && let Some(reason) = folkmoot_auto::reason_to_stop(&own, &servers, &answers)
             {
@@ -72,6 +79,23 @@ pub(crate) async fn run(
     tokio::select! {
         failure = watch => failure,
         never = provide => never,
+    }
+}
+
+/// Reports the listed servers that have not voted since `complete_at`.
+fn report_voters(missing: &[String], complete_at: &mut Instant) {
+    const SUBJECT: &str = "auto.servers";
+    if missing.is_empty() {
+        *complete_at = Instant::now();
+        PROBLEMS.end(ProblemKind::Voters, SUBJECT);
+    } else if complete_at.elapsed() >= VOTE_WITHIN {
+        let message = format!(
+            "{SUBJECT} lists servers that do not vote ({}): start them, or shorten the list",
+            missing.join(", ")
+        );
+        if PROBLEMS.begin(ProblemKind::Voters, SUBJECT, &message) {
+            tracing::warn!("{message}");
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use folkmoot_mutation::{self as mutation, Mutation};
+use folkmoot_proto::expected::voters_among;
 use folkmoot_proto::{ClusterId, ServerId};
 
 use crate::founding::{self, Founding, LATER_CLUSTERS};
@@ -97,6 +98,22 @@ pub enum Step {
 impl Own {
     fn cluster(&self) -> Option<Cluster<'_>> {
         Cluster::read(self.description.as_ref()?).ok()
+    }
+
+    /// Returns the `listed` servers that do not vote, if its cluster has fewer voters than the list gives.
+    #[must_use]
+    pub fn missing_voters(&self, listed: &[String]) -> Vec<String> {
+        match self
+            .cluster()
+            .map(|cluster| Survived::voters_in(&cluster.servers))
+        {
+            Some(voters) if voters.len() < voters_among(listed.len()) => listed
+                .iter()
+                .filter(|server| !voters.contains(server))
+                .cloned()
+                .collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Returns this server as one without a cluster.

@@ -175,3 +175,12 @@ fn r61_the_return_to_a_replaced_cluster_acts_once() {
     own.traces.as_mut().unwrap().lineage = record.founded.unwrap().1.lineage;
     assert!(matches!(step(&own), Step::Wait(_)));
 }
+
+#[test]
+fn listed_servers_are_missing_only_if_they_could_vote() {
+    let own = settled(1, (OLD, 3), &[]);
+    let missing = |pods: u64| own.missing_voters(&Vec::from_iter((1..=pods).map(address)));
+    assert!(missing(3).is_empty());
+    assert!(missing(4).is_empty());
+    assert_eq!(missing(5), [address(4), address(5)]);
+}

@@ -185,6 +185,27 @@ impl Fleet {
 }
 
 #[test]
+fn a_history_that_lacks_the_cluster_is_a_problem() {
+    let mut fleet = Fleet::new(1);
+    let token = fleet.keep_history().join("token");
+    fs::remove_file(&token).unwrap();
+    fleet.start(&[1], &[]);
+    let wait = |is_present: bool| {
+        fleet.status("the problem of the history", |lines| {
+            let lists = lines.iter().filter_map(|line| line["problems"].as_array());
+            lists
+                .flatten()
+                .any(|problem| problem["code"] == "history" && problem["present"] == is_present)
+        });
+    };
+    wait(true);
+    let next = token.with_extension("next");
+    fs::write(&next, "secret").unwrap();
+    fs::rename(next, token).unwrap();
+    wait(false);
+}
+
+#[test]
 fn servers_found_a_cluster_heal_it_and_grow_it() {
     let mut fleet = Fleet::new(3);
     fleet.start(&[1, 2], &[]);

@@ -24,7 +24,7 @@ ip route add 10.78.0.0/24 dev bridge
 
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=node -keyout ca.key -out api-ca.pem
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api -CA api-ca.pem -CAkey ca.key -keyout api.key -out api.pem \
-    -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:$node,DNS:kubernetes.default.svc
+    -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:$node,IP:10.78.0.1,DNS:kubernetes.default.svc
 token=$(openssl rand -hex 16)
 echo "$token,admin,1,system:masters" >tokens.csv
 kubectl config set-cluster test --server https://$node:6443 --certificate-authority api-ca.pem --embed-certs
