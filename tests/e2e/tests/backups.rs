@@ -17,6 +17,12 @@ fn next_zxid(cli: &Cli) -> u64 {
     stat["czxid"].as_u64().expect("a zxid")
 }
 
+/// Returns the time in the output of `backup verify`.
+fn verified_ms(verified: &serde_json::Value) -> u64 {
+    let time = DateTime::parse_from_rfc3339(verified["time"].as_str().expect("a time"));
+    time.expect("RFC 3339").timestamp_millis().unsigned_abs()
+}
+
 /// The new cluster has the data, and no zxid of the former one is used again. Sessions of the
 /// former cluster expire.
 #[test]
@@ -36,6 +42,10 @@ fn a_backup_is_restored_to_a_new_cluster() {
     cli.run_ok(&["create", "/after", "the backup"]);
     let verified = cli.run(&["backup", "verify", &path]).succeeded().json();
     assert_eq!(verified["state_hash"], created["state_hash"]);
+    assert_eq!(
+        verified_ms(&verified),
+        cli.ask(&["stat", "/kept-49"])["ctime_ms"]
+    );
 
     let mut damaged = fs::read(&file).expect("the backup");
     let middle = damaged.len() / 2;
@@ -142,6 +152,7 @@ fn any_moment_can_be_restored() {
     let number = |node: usize, field: &str| created[node][field].as_u64().expect("a number");
     let last = number(29, "czxid");
     wait_for_archive(&cli, &backups, last);
+    assert!(verified_ms(&cli.ask(&["backup", "verify", &backups])) >= number(29, "ctime_ms"));
     for id in 1..=3 {
         cluster.kill(id);
     }

@@ -7,6 +7,7 @@
 //! - in the output of [`READS`], so do all numbers, the names of workers and the patterns of maps;
 //! - the maps of the [`TOUR`], and [`HOLDERS`], must still have the documented workers and digits;
 //! - for [`HOLDERS`], a time stands for any other, and [`HOST`] for the name of this machine;
+//! - the time that `backup verify` prints stands for any other;
 //! - the line `...` stands for any lines;
 //! - notes on the progress of a slow step are left out.
 //!
@@ -297,7 +298,8 @@ fn matches(document: &str, command: &Command, output: &str) -> bool {
     let is_tour_map = document == TOUR && command.text.starts_with("folkmoot partition map");
     let lists_holders = command.text == HOLDERS;
     let is_read = command.is_read() && !is_tour_map && !lists_holders;
-    let normalised = |line: &str| normalised(line, is_read, lists_holders);
+    let has_times = lists_holders || command.text.starts_with("folkmoot backup verify");
+    let normalised = |line: &str| normalised(line, is_read, has_times);
     let lines = output.lines().filter(|line| !line.contains(" so far"));
     let mut lines: Vec<_> = lines.map(normalised).collect();
     let mut documented = command.output.iter().filter(|line| *line != "...");

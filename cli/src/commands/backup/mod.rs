@@ -6,9 +6,11 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use chrono::{DateTime, SecondsFormat, Utc};
 use folkmoot_admin::backups::{Rescue, Summary};
 use folkmoot_client::back_up;
 use folkmoot_core::state::{State, View as _};
+use folkmoot_proto::calendar::time_text;
 use folkmoot_server::{
     Archives, BackupError, BackupFile, BackupWriter, Rescued, Store, load_backup_from,
 };
@@ -46,29 +48,63 @@ pub(crate) enum Backup {
     },
 }
 
+#[derive(serde::Serialize)]
+struct Verified {
+    #[serde(flatten)]
+    summary: Summary,
+    /// The time of the last transaction, in RFC 3339.
+    time: String,
+    /// Only the log has the time of each transaction. Otherwise, `time` is that of the newest node.
+    time_is_exact: bool,
+}
+
 pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result<(), Failure> {
-    let (what, summary) = match command {
-        Backup::Create { file } => ("Wrote", summary(&file, &create(global, &file).await?)),
-        Backup::Verify { file } => {
-            let state = verify(&file).await.map_err(failed)?;
-            ("Verified", summary(&file, &state))
-        }
-        Backup::Rescue { config, file } => ("Wrote", rescue(&config, &file)?),
+    let summary = match command {
+        Backup::Create { file } => summary(&file, &create(global, &file).await?),
+        Backup::Verify { file } => return print_verified(&file, out).await,
+        Backup::Rescue { config, file } => rescue(&config, &file)?,
     };
+    out.print(&format!("Wrote {}", describe(&summary)), &summary)
+}
+
+fn describe(summary: &Summary) -> String {
     let mebibytes = summary.bytes.map(|bytes| bytes.div_ceil(1 << 20));
     let size = mebibytes.map_or(String::new(), |size| format!(", {size} MiB"));
     let (file, nodes, zxid) = (&summary.file, summary.nodes, summary.zxid);
-    let text = format!("{what} {file}: {nodes} nodes as of zxid {zxid}{size}");
-    out.print(&text, &summary)
+    format!("{file}: {nodes} nodes as of zxid {zxid}{size}")
 }
 
-async fn verify(location: &Path) -> Result<State, BackupError> {
+async fn print_verified(file: &Path, out: Output) -> Result<(), Failure> {
+    let (state, logged) = verify(file).await.map_err(failed)?;
+    let (time, bound) = match logged {
+        Some(time) => (time.to_rfc3339_opts(SecondsFormat::Millis, true), ""),
+        None => (time_text(state.last_write()), " or later"),
+    };
+    let summary = summary(file, &state);
+    let lines = [
+        format!("Verified {}", describe(&summary)),
+        format!("Last transaction: {time}{bound}"),
+    ];
+    let time_is_exact = logged.is_some();
+    out.print_lines(
+        lines.iter().map(String::as_str),
+        &Verified {
+            summary,
+            time,
+            time_is_exact,
+        },
+    )
+}
+
+/// Returns the latest state, and the time of its last transaction if the log has it.
+async fn verify(location: &Path) -> Result<(State, Option<DateTime<Utc>>), BackupError> {
     let progress = progress("read");
     if is_single(location).await? {
-        return load(location, &progress).await;
+        return Ok((load(location, &progress).await?, None));
     }
     let mut archives = Archives::open(&Store::open(location)?, &progress).await?;
-    Ok(archives.verify().await?.state)
+    let restored = archives.verify().await?;
+    Ok((restored.state, restored.time))
 }
 
 fn rescue(config: &ConfigFile, file: &Path) -> Result<Summary, Failure> {

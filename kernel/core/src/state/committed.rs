@@ -9,7 +9,7 @@ use folkmoot_proto::codec::Input;
 use folkmoot_proto::import::History;
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::zookeeper::Attributes;
-use folkmoot_proto::{LogIndex, LogTime, RequestId, SecretHash, SessionId, Term, Zxid};
+use folkmoot_proto::{LogIndex, LogTime, RequestId, SecretHash, SessionId, Term, WallTime, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::apply::Stamp;
@@ -151,6 +151,12 @@ impl State {
             write(self, key.clone(), None);
             write(self, key, Some(Value::Session(session)));
         }
+    }
+
+    /// Returns the time of the last creation or change of a node, for reports. It visits all nodes.
+    #[must_use]
+    pub fn last_write(&self) -> WallTime {
+        self.tree.last_write()
     }
 
     /// Returns the servers of the cluster (rule R45).

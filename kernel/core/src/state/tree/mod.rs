@@ -113,6 +113,12 @@ impl Slot {
 }
 
 impl Tree {
+    /// Returns the time of the last creation or change of a node. It visits all slots.
+    pub(super) fn last_write(&self) -> WallTime {
+        let last = self.chunks.iter().flatten().max_by_key(|slot| slot.mzxid);
+        last.map_or(WallTime(0), |slot| slot.mtime)
+    }
+
     pub(super) fn find(&self, path: &str) -> Option<NodeId> {
         if self.nodes == 0 {
             return None;
