@@ -581,6 +581,12 @@ mutations! {
     ForgetFormerLeases = "R61",
     /// The leader grants before the time that the founder has set.
     GrantDuringFormerLeases = "R61",
+    /// A restored cluster waits only for the sessions in its backup.
+    AwaitOnlyKnownSessions = "R73",
+    /// The successor of a cluster that still waits ignores the rest of that wait.
+    ForgetInheritedWait = "R73",
+    /// An operator's end of the wait also applies to later clusters.
+    InheritEndOfWait = "R73",
     /// A server sets its data aside as soon as `auto.replace` names its cluster.
     GiveUpAtOnce = "R61",
     /// A server returns to its cluster although a successor may count on it.

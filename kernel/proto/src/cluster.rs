@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ClusterId;
 use crate::expected::{Expected, Service};
 
 /// The node with the [`ClusterRecord`], as JSON. It exists from the first change of the record.
@@ -13,6 +14,11 @@ pub const CLUSTER: &str = "/folkmoot/cluster";
 #[non_exhaustive]
 pub struct ClusterRecord {
     pub expected: Expected,
+    /// The highest `zookeeper.timeout_max_ms` that a server has had beyond the cluster's limit, or 0.
+    pub gateway_timeout_ms: u32,
+    /// The cluster whose wait for former leases an operator has ended. A successor inherits this record,
+    /// and must wait again (rule R73).
+    pub wait_ended_in: Option<ClusterId>,
 }
 
 /// An operator's change of the [`ClusterRecord`].
@@ -22,6 +28,10 @@ pub struct ClusterRecord {
 pub enum Amendment {
     /// Stops expecting a service where it is missing.
     Retire(Service),
+    /// Ends the wait for the leases of the former cluster.
+    EndWait,
+    /// Records that ZooKeeper's clients can get a session timeout of this many milliseconds.
+    GatewayTimeout(u32),
 }
 
 impl Amendment {
@@ -30,6 +40,8 @@ impl Amendment {
     pub fn describe(&self) -> String {
         match self {
             Self::Retire(service) => format!("retire {}", service.name()),
+            Self::EndWait => "end-wait".to_owned(),
+            Self::GatewayTimeout(millis) => format!("gateway-timeout {millis}"),
         }
     }
 }

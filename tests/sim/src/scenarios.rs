@@ -32,6 +32,7 @@ mod previous;
 mod readers;
 mod relay;
 mod replacements;
+mod restores;
 mod revocations;
 mod servers;
 mod sessions;
@@ -180,6 +181,9 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R53" => outages::sessions_survive_a_slow_return,
     "R53" => outages::sessions_survive_a_slow_move,
     "R61" => plugins::a_new_cluster_grants_nothing_during_former_leases,
+    "R73" => restores::a_restore_waits_for_sessions_after_its_backup,
+    "R73" => restores::a_restore_continues_an_unfinished_wait,
+    "R73" => restores::an_operator_ends_the_wait_of_one_cluster,
     "R41" => replicas::no_partition_waits_an_hour_for_a_member_that_never_gets_ready,
     "R41" => replicas::a_late_member_can_still_be_first,
     "R37" => replicas::moves_that_wait_for_one_member_delay_no_others,

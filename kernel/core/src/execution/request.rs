@@ -6,6 +6,7 @@ use folkmoot_proto::reply::{KernelRefusal, Refusal};
 use super::properties::properties;
 use crate::mutation::{self, Mutation};
 use crate::partitions::requests::creation::new_map;
+use crate::state::founding::remaining_wait_ms;
 use crate::state::{PARTITION_BYTES, PARTITION_RECORD_BYTES, View};
 use crate::transaction::TransactionBuilder;
 
@@ -82,8 +83,7 @@ pub(in crate::execution) fn check_former_leases(
     draft: &TransactionBuilder,
     operation: &Operation,
 ) -> Result<(), Refusal> {
-    let from = draft.view().bootstrap().grants_from.unwrap_or_default();
-    let millis = from.0.saturating_sub(draft.stamp().log_time.0);
+    let millis = remaining_wait_ms(draft.view(), draft.stamp().log_time);
     if millis == 0 || mutation::is_on(Mutation::GrantDuringFormerLeases) {
         return Ok(());
     }

@@ -15,6 +15,7 @@ mod description;
 mod ended;
 mod entry;
 mod first_release;
+pub mod founding;
 pub mod kernel_nodes;
 mod key;
 mod loan;

@@ -17,6 +17,10 @@ pub(crate) fn amend(
     let mut record = draft.view().cluster_record();
     match amendment {
         Amendment::Retire(service) => record.expected.retire(service),
+        Amendment::EndWait => record.wait_ended_in = Some(draft.view().bootstrap().cluster),
+        Amendment::GatewayTimeout(millis) => {
+            record.gateway_timeout_ms = record.gateway_timeout_ms.max(millis);
+        }
     }
     store(draft, &record)?;
     Ok(Outcome::Invoked(b"null".to_vec()))

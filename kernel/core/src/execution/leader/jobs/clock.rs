@@ -8,6 +8,7 @@ use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
+use crate::state::founding::remaining_wait_ms;
 use crate::state::{Speculative, View};
 use crate::transaction::revocations::LastDeadline;
 use crate::turn::Work;
@@ -47,7 +48,7 @@ impl Job for ClockRecord {
     fn needs_clock(&self, _: &Leader, cx: &Context) -> bool {
         // Requests and heartbeats check these deadlines, so no other job waits for them.
         let view = cx.overlay();
-        view.bootstrap().grants_from > Some(view.log_time())
+        remaining_wait_ms(view, view.log_time()) > 0
             || self.last_revocation.may_be_pending(view)
             || mutation::is_on(Mutation::ClockAlwaysLogged)
     }
