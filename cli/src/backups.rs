@@ -40,7 +40,7 @@ pub(crate) struct Source {
     pub(crate) accept_loss: bool,
     /// Begin beyond this zxid or fencing token of an earlier cluster.
     #[arg(long, value_name = "ZXID")]
-    pub(crate) after_zxid: Option<u64>,
+    after_zxid: Option<u64>,
 }
 
 impl Source {
@@ -65,8 +65,17 @@ impl Source {
         )
     }
 
-    /// Loads the requested state. Also returns the directories with the backups.
+    /// Loads the requested state, with the highest zxid that the backups, earlier restores or the operator
+    /// name. Also returns the directories with the backups.
     pub(crate) async fn load(&self) -> Result<(Restored, Vec<Store>), Failure> {
+        let (mut loaded, stores) = self.read().await?;
+        let earlier = earlier_restores(&stores).await;
+        let known = Zxid(self.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
+        loaded.known_zxid = known.max(earlier).max(loaded.state.position().zxid);
+        Ok((loaded, stores))
+    }
+
+    async fn read(&self) -> Result<(Restored, Vec<Store>), Failure> {
         let target = match (self.to_zxid, self.to_time) {
             (Some(zxid), _) => Target::Zxid(Zxid(zxid)),
             (None, Some(time)) => Target::Time(time.to_utc()),
@@ -117,7 +126,7 @@ pub(crate) async fn record_first_zxid(stores: &[Store], zxid: Zxid) {
 }
 
 /// Returns the highest zxid at which a cluster from these stores has begun.
-pub(crate) async fn earlier_restores(stores: &[Store]) -> Zxid {
+async fn earlier_restores(stores: &[Store]) -> Zxid {
     let mut known = Zxid::ZERO;
     for store in stores {
         match last_restore(store).await {

@@ -1,10 +1,11 @@
 //! The beginning of a new cluster.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use folkmoot_admin::init::{self, Plan};
 use folkmoot_auto::{Founding, Own, Source, Write, first_zxid};
 use folkmoot_core::consensus::bootstrap_entry;
+use folkmoot_core::state::founding::{self, FormerClients};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{ClusterId, LogIndex, Term, Zxid};
@@ -12,7 +13,7 @@ use folkmoot_server::{ServerConfig, Store, zxid_of_time};
 
 use super::Settings;
 use super::files::{self, Files, random};
-use crate::backups::{self, earlier_restores, record_first_zxid};
+use crate::backups::{self, record_first_zxid};
 use crate::failure::{Code, Failure};
 
 /// ZooKeeper's clients have signed zxids, and the cluster needs room to continue.
@@ -54,17 +55,15 @@ pub(super) async fn found(
         ..Plan::new(&voters, config.log.segment_bytes)
     };
     let cluster = ClusterId(random()?);
-    let mut file = init::bootstrap(&plan, cluster);
-    let limit = longest_session(plan.limits.session_timeout_max_ms, config);
-    let hold = founding.hold(settings.former_session_timeout.unwrap_or(limit));
+    let file = init::bootstrap(&plan, cluster);
     let position = state.as_ref().map(State::position);
-    let began = position.unwrap_or_default().log_time;
-    file.grants_from = hold.map(|hold| began.plus_millis(hold.as_millis() as u64));
-    let bytes = file.to_bytes();
-    let state = state.map_or_else(|| empty_state(&bytes), Ok)?;
-    let state = state
-        .renewed(bytes.clone().into(), zxid)
-        .map_err(Failure::configuration)?;
+    let state = state.map_or_else(|| empty_state(&file.to_bytes()), Ok)?;
+    let clients = FormerClients {
+        are_awaited: founding.awaits_leases(),
+        stated_timeout: settings.former_session_timeout,
+        gateway_timeout_ms: config.zookeeper.as_ref().map_or(0, |it| it.timeout_max_ms),
+    };
+    let (state, _) = founding::found(state, file, clients).map_err(Failure::configuration)?;
     record_first_zxid(&stores, zxid).await;
     match position {
         Some(last) => {
@@ -72,26 +71,15 @@ pub(super) async fn found(
         }
         None => tracing::warn!(%cluster, %zxid, "creates an empty cluster"),
     }
-    if let Some(hold) = hold {
-        tracing::warn!(
-            "it grants nothing for {hold:.0?}, in which leases of the former cluster can run"
-        );
-    }
     if position.is_none() && settings.standard_plugins {
         files::write(
             &Files::new(config).lacks_plugins(),
             cluster.to_string().as_bytes(),
         )?;
     }
-    let text = String::from_utf8(bytes).map_err(Failure::configuration)?;
+    let text =
+        String::from_utf8(state.bootstrap_bytes().to_vec()).map_err(Failure::configuration)?;
     Ok((state, founding.writes(own, text)))
-}
-
-/// Returns the longest session timeout that a client can have. The cluster's limit does not apply to
-/// ZooKeeper's clients.
-fn longest_session(limit_ms: u32, config: &ServerConfig) -> Duration {
-    let gateway_ms = config.zookeeper.as_ref().map_or(0, |it| it.timeout_max_ms);
-    Duration::from_millis(limit_ms.max(gateway_ms).into())
 }
 
 /// Loads a backup. Also returns the highest zxid that is known beside it, and its directories.
@@ -106,10 +94,7 @@ async fn restore(source: &backups::Source) -> Result<(Option<State>, Zxid, Vec<S
         }
         None => {}
     }
-    let known = Zxid(source.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
-    let known = known.max(loaded.state.position().zxid);
-    let known = known.max(earlier_restores(&stores).await);
-    Ok((Some(loaded.state), known, stores))
+    Ok((Some(loaded.state), loaded.known_zxid, stores))
 }
 
 /// Returns a state without transactions. It is beyond the first entry, which a server with an empty
@@ -128,27 +113,4 @@ fn empty_state(bootstrap: &[u8]) -> Result<State, Failure> {
         state.apply_entry(&entry).map_err(Failure::configuration)?;
     }
     Ok(state)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_longest_session_can_be_that_of_a_zookeeper_client() {
-        let seconds = |gateway: &str| {
-            let text = format!(
-                "id = 1\ndata = 'data'\nbootstrap = 'bootstrap.json'\n\
-                 peer = {{ listen = '127.0.0.1:7101', advertise = 'localhost:7101' }}\n\
-                 client = {{ listen = '127.0.0.1:7201', advertise = 'localhost:7201' }}\n\
-                 tls = {{ ca = 'ca.pem', certificate = 'server.pem', key = 'server.key' }}\n\
-                 {gateway}"
-            );
-            let config = toml::from_str(&text).expect("a configuration");
-            longest_session(300_000, &config).as_secs()
-        };
-        assert_eq!(seconds(""), 300);
-        assert_eq!(seconds("[zookeeper]"), 300);
-        assert_eq!(seconds("[zookeeper]\ntimeout_max_ms = 600000"), 600);
-    }
 }

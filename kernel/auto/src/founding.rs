@@ -1,7 +1,5 @@
 //! Whether a new cluster may begin, who creates it, and with which state.
 
-use std::time::Duration;
-
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::{ClusterId, ServerId, Zxid};
 
@@ -40,12 +38,10 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// Returns for how long the cluster must grant nothing, if sessions of its predecessors had up to
-    /// this timeout. A tenth more covers the drift of clocks.
+    /// Returns whether the cluster must wait for the leases of a predecessor.
     #[must_use]
-    pub fn hold(&self, session_timeout: Duration) -> Option<Duration> {
-        let holds = self.has_predecessor && !mutation::is_on(Mutation::ForgetFormerLeases);
-        holds.then(|| session_timeout + session_timeout / 10)
+    pub fn awaits_leases(&self) -> bool {
+        self.has_predecessor && !mutation::is_on(Mutation::ForgetFormerLeases)
     }
 
     /// Returns the founder's writes. It must have the first state in its memory.

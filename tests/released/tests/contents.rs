@@ -14,8 +14,8 @@ use folkmoot_released::{
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, CreateMode, Error};
 
-/// The options with which the teams keep their certificates in a restored cluster.
-pub(crate) const SAME_AUTHORITY: &[&str] = &["--authority", "old"];
+/// The options with which the teams keep their certificates in a restored cluster. No former client runs.
+pub(crate) const SAME_AUTHORITY: &[&str] = &["--authority", "old", "--former-session-timeout", "0"];
 
 /// Starts a server on the data directory. It must also continue the archive. Returns the zxid of
 /// the last write.

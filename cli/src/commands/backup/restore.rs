@@ -2,17 +2,18 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use chrono::SecondsFormat;
+use chrono::{DateTime, SecondsFormat, Utc};
 use folkmoot_admin::backups::{self, Found};
 use folkmoot_admin::init::{Plan, SEGMENT_BYTES};
-use folkmoot_client::Zxid;
+use folkmoot_core::state::founding::{self, FormerClients};
 use folkmoot_core::state::{State, View as _};
+use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_server::{BackupFile, first_zxid, restored_path};
 
-use crate::args::{Moment, size};
-use crate::backups::{Source, earlier_restores, failed, progress, record_first_zxid};
+use crate::args::{Moment, duration, size};
+use crate::backups::{Source, failed, progress, record_first_zxid};
 use crate::commands::cluster::args::NewCluster;
 use crate::failure::Failure;
 use crate::ui::{Output, note};
@@ -27,9 +28,46 @@ pub(crate) struct Restore {
     /// certificates. [default: new certificates]
     #[arg(long, value_name = "DIR")]
     authority: Option<PathBuf>,
+    /// Make the new cluster grant nothing until the leases of the former one have ended. With
+    /// --authority, it always waits.
+    #[arg(long)]
+    wait_for_leases: bool,
+    /// Longest session timeout of the former clients, for which the new cluster waits. With too short a
+    /// time, a lock can have two holders. [default: the longest that the former cluster accepted]
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    former_session_timeout: Option<Duration>,
     /// Size of a log segment, in bytes or such as 64MiB.
     #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     segment_bytes: u64,
+}
+
+#[derive(serde::Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    restored: &'a backups::Restored,
+    /// The time for which leases can run after the former servers have stopped.
+    former_leases_seconds: u64,
+    /// Their end in RFC 3339, if those servers have stopped by now.
+    former_leases_end: String,
+    waits_for_leases: bool,
+}
+
+impl Report<'_> {
+    fn describe_leases(&self) -> String {
+        let (seconds, end) = (self.former_leases_seconds, &self.former_leases_end);
+        match self.waits_for_leases {
+            true => format!(
+                "Stop all former servers first. Their clients can still hold leases, so the new cluster \
+                 grants no locks for its first {seconds} s. If all those clients have stopped, run \
+                 `folkmoot cluster end-wait`."
+            ),
+            false => format!(
+                "Clients of the former cluster can still hold locks that are free in this one. Their \
+                 leases end {seconds} s after the former servers stop: by {end}, if those are stopped \
+                 now. To make the cluster wait for that, restore with --wait-for-leases."
+            ),
+        }
+    }
 }
 
 pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
@@ -39,7 +77,13 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
     let (loaded, stores) = source.load().await?;
     let (state, time) = (loaded.state, loaded.time);
     let has_document = state.access().is_some();
-    let after_zxid = Zxid(source.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
+    let clients = FormerClients {
+        are_awaited: options.wait_for_leases
+            || options.authority.is_some()
+            || options.former_session_timeout.is_some(),
+        stated_timeout: options.former_session_timeout,
+        gateway_timeout_ms: 0,
+    };
     let restore = backups::Restore {
         plan: Plan {
             limits: state.limits().clone(),
@@ -55,11 +99,15 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
             loss: loaded.loss,
         },
         accept_loss: source.accept_loss,
-        after_zxid: after_zxid.max(earlier_restores(&stores).await),
+        after_zxid: loaded.known_zxid,
     };
+    let mut leases = Duration::ZERO;
     let restored = restore.run(
         |known| first_zxid(known, SystemTime::now()),
-        |directory, zxid| write_state(options, directory, state, zxid),
+        |directory, _| {
+            leases = write_state(options, directory, state, clients)?;
+            Ok(())
+        },
         &note,
     )?;
     let (cluster, zxid, found) = (restored.cluster, restored.zxid, &restored.found);
@@ -72,9 +120,14 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
          server's directory to its machine, add [backups] to its server.toml again, and start the \
          servers."
     );
-    let warning = "Clients of the former cluster can still hold locks that are free in this one. \
-                   Stop all former servers, and wait for the longest session timeout before you \
-                   rely on locks.";
+    // Both times are rounded up.
+    let end = DateTime::<Utc>::from(SystemTime::now() + leases + Duration::from_secs(1));
+    let report = Report {
+        restored: &restored,
+        former_leases_seconds: leases.as_millis().div_ceil(1000) as u64,
+        former_leases_end: end.to_rfc3339_opts(SecondsFormat::Secs, true),
+        waits_for_leases: clients.are_awaited,
+    };
     if has_document {
         note(
             "warning: the access document is that of the backup, so keys and tokens that were \
@@ -82,26 +135,35 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
              again. With new certificates, use `folkmoot auth --authority`",
         );
     }
-    out.print_lines([&text, warning], &restored)
+    out.print_lines([text, report.describe_leases()], &report)
 }
 
-/// Writes the state at which the cluster begins to the directory of each server.
+/// Founds the cluster, and writes its first state and its final bootstrap file to the directory of each
+/// server. Returns for how long former leases can run.
 fn write_state(
     options: &Restore,
     directory: &Path,
     state: State,
-    zxid: Zxid,
-) -> Result<(), Failure> {
+    clients: FormerClients,
+) -> Result<Duration, Failure> {
     let bootstrap = directory.join("bootstrap.json");
     let bytes = fs::read(&bootstrap).map_err(|error| Failure::file(&bootstrap, &error))?;
-    let renewed = state.renewed(bytes.into(), zxid);
-    let mut state = renewed.map_err(Failure::configuration)?;
+    let file = Bootstrap::from_bytes(&bytes).map_err(Failure::configuration)?;
+    let (mut state, leases) =
+        founding::found(state, file, clients).map_err(Failure::configuration)?;
+    let bytes = state.bootstrap_bytes().to_vec();
+    let replace = |path: &Path| {
+        let written = fs::write(path, &bytes).and_then(|()| fs::File::open(path)?.sync_all());
+        written.map_err(|error| Failure::file(path, &error))
+    };
+    replace(&bootstrap)?;
     let progress = progress("wrote");
     for server in &options.new.servers {
         let bootstrap = directory.join(format!("server-{}/bootstrap.json", server.id));
+        replace(&bootstrap)?;
         let mut file = BackupFile::create(&restored_path(&bootstrap)).map_err(failed)?;
         file.write_state(&mut state, &progress).map_err(failed)?;
         file.publish().map_err(failed)?;
     }
-    Ok(())
+    Ok(leases)
 }

@@ -255,8 +255,7 @@ impl Platform {
             if first.zxid <= token && (has_trace || !self.clock_ms.1) {
                 return Err(format!("the token {} follows {token}", first.zxid));
             }
-            let hold = founding.hold(std::time::Duration::from_millis(LEASE_MS));
-            let grants_ms = self.now_ms + hold.map_or(0, |hold| hold.as_millis() as u64);
+            let grants_ms = self.now_ms + u64::from(founding.awaits_leases()) * LEASE_MS;
             let lease_ms = self.clusters[&last].served_ms.map(|at| at + LEASE_MS);
             if has_trace && lease_ms > Some(grants_ms) {
                 return Err("it grants while a former lease runs".to_owned());
