@@ -9,8 +9,10 @@ use folkmoot_client::{
     Client, ClientConfig, ConnectError, ContextChoice, Session, SessionId, cluster_report,
     default_context,
 };
+use folkmoot_proto::access::ROOT;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::AttachRefused;
+use folkmoot_server::{Entrance, Presented};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
@@ -22,6 +24,8 @@ use crate::ui::{Output, log};
 pub(crate) const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 /// The time for which a local read waits for a session. An election takes less.
 const ELECTION: Duration = Duration::from_secs(3);
+/// The time limit for a server's requests to its own cluster.
+const OWN_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two searches for a server without a leader.
 const SEARCH_EVERY: Duration = Duration::from_millis(500);
 
@@ -251,6 +255,17 @@ pub(crate) async fn open(
         }
         Err(error) => Err(hint(error)),
     }
+}
+
+/// Returns a client with all permissions, for the server in this process.
+pub(crate) fn within_server(entrance: &Entrance) -> Result<Client, Failure> {
+    let admitted = entrance.admit(Presented::Nothing(ROOT), ([127, 0, 0, 1], 0).into());
+    let admitted = admitted.map_err(|refusal| Failure::configuration(refusal.message))?;
+    let config = ClientConfig::for_pipes(OWN_TIMEOUT, OWN_TIMEOUT);
+    let entrance = entrance.clone();
+    Ok(Client::over_pipes(config, move || {
+        entrance.connect(&admitted)
+    }))
 }
 
 /// Connects, and tries again within `--timeout`: the servers may be starting.

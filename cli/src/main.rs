@@ -7,6 +7,7 @@ mod commands;
 mod components;
 mod connect;
 mod failure;
+mod former_leases;
 mod renamed;
 mod supervise;
 mod ui;

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use folkmoot_auto::{Instructions, Write};
-use folkmoot_client::{Client, ClientConfig};
-use folkmoot_proto::access::ROOT;
-use folkmoot_server::{Entrance, Presented, ProblemKind, ServerConfig};
+use folkmoot_server::{Entrance, ProblemKind, ServerConfig};
 
 use super::history::History;
 use super::{Port, Settings, files, leave_trace};
@@ -20,7 +18,6 @@ const ASK_EVERY: Duration = Duration::from_secs(3);
 const NOTE_EVERY: Duration = Duration::from_secs(10);
 /// The time that listed servers get to become voters, before their absence is a problem.
 const VOTE_WITHIN: Duration = Duration::from_secs(20);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Lets others join, and keeps asking them. Returns once this server must stop, because a listed one belongs
 /// to a cluster that prevails. `read` returns the present settings: the list can change while a server runs.
@@ -112,13 +109,7 @@ fn note_instructions(port: &Port, instructions: &Instructions) -> Result<bool, F
 async fn provide_plugins(port: &Port, entrance: &Entrance) -> Result<(), Failure> {
     let mark = port.files.lacks_plugins();
     if std::fs::read_to_string(&mark).is_ok_and(|id| id == entrance.cluster().to_string()) {
-        let admitted = entrance.admit(Presented::Nothing(ROOT), ([127, 0, 0, 1], 0).into());
-        let admitted = admitted.map_err(|refusal| Failure::configuration(refusal.message))?;
-        let (config, entrance) = (
-            ClientConfig::for_pipes(REQUEST_TIMEOUT, REQUEST_TIMEOUT),
-            entrance.clone(),
-        );
-        let client = Client::over_pipes(config, move || entrance.connect(&admitted));
+        let client = crate::connect::within_server(entrance)?;
         let session = client.open_session().await?;
         let installed = install_all(&session).await;
         crate::connect::close(&session).await;

@@ -52,7 +52,7 @@ pub enum ProblemKind {
     Connections,
     /// The server sends its clients to the others.
     Unfit,
-    /// Partitions have no owner. This and the next five kinds come only from the leader.
+    /// Partitions have no owner. This and the next six kinds come only from the leader.
     Ownerless,
     /// Partitions have fewer replicas than their map wants.
     Replicas,
@@ -64,6 +64,8 @@ pub enum ProblemKind {
     Throttled,
     /// A quota is nearly used up.
     Quota,
+    /// The cluster grants nothing, because leases of its predecessor can still run.
+    FormerLeases,
     /// Writes of the log are slow. This and the following kinds come from the metrics.
     SlowDisk,
     /// Commits are slow.
@@ -106,6 +108,7 @@ impl ProblemKind {
         Self::StuckEvents,
         Self::Throttled,
         Self::Quota,
+        Self::FormerLeases,
         Self::SlowDisk,
         Self::SlowCommits,
         Self::Elections,
@@ -142,6 +145,7 @@ impl ProblemKind {
             Self::StuckEvents => "stuck-events",
             Self::Throttled => "throttled",
             Self::Quota => "quota",
+            Self::FormerLeases => "former-leases",
             Self::SlowDisk => "slow-disk",
             Self::SlowCommits => "slow-commits",
             Self::Elections => "elections",

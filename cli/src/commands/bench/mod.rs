@@ -17,6 +17,7 @@ use crate::args::Global;
 use crate::components::standard;
 use crate::connect;
 use crate::failure::Failure;
+use crate::former_leases::LeaseWait;
 use crate::ui::Output;
 use replan::Large;
 use report::{Beside, Repeated, Replanned, Report, Used};
@@ -276,11 +277,30 @@ impl<'a> Run<'a> {
         for mount in called.into_iter().chain(self.options.beside.first()) {
             standard::mount_if_unused(admin, mount).await?;
         }
+        if called.is_some()
+            || !self.options.beside.is_empty()
+            || self.options.workload == Workload::Replan
+        {
+            self.await_grants(admin).await?;
+        }
         admin.create(&self.root, "", NodeKind::PERSISTENT).await?;
         for (session, node) in self.sessions() {
             let value = self.clients.value.as_bytes();
             session.create(node, value, NodeKind::PERSISTENT).await?;
         }
+        Ok(())
+    }
+
+    /// Waits for former leases, during which a measurement would count only refusals.
+    async fn await_grants(&self, admin: &Session) -> Result<(), Failure> {
+        let mut leases = LeaseWait::new(None);
+        while let Err(error) = admin.create(&self.root, "", NodeKind::EPHEMERAL).await {
+            if !leases.outlasts(error.kind()) {
+                return Err(error.into());
+            }
+            leases.pause(error).await;
+        }
+        admin.delete(&self.root, None).await?;
         Ok(())
     }
 

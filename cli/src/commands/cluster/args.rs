@@ -135,6 +135,10 @@ pub(crate) enum Cluster {
         #[arg(long, value_name = "ID")]
         to: Option<u64>,
     },
+    /// Let a restored cluster grant locks now, because all clients of the former cluster have stopped.
+    ///
+    /// If one of them still runs, a lock can have two holders.
+    EndWait,
     /// Give each server a new key and certificate, without a restart.
     RotateCertificates {
         /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]

@@ -15,6 +15,7 @@ use folkmoot_admin::servers::Changed;
 use folkmoot_admin::status::{
     ClusterStatus, ConsensusRole, Endpoint, Server, ServerRole, Topic, Versions,
 };
+use folkmoot_proto::cluster::Amendment;
 use folkmoot_proto::{LogIndex, ServerId};
 
 use crate::args::{Format, Global};
@@ -61,6 +62,11 @@ pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Resul
                  `advertise` and `listen` in its server.toml, and restart it."
             );
             out.print(&text, &Changed::Moved(ServerId(server)))
+        }
+        Cluster::EndWait => {
+            admin(global)?.amend(Amendment::EndWait).await?;
+            let text = "The cluster no longer waits for former leases.";
+            out.print(text, &BTreeMap::from([("waits_for_leases", false)]))
         }
         Cluster::RotateCertificates { authority } => {
             certificate::rotate(global, authority, out).await

@@ -6,7 +6,6 @@ mod outcome;
 pub(crate) mod revoke;
 
 use std::pin::Pin;
-use std::time::{Duration, Instant};
 
 use folkmoot_admin::inspect::mounts::MountedName;
 use folkmoot_client::{
@@ -21,7 +20,7 @@ use crate::args::{Global, for_plugin};
 use crate::commands::node::call::Call;
 use crate::commands::usage::paths::incomplete_lock;
 use crate::components::standard;
-use crate::connect::{CLOSE_WITHIN, Interrupts, retry_transient, with_session};
+use crate::connect::{CLOSE_WITHIN, Interrupts, with_session};
 use crate::failure::{Code, Failure};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
 use crate::ui::{Output, json, note};
@@ -37,9 +36,6 @@ const REPLY_BYTES_MAX: usize = 127 * 1024;
 
 /// The exit code that shells use for SIGTERM.
 const TERMINATED: u8 = 143;
-
-/// The pause between two requests while the leases of a replaced cluster can run.
-pub(super) const FORMER_LEASES_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs a command, and returns its exit code.
 pub(crate) async fn run(global: &Global, command: Grants, out: Output) -> Result<u8, Failure> {
@@ -207,44 +203,16 @@ struct Grant {
     sends_outcome: bool,
 }
 
-fn is_early(error: &CallError) -> bool {
-    error.kind() == ErrorKind::FormerLeases
-}
-
-/// Repeats a call after transient errors, until `timeout`. The clients of a replaced cluster count
-/// as holders, so only `--wait` limits the wait for their leases.
-async fn request_grant(
-    session: &Session,
-    mut call: Call,
-    timeout: Duration,
-) -> Result<Option<Vec<u8>>, CallError> {
-    let is_transient = |error: &CallError| error.is_retryable() && !is_early(error);
-    let (began, wait) = (Instant::now(), call.wait);
-    let left = || wait.map(|wait| wait.saturating_sub(began.elapsed()));
-    let mut is_noted = false;
-    loop {
-        let request = async || call.reply(session).await;
-        let error = match retry_transient(timeout, is_transient, request).await {
-            Err(error) if is_early(&error) && left() != Some(Duration::ZERO) => error,
-            reply => return reply,
-        };
-        if !std::mem::replace(&mut is_noted, true) {
-            note(format!("waiting: {error}"));
-        }
-        let pause = left().unwrap_or(Duration::MAX).min(FORMER_LEASES_PAUSE);
-        tokio::time::sleep(pause).await;
-        call.wait = left();
-    }
-}
-
 /// Waits for what `call` grants. `held` is the error message if it is not granted in time.
 async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result<Grant, Failure> {
     let session = supervisor.session().clone();
-    let reply = request_grant(&session, call.clone(), supervisor.timeout());
+    let reply = call.request(&session, supervisor.timeout());
     let reply = match supervisor.wait(reply).await? {
         Ok(Some(reply)) => reply,
         Ok(None) => return Err(Code::Held.because(held)),
-        Err(error) if is_early(&error) => return Err(Code::Held.because(error)),
+        Err(error) if error.kind() == ErrorKind::FormerLeases => {
+            return Err(Code::Held.because(error));
+        }
         Err(CallError::NoResponse(NoResponse::SessionEnded { .. }))
         | Err(CallError::Refused(Refusal::SessionEnded)) => return Err(session_ended()),
         Err(CallError::NoResponse(_)) => return Err(no_answer()),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{
-    ErrorKind, Group, MapError, Member, MemberSpec, NoResponse, PartitionMap, Refusal, Session,
-    SessionInfo, SessionState, WriteError,
+    Group, MapError, Member, MemberSpec, NoResponse, PartitionMap, Refusal, Session, SessionInfo,
+    SessionState, WriteError,
 };
 use folkmoot_proto::group::live_path;
 use tokio::sync::mpsc;
@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use super::args::Join;
 use super::pipes::Pipes;
 use super::worker::{Handler, Worker};
-use crate::commands::job::FORMER_LEASES_PAUSE;
 use crate::failure::{Code, Failure};
+use crate::former_leases::LeaseWait;
 use crate::supervise::{
     Claim, Job, Limit, Supervisor, cannot_supervise, no_answer, note_in_background, session_ended,
 };
@@ -127,23 +127,14 @@ async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
     let (group, id) = (Group::new(session, &arguments.group), &arguments.id);
     let live = format!("{}/{id}", live_path(&arguments.group));
     let (began, mut note_after) = (Instant::now(), Duration::ZERO);
-    let left = || {
-        arguments
-            .wait
-            .unwrap_or(Duration::MAX)
-            .saturating_sub(began.elapsed())
-    };
+    let mut leases = LeaseWait::new(arguments.wait);
     let mut spent_on_leases = Duration::ZERO;
     loop {
         match group.join(id, spec.clone()).await {
             Ok(member) => return Ok(member),
             Err(WriteError::Refused(Refusal::MemberInUse { .. })) => {}
-            Err(error) if error.kind() == ErrorKind::FormerLeases && !left().is_zero() => {
-                if began.elapsed() >= note_after {
-                    note_after = began.elapsed() + NOTE_EVERY;
-                    note(format!("waiting: {error}"));
-                }
-                tokio::time::sleep(left().min(FORMER_LEASES_PAUSE)).await;
+            Err(error) if leases.outlasts(error.kind()) => {
+                leases.pause(error).await;
                 spent_on_leases = began.elapsed();
                 continue;
             }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use folkmoot_admin::nodes::Data;
-use folkmoot_client::{CallError, CancelOutcome, NoResponse, Refusal, Session};
+use folkmoot_client::{CallError, CancelOutcome, ErrorKind, NoResponse, Refusal, Session};
 use serde_json::Value;
 
 use crate::args::{Format, json_error};
@@ -11,6 +11,7 @@ use crate::commands::mount::operations;
 use crate::components::standard;
 use crate::connect::retry_transient;
 use crate::failure::{Code, Failure};
+use crate::former_leases::LeaseWait;
 use crate::ui::{Output, note};
 
 /// A call of a plugin.
@@ -36,8 +37,7 @@ impl Call {
         timeout: Duration,
         out: Output,
     ) -> Result<(), Failure> {
-        let call = async || self.reply(session).await;
-        match retry_transient(timeout, CallError::is_retryable, call).await? {
+        match self.request(session, timeout).await? {
             Some(reply) => print_reply(&reply, out),
             None => {
                 let text = "the call was still waiting at the end of --wait, and was cancelled";
@@ -46,9 +46,28 @@ impl Call {
         }
     }
 
+    /// Repeats the call after transient errors until `timeout`, and while former leases can run.
+    pub(crate) async fn request(
+        &self,
+        session: &Session,
+        timeout: Duration,
+    ) -> Result<Option<Vec<u8>>, CallError> {
+        let is_transient =
+            |error: &CallError| error.is_retryable() && error.kind() != ErrorKind::FormerLeases;
+        let (mut call, mut leases) = (self.clone(), LeaseWait::new(self.wait));
+        loop {
+            let request = async || call.reply(session).await;
+            match retry_transient(timeout, is_transient, request).await {
+                Err(error) if leases.outlasts(error.kind()) => leases.pause(error).await,
+                reply => return reply,
+            }
+            call.wait = leases.left();
+        }
+    }
+
     /// Returns the reply, or `None` if the call waited too long and was cancelled. At an unused
     /// standard path, this mounts the recipe, which does not count as waiting.
-    pub(crate) async fn reply(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
+    async fn reply(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
         let mut reply = self.reply_of_mounted(session).await;
         if let Err(CallError::Rejected { code, message, .. }) = &mut reply
             && code == Code::UnknownOperation.name()

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::args::{Create, Put};
 use crate::failure::{Code, Failure, NO_CLUSTER};
+use crate::former_leases::LeaseWait;
 use crate::ui::{Changed, Output, note};
 
 pub(super) async fn create(
@@ -101,6 +102,7 @@ impl NewNode<'_> {
     /// The node comes first, so that an invalid path or a failed guard leaves no parents behind.
     async fn create(&self, session: &Session) -> Result<Created, WriteError> {
         let (path, data, kind) = (self.path, self.data, self.kind);
+        let mut leases = LeaseWait::new(None);
         loop {
             let created = match self.ttl {
                 Some(ttl) => session.create_with_ttl(path, data, kind, ttl).await,
@@ -108,6 +110,10 @@ impl NewNode<'_> {
             };
             match created {
                 Err(WriteError::Refused(Refusal::NoParent { .. })) if self.parents => {}
+                Err(error) if leases.outlasts(error.kind()) => {
+                    leases.pause(error).await;
+                    continue;
+                }
                 created => return created,
             }
             for parent in parents(path) {

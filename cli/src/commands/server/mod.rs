@@ -23,6 +23,7 @@ use self::config::ConfigFile;
 use crate::auto;
 use crate::connect::interrupt;
 use crate::failure::{CONFIGURATION, Code, Failure, not_started};
+use crate::former_leases;
 use crate::ui::{log, note};
 
 /// The signals that would end a server by default. Tools for logs and reloads send the first three,
@@ -176,7 +177,11 @@ pub(crate) async fn start(
     };
     let start = move || {
         let listeners = Listeners::bind(&config)?;
+        let excess_ms = former_leases::excess_timeout_ms(&config);
         let server = Server::start(config, options)?;
+        if let Some(millis) = excess_ms {
+            tokio::spawn(former_leases::record_timeout(server.entrance(), millis));
+        }
         let http = listeners.map(|listeners| listeners.serve(server.entrance(), metrics));
         Ok((server, http.transpose()?, monitor))
     };

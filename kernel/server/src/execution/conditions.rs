@@ -1,9 +1,10 @@
-//! What the leader knows to be wrong with maps, mounts and quotas. It reports these as problems, so that
+//! What the leader knows to be wrong with maps, mounts, quotas and grants. It reports these as problems, so that
 //! the status, the dashboard, the log and the alerts agree.
 
 use std::collections::BTreeMap;
 
 use folkmoot_core::execution::Execution;
+use folkmoot_core::state::founding::remaining_wait_ms;
 use folkmoot_core::state::{State, View as _, usage};
 use folkmoot_proto::Tick;
 use folkmoot_proto::client::CalledPlugin;
@@ -83,6 +84,7 @@ impl Conditions {
             found.extend(super::expected::review(execution.state()));
             found.extend(review_mounts(execution));
             found.extend(review_quotas(execution.state()));
+            found.extend(review_grants(execution.state()));
             self.report(found, services, now);
         }
     }
@@ -122,6 +124,17 @@ impl Conditions {
             services.pending.end(kind, &subject);
         }
     }
+}
+
+fn review_grants(state: &State) -> Option<(Subject, String)> {
+    let seconds = remaining_wait_ms(state, state.position().log_time).div_ceil(1000);
+    (seconds > 0).then(|| {
+        let message = format!(
+            "the cluster grants no locks for another {seconds} s, in which leases of the former \
+             cluster can run: wait, or run `folkmoot cluster end-wait` if all former clients have stopped"
+        );
+        ((ProblemKind::FormerLeases, String::new()), message)
+    })
 }
 
 fn review_maps(state: &State, census: &[Census]) -> Vec<(Subject, String)> {
