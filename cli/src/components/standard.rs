@@ -6,19 +6,17 @@ use std::time::Duration;
 use folkmoot_client::{
     Digest, Guard, NoResponse, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid,
 };
-use folkmoot_proto::reply::STANDARD_MOUNTS;
+use folkmoot_proto::reply::{INSTALLING, STANDARD_MOUNTS};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::connect::retry_transient;
 use crate::failure::{Code, Failure};
+use crate::former_leases::LeaseWait;
 use crate::ui::{Output, note};
 
 include!(concat!(env!("OUT_DIR"), "/standard.rs"));
 
-/// The beginning of the path of the ephemeral node that a command holds while it installs or mounts
-/// a standard plugin. The plugin's name follows.
-const TURN: &str = "/folkmoot-installing-";
 /// The time limit for the wait for another command. The cluster ends an installation after 300 s.
 const TURN_WITHIN: Duration = Duration::from_secs(360);
 /// The time between two checks whether the other command has finished.
@@ -319,14 +317,19 @@ impl Standard {
         session: &Session,
         work: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let path = format!("{TURN}{}", self.name);
-        let until = Instant::now() + TURN_WITHIN;
+        let path = format!("{INSTALLING}{}", self.name);
+        let (mut until, mut leases) = (Instant::now() + TURN_WITHIN, LeaseWait::new(None));
         let token = loop {
             match session.create(&path, "", NodeKind::EPHEMERAL).await {
                 Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
                 // A team may mount or install without rights at the top of the tree.
                 Err(WriteError::Refused(refusal)) if refusal.is_access_denied() => {
                     return work(session).await;
+                }
+                // A leader of an earlier release treats this node as a grant.
+                Err(error) if leases.outlasts(error.kind()) => {
+                    leases.pause(error).await;
+                    until = Instant::now() + TURN_WITHIN;
                 }
                 created => break created?.zxid,
             }

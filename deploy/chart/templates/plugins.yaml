@@ -11,6 +11,9 @@ spec:
   template:
     metadata:
       labels: {{ merge (include "folkmoot.labels" . | fromYaml) .Values.podLabels | toJson }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       {{- include "folkmoot.pod" . | nindent 6 }}
       restartPolicy: OnFailure

@@ -312,6 +312,10 @@ fn beyond_quota(quota: &str, measure: &str, limit: u64, actual: u64) -> String {
     }
 }
 
+/// The beginning of the path of the ephemeral node that a command holds while it installs or mounts
+/// a standard plugin. The plugin's name follows.
+pub const INSTALLING: &str = "/folkmoot-installing-";
+
 /// The standard recipes, and the paths at which `folkmoot` mounts them.
 pub const STANDARD_MOUNTS: &[(&str, &str)] = &[
     ("lock", "/locks"),

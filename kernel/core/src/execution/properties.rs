@@ -4,6 +4,7 @@
 use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::partition::MapOperation;
+use folkmoot_proto::reply::INSTALLING;
 use folkmoot_proto::zookeeper::WriteOperation;
 
 #[derive(Clone, Copy, Debug)]
@@ -125,7 +126,10 @@ fn classify_call(mount: &str) -> Properties<'_> {
 
 fn classify_node(operation: &TreeOperation) -> Properties<'static> {
     match operation {
-        TreeOperation::Create { kind, .. } => WRITES.grants_if(kind.ephemeral),
+        // An installer's node guards only writes to this cluster, which no former client can make.
+        TreeOperation::Create { path, kind, .. } => {
+            WRITES.grants_if(kind.ephemeral && !path.starts_with(INSTALLING))
+        }
         TreeOperation::Write(write) => {
             WRITES.grants_if(matches!(write.mode, WriteMode::Create(kind) if kind.ephemeral))
         }
