@@ -18,6 +18,7 @@ mod examples;
 mod expected;
 mod fallback;
 mod first_release;
+mod former_leases;
 mod go;
 mod grants;
 mod groups;

@@ -58,6 +58,16 @@ impl Holder {
         self.guard.token()
     }
 
+    /// Ends the new cluster's wait as soon as this client has given up its lock, and checks the fencing.
+    pub(super) fn check_succeeded(self, release: &Release) -> Result<()> {
+        eventually("the end of the former lease", || {
+            ensure!(!self.guard.is_safe(), "the client relies on its lock");
+            Ok(())
+        })?;
+        release.folkmoot("cluster end-wait")?;
+        self.check_fenced_by(&Self::new(release)?)
+    }
+
     /// Checks that this client has noticed the end of its cluster, and that a later one's token is
     /// larger.
     pub(super) fn check_fenced_by(self, later: &Self) -> Result<()> {

@@ -23,6 +23,7 @@ pub(super) fn delete_all_without_backups(release: &mut Release) -> Result<String
             "while former leases can run: {early}"
         );
         release.has_locks()?;
+        // This cluster ends its wait by itself.
         former.check_fenced_by(&Holder::new(release)?)?;
     }
     Ok("the servers wait, and each word lets one cluster begin, with its plugins".to_owned())
@@ -72,7 +73,7 @@ pub(super) fn delete_two_volumes(release: &mut Release) -> Result<String> {
     release.follow("A majority is lost")?;
     let second = release.voters(3)?;
     ensure!(release.folkmoot("get /kept")?.trim() == "value");
-    former.check_fenced_by(&Holder::new(release)?)?;
+    former.check_succeeded(release)?;
     release.folkmoot("put /kept later")?;
     release.archived(&second, release.zxid("stat /kept", "mzxid")?)?;
     release.node.set("FORMER", second);
@@ -87,7 +88,7 @@ pub(super) fn delete_all_volumes(release: &mut Release) -> Result<String> {
     release.follow("A majority is lost")?;
     ensure!(release.voters(3)? != cluster, "the id is the same");
     ensure!(release.folkmoot("get /kept")?.trim() == "later");
-    former.check_fenced_by(&Holder::new(release)?)?;
+    former.check_succeeded(release)?;
     Ok("the servers wait, and `replace` continues from the backups".to_owned())
 }
 
@@ -98,6 +99,6 @@ pub(super) fn restore(release: &mut Release) -> Result<String> {
     release.follow("Restore a backup")?;
     release.voters(3)?;
     ensure!(release.folkmoot("get /kept")?.trim() == "later");
-    former.check_fenced_by(&Holder::new(release)?)?;
+    former.check_succeeded(release)?;
     Ok("the last write of the lost cluster, and larger tokens".to_owned())
 }
