@@ -83,6 +83,8 @@ pub(super) fn install_from_backup(release: &mut Release) -> Result<String> {
         "helm uninstall folkmoot --wait; kubectl delete pvc data-folkmoot-{{1,2,3}}
          helm install folkmoot $CHART --wait --values values.json --set restore.from=/backups/{cluster}"
     ))?;
+    release.voters(3)?;
+    release.folkmoot("cluster end-wait")?;
     check_rights(release)?;
     ensure!(release.folkmoot("get /kept")?.trim() == "last");
     Ok("the last write and the document of the lost cluster".to_owned())
