@@ -19,7 +19,8 @@ const NOTE_EVERY: Duration = Duration::from_secs(10);
 /// The longest pause between two attempts to record a timeout. They fail until an upgrade is complete.
 const RECORD_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// A command's wait. Former clients count as holders, so `--wait` limits it, and `--timeout` does not.
+/// A command's wait. Former clients count as holders, so `--wait` limits it. For a command that runs
+/// no job, a `--timeout` on the command line does too.
 pub(crate) struct LeaseWait {
     began: Instant,
     limit: Option<Duration>,

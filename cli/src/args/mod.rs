@@ -3,6 +3,7 @@
 mod values;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, ValueEnum};
@@ -48,6 +49,9 @@ pub(crate) struct Global {
     /// The options for the connection that are on the command line, and not from the environment.
     #[arg(skip)]
     pub(crate) typed: ContextChoice,
+    /// `--timeout`, if it is on the command line.
+    #[arg(skip)]
+    pub(crate) typed_timeout: Option<Duration>,
 }
 
 impl Global {
@@ -62,6 +66,7 @@ impl Global {
         self.typed.ca = self.ca.clone().filter(|_| is_typed("ca"));
         self.typed.certificate = self.certificate.clone().filter(|_| is_typed("certificate"));
         self.typed.key = self.key.clone().filter(|_| is_typed("key"));
+        self.typed_timeout = is_typed("timeout").then(|| Duration::from_secs_f64(self.timeout));
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Digest, Guard, NoResponse, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid,
+    Digest, ErrorKind, Guard, NoResponse, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid,
 };
 use folkmoot_proto::reply::{INSTALLING, STANDARD_MOUNTS};
 use serde::Serialize;
@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use crate::connect::retry_transient;
 use crate::failure::{Code, Failure};
-use crate::former_leases::LeaseWait;
 use crate::ui::{Output, note};
 
 include!(concat!(env!("OUT_DIR"), "/standard.rs"));
@@ -318,7 +317,7 @@ impl Standard {
         work: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let path = format!("{INSTALLING}{}", self.name);
-        let (mut until, mut leases) = (Instant::now() + TURN_WITHIN, LeaseWait::new(None));
+        let until = Instant::now() + TURN_WITHIN;
         let token = loop {
             match session.create(&path, "", NodeKind::EPHEMERAL).await {
                 Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
@@ -326,10 +325,9 @@ impl Standard {
                 Err(WriteError::Refused(refusal)) if refusal.is_access_denied() => {
                     return work(session).await;
                 }
-                // A leader of an earlier release treats this node as a grant.
-                Err(error) if leases.outlasts(error.kind()) => {
-                    leases.pause(error).await;
-                    until = Instant::now() + TURN_WITHIN;
+                // A leader of an earlier release treats this node as a grant, but accepts the work.
+                Err(error) if error.kind() == ErrorKind::FormerLeases => {
+                    return work(session).await;
                 }
                 created => break created?.zxid,
             }

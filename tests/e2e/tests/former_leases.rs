@@ -23,6 +23,13 @@ fn r73_a_restored_cluster_shows_its_wait_until_an_operator_ends_it() {
 
     // Installations do not wait.
     cli.run_ok(&words("mount add /locks lock"));
+    for command in [
+        "--timeout 2 call /locks acquire {}",
+        "create --ephemeral /own x --timeout 2",
+    ] {
+        let ended = cli.run(&words(command));
+        ended.failed(1, "former-leases", "may still hold locks");
+    }
     let commands = [
         "lock /locks/a -- true",
         r#"--timeout 60 call /locks acquire {"name":"b"}"#,

@@ -132,8 +132,9 @@ pub(crate) fn run(global: &Global, options: &Bench, out: Output) -> Result<(), F
     } else {
         let mut config = connect::config(global)?;
         config.learn_servers = false;
+        let leases = LeaseWait::new(global.typed_timeout);
         // This thread belongs to a runtime already, whose tasks run on another one.
-        let measure = || folkmoot_bench::block_on(measure_cluster(options, &config));
+        let measure = || folkmoot_bench::block_on(measure_cluster(options, &config, leases));
         let measured = std::thread::scope(|scope| scope.spawn(measure).join());
         let measured = measured.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         measured.map_err(Failure::configuration)??
@@ -141,12 +142,16 @@ pub(crate) fn run(global: &Global, options: &Bench, out: Output) -> Result<(), F
     out.print_lines(report.lines(), &report)
 }
 
-async fn measure_cluster(options: &Bench, config: &ClientConfig) -> Result<Report, Failure> {
+async fn measure_cluster(
+    options: &Bench,
+    config: &ClientConfig,
+    leases: LeaseWait,
+) -> Result<Report, Failure> {
     let connections = options.connections.unwrap_or(options.clients.min(8)).max(1);
     let run = Run::connect(options, config, connections).await?;
     let mut large = None;
     if let Some(Folkmoot { session, .. }) = run.clients.connections.first() {
-        run.prepare(session).await?;
+        run.prepare(session, leases).await?;
         if options.workload == Workload::Replan {
             large = Some(Large::begin(options, config, session).await?);
         }
@@ -267,7 +272,7 @@ impl<'a> Run<'a> {
     }
 
     /// Mounts the standard plugins that are called, and creates the nodes.
-    async fn prepare(&self, admin: &Session) -> Result<(), Failure> {
+    async fn prepare(&self, admin: &Session, leases: LeaseWait) -> Result<(), Failure> {
         let called = match self.options.workload {
             Workload::Lock => Some(&self.options.locks),
             Workload::Counter => Some(&self.options.counter),
@@ -281,7 +286,7 @@ impl<'a> Run<'a> {
             || !self.options.beside.is_empty()
             || self.options.workload == Workload::Replan
         {
-            self.await_grants(admin).await?;
+            self.await_grants(admin, leases).await?;
         }
         admin.create(&self.root, "", NodeKind::PERSISTENT).await?;
         for (session, node) in self.sessions() {
@@ -292,8 +297,7 @@ impl<'a> Run<'a> {
     }
 
     /// Waits for former leases, during which a measurement would count only refusals.
-    async fn await_grants(&self, admin: &Session) -> Result<(), Failure> {
-        let mut leases = LeaseWait::new(None);
+    async fn await_grants(&self, admin: &Session, mut leases: LeaseWait) -> Result<(), Failure> {
         while let Err(error) = admin.create(&self.root, "", NodeKind::EPHEMERAL).await {
             if !leases.outlasts(error.kind()) {
                 return Err(error.into());

@@ -206,7 +206,7 @@ struct Grant {
 /// Waits for what `call` grants. `held` is the error message if it is not granted in time.
 async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result<Grant, Failure> {
     let session = supervisor.session().clone();
-    let reply = call.request(&session, supervisor.timeout());
+    let reply = call.request(&session, supervisor.timeout(), None);
     let reply = match supervisor.wait(reply).await? {
         Ok(Some(reply)) => reply,
         Ok(None) => return Err(Code::Held.because(held)),

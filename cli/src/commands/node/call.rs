@@ -6,10 +6,10 @@ use folkmoot_admin::nodes::Data;
 use folkmoot_client::{CallError, CancelOutcome, ErrorKind, NoResponse, Refusal, Session};
 use serde_json::Value;
 
-use crate::args::{Format, json_error};
+use crate::args::{Format, Global, json_error};
 use crate::commands::mount::operations;
 use crate::components::standard;
-use crate::connect::retry_transient;
+use crate::connect::{self, retry_transient};
 use crate::failure::{Code, Failure};
 use crate::former_leases::LeaseWait;
 use crate::ui::{Output, note};
@@ -34,10 +34,11 @@ impl Call {
     pub(super) async fn run(
         &self,
         session: &Session,
-        timeout: Duration,
+        global: &Global,
         out: Output,
     ) -> Result<(), Failure> {
-        match self.request(session, timeout).await? {
+        let timeout = connect::timeout(global);
+        match self.request(session, timeout, global.typed_timeout).await? {
             Some(reply) => print_reply(&reply, out),
             None => {
                 let text = "the call was still waiting at the end of --wait, and was cancelled";
@@ -47,21 +48,23 @@ impl Call {
     }
 
     /// Repeats the call after transient errors until `timeout`, and while former leases can run.
+    /// Without `--wait`, `leases_limit` limits the wait for those.
     pub(crate) async fn request(
         &self,
         session: &Session,
         timeout: Duration,
+        leases_limit: Option<Duration>,
     ) -> Result<Option<Vec<u8>>, CallError> {
         let is_transient =
             |error: &CallError| error.is_retryable() && error.kind() != ErrorKind::FormerLeases;
-        let (mut call, mut leases) = (self.clone(), LeaseWait::new(self.wait));
+        let (mut call, mut leases) = (self.clone(), LeaseWait::new(self.wait.or(leases_limit)));
         loop {
             let request = async || call.reply(session).await;
             match retry_transient(timeout, is_transient, request).await {
                 Err(error) if leases.outlasts(error.kind()) => leases.pause(error).await,
                 reply => return reply,
             }
-            call.wait = leases.left();
+            call.wait = self.wait.and(leases.left());
         }
     }
 

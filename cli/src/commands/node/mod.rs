@@ -20,7 +20,7 @@ use serde::Serialize;
 use crate::args::{Format, Global, for_plugin};
 use crate::commands::migration::{import, to_snapshot};
 use crate::commands::session::time;
-use crate::connect::{self, Interrupts, with_session_or_stale};
+use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Failure, no_node};
 use crate::ui::{At, Changed, Output};
 use args::{Guards, Node, ReadOptions};
@@ -64,7 +64,8 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
             out.print_at(&text, written.zxid, Changed::Value { path, version })
         }
         Node::Create(create) => {
-            write::create(&writer(session, &create.guards), &create, &input, out).await
+            let session = writer(session, &create.guards);
+            write::create(&session, &create, &input, global.typed_timeout, out).await
         }
         Node::Put(put) => write::put(&writer(session, &put.guards), &put, &input, out).await,
         Node::Delete(delete) => delete::run(&writer(session, &delete.guards), &delete, out).await,
@@ -102,8 +103,7 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
                 wait,
                 times_out: true,
             };
-            call.run(&writer(session, &guards), connect::timeout(global), out)
-                .await
+            call.run(&writer(session, &guards), global, out).await
         }
     };
     with_session_or_stale(global, interrupts, is_local_read, body).await

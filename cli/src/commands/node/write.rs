@@ -14,6 +14,7 @@ pub(super) async fn create(
     session: &Session,
     create: &Create,
     data: &[u8],
+    leases_limit: Option<Duration>,
     out: Output,
 ) -> Result<(), Failure> {
     let node = NewNode {
@@ -26,7 +27,13 @@ pub(super) async fn create(
         ttl: create.ttl,
         parents: create.parents,
     };
-    let created = node.create(session).await.map_err(with_advice)?;
+    let mut leases = LeaseWait::new(leases_limit);
+    let created = loop {
+        match node.create(session).await {
+            Err(error) if leases.outlasts(error.kind()) => leases.pause(error).await,
+            created => break created.map_err(with_advice)?,
+        }
+    };
     let path = &created.path;
     out.print_at(path, created.zxid, Changed::Node { path })?;
     if create.ephemeral {
@@ -102,7 +109,6 @@ impl NewNode<'_> {
     /// The node comes first, so that an invalid path or a failed guard leaves no parents behind.
     async fn create(&self, session: &Session) -> Result<Created, WriteError> {
         let (path, data, kind) = (self.path, self.data, self.kind);
-        let mut leases = LeaseWait::new(None);
         loop {
             let created = match self.ttl {
                 Some(ttl) => session.create_with_ttl(path, data, kind, ttl).await,
@@ -110,10 +116,6 @@ impl NewNode<'_> {
             };
             match created {
                 Err(WriteError::Refused(Refusal::NoParent { .. })) if self.parents => {}
-                Err(error) if leases.outlasts(error.kind()) => {
-                    leases.pause(error).await;
-                    continue;
-                }
                 created => return created,
             }
             for parent in parents(path) {
