@@ -74,7 +74,9 @@ pub struct Restored {
 impl Restore {
     /// Creates the files of the cluster. It begins beyond the zxids of all earlier clusters, because
     /// fencing tokens must not repeat: `first_zxid` returns that zxid for the highest known one.
-    /// `write_state` adds the state to the directory with the other files.
+    /// `write_state` adds the state to the directory with the other files. Only the state shows for how
+    /// long former leases can run, so `write_state` must also set `grants_from` in the bootstrap files
+    /// if the cluster is to wait for them.
     pub fn run(
         mut self,
         first_zxid: impl FnOnce(Zxid) -> Option<Zxid>,
