@@ -17,7 +17,7 @@ fn r73_a_restored_cluster_shows_its_wait_until_an_operator_ends_it() {
     let (home, options) = (tempfile::tempdir().unwrap(), ["--authority", &authority]);
     let cluster = Cluster::restore_with(home, 1, &backup.to_string_lossy(), &options).start_all();
     let cli = cluster.cli();
-    let status = || cli.run(&words("cluster status")).stderr;
+    let status = || cli.run(&words("cluster status")).stdout;
     let is_shown = || status().contains("grants no locks for another");
     wait_until("the problem", || is_shown().then_some(()), status);
 
