@@ -14,8 +14,8 @@ use folkmoot_released::{
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, CreateMode, Error};
 
-/// The options with which the teams keep their certificates in a restored cluster. No former client runs.
-pub(crate) const SAME_AUTHORITY: &[&str] = &["--authority", "old", "--former-session-timeout", "0"];
+/// The options with which the teams keep their certificates in a restored cluster.
+pub(crate) const SAME_AUTHORITY: &[&str] = &["--authority", "old"];
 
 /// Starts a server on the data directory. It must also continue the archive. Returns the zxid of
 /// the last write.
@@ -43,6 +43,10 @@ pub(crate) fn check_restored(release: &Release, source: &str, options: &[&str]) 
     compiled::provide(release, &cluster.data(1)).unwrap();
     cluster.start_server_with(1, &["--never-started", "1"]);
     cluster.leader();
+    if options == SAME_AUTHORITY {
+        cluster.wait_for_problem(1, "former-leases", true);
+        cluster.cli().run_ok(&["cluster", "end-wait"]);
+    }
     let config = config(&cluster.folder(), &cluster.endpoint(1)).unwrap();
     check_contents(release, &config, &release.operator(&cluster), &gateway);
 }
