@@ -35,6 +35,15 @@ pub struct ServerHealth {
     #[rkyv(with = rkyv::with::Skip)]
     #[serde(skip)]
     pub keys: Vec<(ServerId, Digest)>,
+    /// The servers whose messages arrive at this one. `None` from an earlier release.
+    #[rkyv(with = rkyv::with::Skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub links: Option<Vec<ServerId>>,
+    /// Whether the server could start again from its files. If not, a problem gives the reason.
+    /// `None` from an earlier release.
+    #[rkyv(with = rkyv::with::Skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub can_restart: Option<bool>,
 }
 
 /// A kind of failure that a server has survived.

@@ -49,6 +49,17 @@ impl ClusterStatus {
         self.listed().iter().map(standing).collect()
     }
 
+    /// Returns how many further servers can fail, whichever they are, before writes stop. Counts the
+    /// same voters as [`standings`](Self::standings). Returns `None` without a leader, or if those
+    /// voters are no majority.
+    pub fn failures_survived(&self, expected: LogIndex) -> Option<u32> {
+        let leader = self.leader()?;
+        let servers = leader.servers.iter().map(|listed| listed.server);
+        let working = servers.filter(|server| self.obstacle(leader, *server, expected).is_none());
+        let spare = spare_voters(&leader.servers, &Vec::from_iter(working))?;
+        Some(leader.failures_survived?.min(spare as u32))
+    }
+
     /// Returns the reachable servers that have not applied an entry.
     pub fn behind(&self, expected: LogIndex) -> impl Iterator<Item = &Server> {
         let servers = self.servers();
