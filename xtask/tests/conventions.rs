@@ -9,7 +9,7 @@ const CORE: &str = "mutation fairness state access log checkpoint consensus heal
 /// The modules of `kernel/server`, in the same way.
 const SERVER: &str = "lock clock private_file problems error fatal store config tls shares buffers \
     transport views metrics services backups data options parts host audit snapshots peers \
-    listeners execution network threads server";
+    listeners execution network restart threads server";
 
 /// The modules of `cli/src/commands`, in the same way.
 const COMMANDS: &str = "usage manual audit bench group quota server cluster backup detector \

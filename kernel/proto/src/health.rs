@@ -4,6 +4,8 @@ use crate::{Digest, ServerId, Term, Zxid};
 
 /// The code of the [`Problem`] that names the clients whose certificates or tokens expire soon.
 pub const CLIENT_EXPIRY: &str = "client-expiry";
+/// The code of the [`Problem`] of a server that could not start again from its files.
+pub const RESTART: &str = "restart";
 
 /// The part of a server's report that [`ServerStatus`](crate::client::ServerStatus) lacks.
 #[derive(

@@ -184,6 +184,13 @@ pub enum RunError {
         "the server stopped because its disk failed ({reason}): check the disk, then start it again"
     )]
     Disk { reason: String },
+    /// A part of the log or the checkpoint has disappeared (rule R72).
+    #[error(
+        "the server stopped because {} was deleted, moved or replaced: if it was moved, move it \
+         back, and start the server. Otherwise, run `folkmoot rebuild --config server.toml`",
+        path.display()
+    )]
+    DataGone { path: PathBuf },
     /// This server's state contradicts the log, or the states of the other servers (rules R3, R5,
     /// R27).
     #[error(

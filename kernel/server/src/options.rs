@@ -1,5 +1,7 @@
 //! The options that a process passes to its server.
 
+use std::error::Error;
+use std::fmt::Debug;
 use std::net::UdpSocket;
 use std::time::Duration;
 
@@ -7,6 +9,7 @@ use folkmoot_host::Compiler;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::expected::Service;
 
+use crate::config::ServerConfig;
 use crate::metrics::Metrics;
 use crate::problems::Problems;
 
@@ -32,6 +35,18 @@ pub struct ServerOptions {
     pub services: Option<Vec<Service>>,
     /// The commit from which the program was built, for the status and the log.
     pub commit: Option<&'static str>,
+    /// Without it, the server expects its next start to have the present configuration.
+    pub config_source: Option<Box<dyn ConfigSource>>,
+}
+
+/// The origin of a configuration. A server reads it regularly, to check that it could start again.
+pub trait ConfigSource: Debug + Send + Sync {
+    /// Returns the configuration with which this running server would start now.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it is missing or invalid.
+    fn next_config(&self, server: ServerId) -> Result<ServerConfig, Box<dyn Error>>;
 }
 
 /// The conditions for a checkpoint. One is taken as soon as any of them is reached. A server lowers

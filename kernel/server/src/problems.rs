@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use folkmoot_proto::health::{CLIENT_EXPIRY, Problem};
+use folkmoot_proto::health::{CLIENT_EXPIRY, Problem, RESTART};
 
 use crate::lock::lock;
 
@@ -28,6 +28,10 @@ pub enum ProblemKind {
     History,
     /// A peer's name cannot be resolved, or only slowly.
     NameServer,
+    /// The messages of a peer arrive at other servers, but not at this one.
+    Link,
+    /// The server could not start again from its files.
+    Restart,
     /// The process has nearly as many open files as it may have.
     OpenFiles,
     /// A component cannot be compiled or loaded.
@@ -90,6 +94,8 @@ impl ProblemKind {
         Self::Voters,
         Self::History,
         Self::NameServer,
+        Self::Link,
+        Self::Restart,
         Self::OpenFiles,
         Self::Plugin,
         Self::Memory,
@@ -127,6 +133,8 @@ impl ProblemKind {
             Self::Voters => "voters",
             Self::History => "history",
             Self::NameServer => "name-server",
+            Self::Link => "link",
+            Self::Restart => RESTART,
             Self::OpenFiles => "open-files",
             Self::Plugin => "plugin",
             Self::Memory => "memory",
@@ -225,6 +233,16 @@ impl Problems {
         }
         tracing::warn!("{message}");
         self.begin(kind, "", message);
+    }
+
+    /// Records why this server could not start again, or that it could.
+    pub(crate) fn set_restart_obstacle(&self, reason: Option<String>) {
+        let describe = |reason: String| {
+            format!(
+                "this server could not start again, so repair its files before you stop it: {reason}"
+            )
+        };
+        self.update(ProblemKind::Restart, reason.map(describe));
     }
 
     /// Returns each kind that has failed since the start.

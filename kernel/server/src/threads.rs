@@ -29,6 +29,7 @@ use crate::listeners::{Ids, Listeners, quic};
 use crate::metrics::Observer;
 use crate::network::{Links, NetworkStage, Replica};
 use crate::parts::Parts;
+use crate::restart::RestartThread;
 use crate::services::{ExecutionQueue, Services};
 use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
 use crate::transport::{self, tcp};
@@ -87,6 +88,8 @@ pub(crate) fn start(
         metrics.loaded(services.metric_sources(&parts.data.log, state_limit.clone()));
     }
     let mut threads: Vec<Thread> = vec![("host", Box::new(|| host.run()))];
+    let restart = RestartThread::new(&mut parts, &services);
+    threads.push(("restart", Box::new(|| restart.run())));
 
     let (listeners, turns) = listen(&parts, sockets.zookeeper, &services, &mut threads)?;
     listeners.subscribe(&mut execution);

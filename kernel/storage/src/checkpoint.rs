@@ -64,6 +64,17 @@ impl std::fmt::Debug for FjallStore {
 }
 
 impl FjallStore {
+    /// Returns whether a directory has a current state, without opening it. Returns none if the
+    /// directory cannot be read. The result can be false while a snapshot replaces the state.
+    #[must_use]
+    pub fn has_state(directory: &Path) -> Option<bool> {
+        match Pointer::read(directory, Pointer::CURRENT) {
+            Ok(Some(pointer)) => directory.join(pointer.state).try_exists().ok(),
+            Ok(None) | Err(CheckpointError::Damaged { .. }) => Some(false),
+            Err(_) => None,
+        }
+    }
+
     /// Opens the store in `directory`, or creates it. Removes the files of unfinished operations.
     ///
     /// # Errors

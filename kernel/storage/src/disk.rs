@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
@@ -28,6 +28,7 @@ use rustix::io::Errno;
 
 use crate::aligned::AlignedBuffer;
 use crate::files::patiently;
+use crate::inventory::LogInventory;
 use crate::steps::SyncSteps;
 
 /// Permissions of a segment. It contains data of clients, so only its owner can read it.
@@ -49,6 +50,7 @@ pub struct FileDisk {
     direct: bool,
     /// The segment that is being written.
     current: Option<(LogFile, File)>,
+    pub(crate) inventory: LogInventory,
     buffer: AlignedBuffer,
     done: VecDeque<Done>,
     to_worker: Sender<DiskOp>,
@@ -90,7 +92,12 @@ impl FileDisk {
         }
         let (to_worker, ops) = crossbeam_channel::unbounded::<DiskOp>();
         let (done, from_worker) = crossbeam_channel::unbounded();
+        let inventory = LogInventory::default();
+        for (number, _) in LogFiles(directory).segments()? {
+            inventory.add(path_of(directory, LogFile::Segment(number)));
+        }
         let worker = FileWorker {
+            inventory: inventory.clone(),
             directory: directory.to_owned(),
             direct,
         };
@@ -112,6 +119,7 @@ impl FileDisk {
             directory: directory.to_owned(),
             direct,
             current: None,
+            inventory,
             buffer: AlignedBuffer::default(),
             done: VecDeque::new(),
             to_worker,
@@ -166,11 +174,12 @@ impl FileDisk {
             self.current = None;
             let opened = patiently(|| options(self.direct).write(true).open(&path));
             let opened = opened.map_err(failed)?;
-            let bytes = opened.metadata().map_err(failed)?.len();
+            let metadata = opened.metadata().map_err(failed)?;
             let end = offset + data.len() as u64;
-            if end > bytes {
+            if end > metadata.len() {
                 return Err(DiskError::Short { file, end });
             }
+            self.inventory.set_open(path, metadata.ino());
             self.current = Some((file, opened));
         }
         let Some((_, opened)) = &self.current else {
@@ -280,6 +289,7 @@ impl LogReader for LogFiles<'_> {
 
 /// Carries out all operations except writes, on the worker thread.
 struct FileWorker {
+    inventory: LogInventory,
     directory: PathBuf,
     direct: bool,
 }
@@ -287,6 +297,15 @@ struct FileWorker {
 impl FileWorker {
     fn carry_out(&self, kind: &DiskOpKind) -> Result<(), DiskError> {
         let path = |file| path_of(&self.directory, file);
+        let (removed, created) = match kind {
+            DiskOpKind::CreateZeroed { file, .. } => (None, Some(*file)),
+            DiskOpKind::Rename { from, to } => (Some(*from), Some(*to)),
+            DiskOpKind::Remove { file } => (Some(*file), None),
+            DiskOpKind::Write { .. } => (None, None),
+        };
+        for file in removed.into_iter().chain(created) {
+            self.inventory.remove(&path(file));
+        }
         let (file, result) = match kind {
             DiskOpKind::CreateZeroed { file, bytes } => (*file, self.create_zeroed(*file, *bytes)),
             DiskOpKind::Rename { from, to } => (*from, fs::rename(path(*from), path(*to))),
@@ -296,6 +315,9 @@ impl FileWorker {
                 (*file, Err(io::Error::other(reason)))
             }
         };
+        if let (Some(file), Ok(())) = (created, &result) {
+            self.inventory.add(path(file));
+        }
         result
             .and_then(|()| sync_directory(&self.directory))
             .map_err(|error| io_error(file, &error))
@@ -437,6 +459,42 @@ mod tests {
     use folkmoot_core::log::SegmentNumber;
 
     use super::*;
+
+    #[test]
+    fn a_segment_is_lost_unless_the_log_has_removed_it() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut disk = FileDisk::open(directory.path()).expect("a disk");
+        let [first, second] = [1, 2].map(|number| LogFile::Segment(SegmentNumber(number)));
+        let create = |file| DiskOpKind::CreateZeroed {
+            file,
+            bytes: 1 << 16,
+        };
+        let rename = DiskOpKind::Rename {
+            from: LogFile::Copy,
+            to: second,
+        };
+        let remove = DiskOpKind::Remove { file: first };
+        for kind in [create(first), create(LogFile::Copy), rename, remove] {
+            disk.submit(DiskOp { id: OpId(1), kind });
+            disk.wait_done().1.expect("a disk that works");
+        }
+        disk.write(second, 0, &[0; BLOCK_BYTES])
+            .expect("a disk that works");
+        assert_eq!(disk.inventory.lost(), None);
+
+        let (path, aside) = (
+            path_of(directory.path(), second),
+            directory.path().join("aside"),
+        );
+        fs::rename(&path, &aside).expect("a file");
+        assert_eq!(disk.inventory.lost().as_ref(), Some(&path));
+        fs::copy(&aside, &path).expect("a file");
+        assert_eq!(
+            disk.inventory.lost(),
+            Some(path),
+            "the writes miss the copy"
+        );
+    }
 
     /// Another disk may then be opened on the same directory.
     #[test]

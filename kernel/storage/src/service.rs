@@ -20,6 +20,7 @@ use folkmoot_stages::hand_off;
 
 use crate::disk::{FileDisk, sync_directory};
 use crate::growth::LogGrowth;
+use crate::inventory::LogInventory;
 use crate::space::LogSpace;
 
 /// Maximum number of commands that are taken before the next write, so that a write does not wait
@@ -299,6 +300,12 @@ impl LogService {
     #[must_use]
     pub fn growth(&self) -> Arc<LogGrowth> {
         Arc::clone(&self.growth)
+    }
+
+    /// Returns the files of the log, updated while it runs.
+    #[must_use]
+    pub fn inventory(&self) -> LogInventory {
+        self.disk.inventory.clone()
     }
 
     /// Returns the state of the disk space, updated while the log runs.

@@ -1,16 +1,18 @@
 //! The configuration of a server as the command line gives it: a file, and keys that replace its own.
 
+use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use folkmoot_io::text;
-use folkmoot_server::{ConfigError, ServerConfig};
+use folkmoot_proto::ServerId;
+use folkmoot_server::{ConfigError, ConfigSource, ServerConfig};
 use toml::{Table, Value};
 
 use crate::auto;
 use crate::failure::Failure;
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ConfigFile {
     /// Configuration of the server: the server.toml that `folkmoot init` created.
     #[arg(long, value_name = "FILE")]
@@ -63,6 +65,24 @@ impl ConfigFile {
         let (mut config, auto) = self.read()?;
         if auto.is_some() {
             config.id = auto::stored_id(&config)?;
+        }
+        Ok(config)
+    }
+
+    /// Returns none for a pipe, which can be read only once.
+    pub(super) fn source(&self) -> Option<Box<dyn ConfigSource>> {
+        match self.config.is_file() {
+            true => Some(Box::new(self.clone())),
+            false => None,
+        }
+    }
+}
+
+impl ConfigSource for ConfigFile {
+    fn next_config(&self, server: ServerId) -> Result<ServerConfig, Box<dyn Error>> {
+        let (mut config, auto) = self.read().map_err(|failure| failure.message)?;
+        if auto.is_some() {
+            config.id = server;
         }
         Ok(config)
     }

@@ -130,7 +130,7 @@ pub(crate) async fn serve(
     // No other server can have belonged to this cluster, so its first start waits for none.
     let first_server = vec![config.id];
     // Its ports come and go with the options of each run.
-    let (server, http, _monitor) = server::start(config, first_server, None).await?;
+    let (server, http, _monitor) = server::start(config, first_server, None, None).await?;
     let urls = http.as_ref().map(|http| http.urls().to_vec());
     let address = server.client_address();
     let context = write_context(&directory)?;

@@ -16,7 +16,9 @@ use folkmoot_commit::COMMIT;
 use folkmoot_http::{Http, Listeners, Monitor};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::expected::Service;
-use folkmoot_server::{Compiler, Metrics, RunError, Server, ServerConfig, ServerOptions};
+use folkmoot_server::{
+    Compiler, ConfigSource, Metrics, RunError, Server, ServerConfig, ServerOptions,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::config::ConfigFile;
@@ -44,7 +46,7 @@ pub(crate) async fn run(file: &ConfigFile, never_started: Vec<u64>) -> Result<()
         };
         let services = services(&config, port.is_some() && auto::has_history());
         let never_started = never_started.into_iter().map(ServerId).collect();
-        let started = start(config, never_started, Some(services)).await;
+        let started = start(config, never_started, Some(services), file.source()).await;
         match port {
             Some(port) => Ok((started.map_err(auto::advise)?, Some(port))),
             None => started.map(|started| (started, None)),
@@ -151,6 +153,7 @@ pub(crate) async fn start(
     config: ServerConfig,
     never_started: Vec<ServerId>,
     services: Option<Vec<Service>>,
+    config_source: Option<Box<dyn ConfigSource>>,
 ) -> Result<(Server, Option<Http>, Option<Monitor>), Failure> {
     tokio::spawn(log::watch_writes());
     let monitor = config.monitor.as_ref().map(|monitor| monitor.listen);
@@ -173,6 +176,7 @@ pub(crate) async fn start(
         problems: log::PROBLEMS.clone(),
         metrics: metrics.clone(),
         commit: COMMIT,
+        config_source,
         ..ServerOptions::default()
     };
     let start = move || {

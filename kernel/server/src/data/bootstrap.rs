@@ -8,9 +8,8 @@ use crate::config::ServerConfig;
 use crate::data::servers_file;
 use crate::error::StartError;
 
-/// Reads the bootstrap file, and checks that the configuration agrees with it. Returns its bytes
-/// and its content.
-pub(crate) fn read(config: &ServerConfig) -> Result<(Bytes, Bootstrap), StartError> {
+/// Returns the bytes and the content of the bootstrap file.
+pub(crate) fn read_file(config: &ServerConfig) -> Result<(Vec<u8>, Bootstrap), StartError> {
     let path = &config.bootstrap;
     let bytes = config
         .read_bootstrap()
@@ -24,6 +23,14 @@ pub(crate) fn read(config: &ServerConfig) -> Result<(Bytes, Bootstrap), StartErr
         path: path.clone(),
         source,
     })?;
+    Ok((bytes, bootstrap))
+}
+
+/// Reads the bootstrap file, and checks that the configuration agrees with it. Returns its bytes
+/// and its content.
+pub(crate) fn read(config: &ServerConfig) -> Result<(Bytes, Bootstrap), StartError> {
+    let path = &config.bootstrap;
+    let (bytes, bootstrap) = read_file(config)?;
     let servers = servers_file::read(path).unwrap_or_else(|| Servers::from_bootstrap(&bootstrap));
     let is_founder = bootstrap.voters().contains(&config.id);
     match servers.get(config.id) {

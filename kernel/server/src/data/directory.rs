@@ -245,6 +245,21 @@ pub(crate) fn check_usable(directory: &Path) -> Result<(), StartError> {
     }
 }
 
+/// Checks that a directory is still that of a running server.
+pub(crate) fn check_identity(
+    path: &Path,
+    cluster: ClusterId,
+    server: ServerId,
+    incarnation: Incarnation,
+) -> Result<(), StartError> {
+    let unusable = |reason: String| StartError::unusable(path, format!("{IDENTITY}: {reason}"));
+    let bytes = fs::read(path.join(IDENTITY)).map_err(|error| unusable(error.to_string()))?;
+    match parse_identity(path, &bytes, cluster, server)?.incarnation == incarnation {
+        true => Ok(()),
+        false => Err(unusable("it names another data directory".to_owned())),
+    }
+}
+
 /// Moves the data of a stopped server aside, so that the server begins without any. Returns the
 /// directory that has it then.
 ///

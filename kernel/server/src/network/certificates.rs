@@ -70,6 +70,12 @@ impl Certificates {
                     let message = format!("the former certificates remain in use: {error}");
                     tracing::warn!("{message}");
                     problems.begin(ProblemKind::Certificate, "files", message);
+                    problems.set_restart_obstacle(Some(error.to_string()));
+                    warned = modified;
+                }
+                // The former files can have been moved back.
+                Ok((modified, None)) => {
+                    problems.end(ProblemKind::Certificate, "files");
                     warned = modified;
                 }
                 _ => {}

@@ -52,7 +52,7 @@ use crate::views::Service;
 use self::link::GatewayLink;
 use self::read_ahead::ReadAhead;
 use self::refusals::{Refusals, warn_of_lower_limits};
-pub(crate) use self::sockets::{Bound, bind};
+pub(crate) use self::sockets::{Bound, bind, check_files};
 use self::sockets::{Slots, Socket};
 use self::tenant::Tenant;
 

@@ -49,6 +49,15 @@ pub(crate) fn bind(config: Option<ZooKeeper>, cluster: &Tls) -> Result<Option<Bo
     }))
 }
 
+/// Checks the files that [`bind`] reads.
+pub(crate) fn check_files(config: &ZooKeeper, cluster: &Tls) -> Result<(), StartError> {
+    config.sasl.as_ref().map(ZooKeeperSasl::load).transpose()?;
+    if let Some(secure) = &config.tls {
+        Certificates::load(secure, cluster)?;
+    }
+    Ok(())
+}
+
 fn listen(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartError> {
     let socket = TcpListener::bind(address).and_then(|socket| {
         socket.set_nonblocking(true)?;
