@@ -289,13 +289,20 @@ pub(crate) type Report = (ServerStatus, Option<ServerHealth>);
 
 /// Returns a function that collects a report from its replies.
 fn report() -> impl FnMut(ControlReply) -> Option<Report> {
-    let (mut health, mut keys) = (None, Vec::new());
+    let (mut health, mut keys, mut links) = (None, Vec::new(), None);
     move |reply| match reply {
         ControlReply::ServerKeys(reported) => {
             keys = reported;
             None
         }
+        ControlReply::ServerLinks(reported) => {
+            links = Some(reported);
+            None
+        }
         ControlReply::Health(mut reported) => {
+            if let Some(links) = links.take() {
+                reported.set_links(links);
+            }
             reported.keys = std::mem::take(&mut keys);
             health = Some(*reported);
             None
@@ -567,6 +574,7 @@ impl ControlTask {
             ControlReply::Status(_)
             | ControlReply::Health(_)
             | ControlReply::ServerKeys(_)
+            | ControlReply::ServerLinks(_)
             | ControlReply::Join(_)
             | ControlReply::ServersChanged { .. }
             | ControlReply::CertificateRenewed { .. } => {}

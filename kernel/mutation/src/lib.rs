@@ -623,6 +623,14 @@ mutations! {
     MigrationIsStall = "R69",
     /// A leader sends its clients away, because it applies no entry during a long transaction.
     BusyLeaderIsBehind = "R69",
+    /// Two voters count for one majority, although no message passes between them.
+    CutIsLink = "R72",
+    /// Two voters count for one majority, although messages pass in only one direction.
+    OneWayIsLink = "R72",
+    /// A server reports a link to each peer whose message has ever arrived.
+    LinksLastForever = "R72",
+    /// During a change, a server may stop although the former voters need it.
+    SpareFormerVoters = "R72",
     /// Only the writes of clients record the log clock.
     ClockUnlogged = "R9",
     /// The leader records the log clock although no deadline is pending.

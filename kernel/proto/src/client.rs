@@ -122,6 +122,8 @@ pub enum ControlReply {
     /// Whether this server asks the client to find a better one. It keeps the sessions meanwhile (rule R69).
     /// Since version 5.
     Unfit { is_present: bool },
+    /// The [`ServerHealth::links`] of the `Health` that follows. Since version 5.
+    ServerLinks(Vec<ServerId>),
 }
 
 /// The epoch in the heartbeats of a session whose attachment is not committed yet (rule R15). Servers before

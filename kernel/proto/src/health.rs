@@ -48,6 +48,17 @@ pub struct ServerHealth {
     pub can_restart: Option<bool>,
 }
 
+impl ServerHealth {
+    /// Completes the report of a server that reports its links. Such a server also checks its files, so
+    /// the problems must be set before.
+    #[doc(hidden)]
+    pub fn set_links(&mut self, links: Vec<ServerId>) {
+        let prevents = |problem: &Problem| problem.code == RESTART && problem.is_present;
+        self.can_restart = Some(!self.problems.iter().any(prevents));
+        self.links = Some(links);
+    }
+}
+
 /// A kind of failure that a server has survived.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,

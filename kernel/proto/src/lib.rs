@@ -53,6 +53,7 @@ pub mod path;
 pub mod peer;
 pub mod plugin_history;
 pub mod record;
+pub mod redundancy;
 pub mod released;
 pub mod renamed;
 pub mod replacement;

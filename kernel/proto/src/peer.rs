@@ -96,8 +96,8 @@ pub enum PeerMessage {
         own: Digest,
         revoked: Vec<Digest>,
     },
-    /// In place of `Fitness`, since version 5.
-    Health(Box<(Fitness, Latencies)>),
+    /// In place of `Fitness`, since version 5. It also names the servers whose messages arrive at the sender.
+    Health(Box<(Fitness, Latencies, Vec<ServerId>)>),
 }
 
 /// How quick a server is (rule R69).

@@ -9,6 +9,7 @@
 use serde::de::value::StrDeserializer;
 
 use crate::bootstrap::Bootstrap;
+use crate::redundancy::Redundancy;
 use crate::{Incarnation, ServerId};
 
 /// The path of the node of a join token, before the id of its server. Clients cannot write below
@@ -325,12 +326,7 @@ impl Servers {
     /// whether a server works. Returns `None` without a majority.
     #[must_use]
     pub fn failures_survived(&self, is_up: impl Fn(ServerId) -> bool) -> Option<u32> {
-        let spare = |voters: &[ServerId]| {
-            let up = voters.iter().filter(|voter| is_up(**voter)).count();
-            up.checked_sub(voters.len() / 2 + 1)
-        };
-        let survived = spare(&self.voters())?.min(spare(&self.former_voters())?);
-        u32::try_from(survived).ok()
+        Redundancy::new(self.voters(), self.former_voters(), is_up, |_| None).failures_survived()
     }
 
     /// Returns the servers after an operator's change, if it can begin now.

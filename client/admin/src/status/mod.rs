@@ -376,6 +376,14 @@ impl ClusterStatus {
             let text = "the cluster has fewer than three voters, and needs each of them";
             obstacles.push(text.to_owned());
         }
+        // The standings would repeat the obstacles above for each server.
+        if obstacles.is_empty() {
+            for Standing { server, stop, .. } in self.standings(expected) {
+                let reasons = stop.reasons.join("; ");
+                obstacles
+                    .extend((!stop.safe).then(|| format!("server {server} must stay: {reasons}")));
+            }
+        }
         let refusal = Code::NotReady.because("do not stop a server now:");
         match obstacles.is_empty() {
             true => Ok(Versions { versions }),

@@ -1,10 +1,15 @@
 //! Whether the cluster continues if one server stops now.
 
 use folkmoot_client::{LogIndex, ServerId};
+use folkmoot_proto::redundancy::Redundancy;
+use folkmoot_proto::released::prevents_restart;
 use serde::Serialize;
 
 use super::advice::SILENT_MS;
 use super::{ClusterStatus, ConsensusRole, Listed, Reported, Server, ServerRole};
+
+const CANNOT_RESTART: &str =
+    "it could not start again: repair the files that `folkmoot cluster status` names";
 
 /// A server of the cluster, whether it answers or not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -51,13 +56,12 @@ impl ClusterStatus {
 
     /// Returns how many further servers can fail, whichever they are, before writes stop. Counts the
     /// same voters as [`standings`](Self::standings). Returns `None` without a leader, or if those
-    /// voters are no majority.
+    /// voters contain no majority that has all its links.
     pub fn failures_survived(&self, expected: LogIndex) -> Option<u32> {
         let leader = self.leader()?;
-        let servers = leader.servers.iter().map(|listed| listed.server);
-        let working = servers.filter(|server| self.obstacle(leader, *server, expected).is_none());
-        let spare = spare_voters(&leader.servers, &Vec::from_iter(working))?;
-        Some(leader.failures_survived?.min(spare as u32))
+        let survived = self.majorities(leader, expected).failures_survived()?;
+        // The leader notices a silent voter sooner.
+        Some(leader.failures_survived?.min(survived))
     }
 
     /// Returns the reachable servers that have not applied an entry.
@@ -68,26 +72,31 @@ impl ClusterStatus {
 
     fn stop(&self, subject: &Listed, expected: LogIndex) -> Stop {
         let (mut reasons, mut notes) = (Vec::new(), Vec::new());
+        if self.answer_of(subject.server).is_some_and(cannot_restart) {
+            reasons.push(CANNOT_RESTART.to_owned());
+        }
         match self.leader() {
             _ if !votes(subject) => notes.push("it does not vote".to_owned()),
             None => reasons.push("the cluster has no leader, and may need it to elect one".into()),
             Some(leader) => {
                 let others = leader.servers.iter();
                 let others = others.filter(|other| other.server != subject.server && votes(other));
-                let (mut working, mut obstacles) = (Vec::new(), Vec::new());
-                for &Listed { server, .. } in others {
-                    match self.obstacle(leader, server, expected) {
-                        Some(text) => obstacles.push(format!("server {server} {text}")),
-                        None => working.push(server),
-                    }
+                let rest = self.majorities(leader, expected).without(subject.server);
+                let mut obstacles = Vec::from_iter(others.filter_map(|other| {
+                    let text = self.obstacle(leader, other.server, expected)?;
+                    Some(format!("server {} {text}", other.server))
+                }));
+                for (one, other) in rest.cuts() {
+                    obstacles.push(format!("servers {one} and {other} cannot reach each other"));
                 }
-                match spare_voters(&leader.servers, &working) {
+                match rest.failures_survived() {
                     None => {
                         let text = match obstacles.is_empty() {
                             true => "the cluster has too few voters, and needs each of them",
                             false => "the voters that remain and work would be no majority",
                         };
-                        reasons = [vec![text.to_owned()], obstacles].concat();
+                        reasons.push(text.to_owned());
+                        reasons.extend(obstacles);
                     }
                     Some(0) => notes.push("without it, the cluster survives no failure".into()),
                     Some(_) => {}
@@ -102,6 +111,20 @@ impl ClusterStatus {
             reasons,
             notes,
         }
+    }
+
+    /// Returns the voters on which the cluster can rely, with the links that they report (rule R72).
+    fn majorities(&self, leader: &Server, expected: LogIndex) -> Redundancy {
+        let with_role = |is: fn(ServerRole) -> bool| {
+            let voters = leader.servers.iter().filter(|listed| counts_as(listed, is));
+            Vec::from_iter(voters.map(|listed| listed.server))
+        };
+        Redundancy::new(
+            with_role(ServerRole::is_voter),
+            with_role(ServerRole::was_voter),
+            |voter| self.obstacle(leader, voter, expected).is_none(),
+            |voter| self.answer_of(voter)?.health.as_ref()?.links.clone(),
+        )
     }
 
     /// Returns the reason why the cluster cannot rely on a voter, as the end of a sentence.
@@ -135,15 +158,14 @@ fn votes(listed: &Listed) -> bool {
     counts_as(listed, |role| role.is_voter() || role.was_voter())
 }
 
-/// Returns how many of the working servers the majorities of both the new and the former voters can
-/// spare. Returns `None` if one of them is missing.
-fn spare_voters(servers: &[Listed], working: &[ServerId]) -> Option<usize> {
-    let spare = |is: fn(ServerRole) -> bool| {
-        let voters = || servers.iter().filter(|listed| counts_as(listed, is));
-        let up = voters().filter(|voter| working.contains(&voter.server));
-        up.count().checked_sub(voters().count() / 2 + 1)
-    };
-    Some(spare(ServerRole::is_voter)?.min(spare(ServerRole::was_voter)?))
+fn cannot_restart(server: &Server) -> bool {
+    server
+        .health
+        .as_ref()
+        .is_some_and(|health| match health.can_restart {
+            Some(can_restart) => !can_restart,
+            None => health.problems.iter().any(prevents_restart),
+        })
 }
 
 #[cfg(test)]
@@ -191,6 +213,57 @@ pub(super) mod tests {
         ] {
             let status = cluster(roles, |id, _| id != down);
             assert_eq!(safe(&status), expected, "{roles:?} without {down}");
+        }
+    }
+
+    fn check_upgrade(status: &ClusterStatus) -> Result<(), String> {
+        let checked = status.check_spare_server(status.leader().unwrap(), LogIndex(10));
+        checked.map(drop).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn r72_the_leader_stays_if_its_followers_lack_a_link() {
+        // A server without links runs an earlier release.
+        for (second, third, is_linked) in [
+            (Some(vec![1, 3]), Some(vec![1, 2]), true),
+            (Some(vec![1]), Some(vec![1]), false),
+            (Some(vec![1, 3]), Some(vec![1]), false),
+            (None, Some(vec![1, 2]), true),
+            (None, Some(vec![1]), false),
+            (None, None, true),
+        ] {
+            let links: [Option<Vec<u64>>; 3] = [None, second, third];
+            let status = cluster(&["voter"; 3], |id, server| {
+                let own = links[id as usize - 1].clone();
+                server.health.get_or_insert_default().links =
+                    own.map(|own| own.into_iter().map(ServerId).collect());
+                true
+            });
+            let expected = if is_linked { vec![1, 2, 3] } else { vec![2, 3] };
+            assert_eq!(safe(&status), expected, "{links:?}");
+            assert_eq!(
+                status.failures_survived(LogIndex(10)),
+                Some(u32::from(is_linked))
+            );
+            assert_eq!(check_upgrade(&status).is_ok(), is_linked, "{links:?}");
+        }
+    }
+
+    #[test]
+    fn r72_a_server_that_could_not_start_again_stays() {
+        let mut problem = folkmoot_client::Problem::default();
+        (problem.code, problem.is_present) = ("certificate".to_owned(), true);
+        problem.message = "the former certificates remain in use: no key".to_owned();
+        for (can_restart, problems) in [(Some(false), vec![]), (None, vec![problem])] {
+            let status = cluster(&["voter"; 3], |id, server| {
+                if id == 2 {
+                    let health = server.health.get_or_insert_default();
+                    (health.can_restart, health.problems) = (can_restart, problems.clone());
+                }
+                true
+            });
+            assert_eq!(safe(&status), [1, 3]);
+            assert!(check_upgrade(&status).unwrap_err().contains(CANNOT_RESTART));
         }
     }
 

@@ -4,6 +4,7 @@
 
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::redundancy::Redundancy;
 use folkmoot_proto::servers::{ChangeRefused, ServerChange, Servers};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick};
 
@@ -66,11 +67,14 @@ impl Consensus {
         Ok(servers)
     }
 
-    /// Returns how many further servers can fail before writes stop, or none if this server does
-    /// not lead.
+    /// Returns the redundancy of the voters that answer, given their `links`. Returns none if this
+    /// server does not lead.
     #[must_use]
-    pub fn failures_survived(&self) -> Option<u32> {
-        self.membership.failures_survived(self.leading()?)
+    pub fn redundancy(
+        &self,
+        links: impl Fn(ServerId) -> Option<Vec<ServerId>>,
+    ) -> Option<Redundancy> {
+        Some(self.membership.redundancy(self.leading()?, links))
     }
 
     fn leading(&self) -> Option<Leading<'_>> {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::redundancy::Redundancy;
 use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRecord, ServerRole, Servers};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Tick};
 
@@ -180,10 +181,13 @@ impl Membership {
         self.feature_levels.insert(peer, level);
     }
 
-    /// Returns how many further servers can fail before writes stop.
-    pub(super) fn failures_survived(&self, leading: Leading) -> Option<u32> {
-        let is_up = |server| self.is_up(leading, server);
-        self.servers().failures_survived(is_up)
+    pub(super) fn redundancy(
+        &self,
+        leading: Leading,
+        links: impl Fn(ServerId) -> Option<Vec<ServerId>>,
+    ) -> Redundancy {
+        let (servers, is_up) = (self.servers(), |server| self.is_up(leading, server));
+        Redundancy::new(servers.voters(), servers.former_voters(), is_up, links)
     }
 
     /// Returns the servers with which a requested change begins.

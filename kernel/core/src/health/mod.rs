@@ -11,6 +11,7 @@
 
 mod comparison;
 mod lead;
+mod links;
 mod peers;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use folkmoot_proto::{LogIndex, ServerId, Tick};
 
 use self::comparison::{Comparison, is_outdone};
 use self::lead::{Burden, Candidate, Lead};
+pub use self::links::Links;
 pub use self::peers::Peers;
 pub use self::verdict::{Fault, Report, Service, SlowDisk, Verdict};
 use self::writes::Writes;
@@ -135,6 +137,16 @@ impl Health {
             consensus.give_way(now, successor, handicap);
         }
         verdict
+    }
+
+    /// Returns how many further servers can fail before writes stop, if this server leads (rule R72).
+    #[must_use]
+    pub fn failures_survived(&self, now: Tick, consensus: &Consensus) -> Option<u32> {
+        let links = |server: ServerId| match server == self.own {
+            true => Some(self.peers.links.own(now)),
+            false => self.peers.links.reported_by(server, now),
+        };
+        consensus.redundancy(links)?.failures_survived()
     }
 
     fn judge(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) -> (Verdict, Succession) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use folkmoot_proto::peer::{Fitness, Latencies, PeerMessage};
 use folkmoot_proto::{LogIndex, ServerId, Tick};
 
-use super::{FAULT_MS, Report, WELL_MS};
+use super::{FAULT_MS, Links, Report, WELL_MS};
 
 /// The time after which a report no longer counts, and a peer is silent.
 pub(super) const REPORT_LASTS_MS: u64 = 800;
@@ -24,6 +24,7 @@ enum Peer {
 
 #[derive(Debug, Default)]
 pub struct Peers {
+    pub links: Links,
     peers: BTreeMap<ServerId, Peer>,
     /// The entries that peers had committed, and when, oldest first.
     marks: VecDeque<(LogIndex, Tick)>,
@@ -43,8 +44,12 @@ fn estimate(delay_ms: Option<u64>) -> Latencies {
 impl Peers {
     /// Records any message of a peer.
     pub fn received(&mut self, peer: ServerId, message: &PeerMessage, now: Tick) {
+        self.links.received(peer, now);
         let (fitness, latencies) = match (message, self.peers.get_mut(&peer)) {
-            (PeerMessage::Health(report), _) => **report,
+            (PeerMessage::Health(report), _) => {
+                self.links.record(peer, report.2.clone(), now);
+                (report.0, report.1)
+            }
             (&PeerMessage::Fitness(it), _) => {
                 let delay_ms = if it.is_well { 0 } else { WELL_MS };
                 (it, estimate(it.serves.then_some(delay_ms)))

@@ -93,7 +93,9 @@ fn run(change: impl Fn(u64, u64, &mut Server)) -> Run {
                     .transfer
                     .map(|(to, why)| (millis - START_MS, to.0, why)),
             );
-            let message = verdict.report.and_then(|it| it.to_message(server.version));
+            let message = verdict
+                .report
+                .and_then(|it| it.to_message(server.version, &[]));
             for to in
                 (0..3).filter(|to| *to != from && !server.is_cut_off && !servers[*to].is_cut_off)
             {

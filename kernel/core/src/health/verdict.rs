@@ -1,5 +1,6 @@
 //! The results of the judgement.
 
+use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{Fitness, Latencies, PeerMessage};
 
@@ -89,13 +90,14 @@ pub struct Report {
 impl Report {
     /// Returns the message for a peer with this version of the protocol.
     #[must_use]
-    pub fn to_message(self, version: Version) -> Option<PeerMessage> {
+    pub fn to_message(self, version: Version, links: &[ServerId]) -> Option<PeerMessage> {
         match version {
             Version::V1 | Version::V2 | Version::V3 => None,
             Version::V4 => Some(PeerMessage::Fitness(self.fitness)),
             Version::V5 => Some(PeerMessage::Health(Box::new((
                 self.fitness,
                 self.latencies,
+                links.to_vec(),
             )))),
         }
     }

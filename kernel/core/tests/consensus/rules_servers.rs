@@ -436,7 +436,8 @@ fn r45_a_new_leader_counts_only_servers_that_have_answered() {
          leads 2 2",
     );
     let leader = cluster.nodes[&server(2)].machine.as_ref().unwrap();
-    assert_eq!(leader.failures_survived(), Some(0));
+    let redundancy = leader.redundancy(|_| None).unwrap();
+    assert_eq!(redundancy.failures_survived(), Some(0));
     assert_eq!(cluster.change(&removal(1)), Err(ChangeRefused::InProgress));
     cluster.pass(500);
     let refused = ChangeRefused::NoMajority { server: server(1) };

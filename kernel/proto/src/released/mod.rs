@@ -17,3 +17,13 @@ pub(crate) use self::conversions::{
 };
 pub use self::conversions::{denial_in, is_kernel_mark, is_long_path, rejection_kind};
 pub use self::errors::{ReadRefusal, Refusal, Reply, WatchEnd};
+
+/// Returns whether a problem shows that its server could not start again, although that server does not
+/// report [`can_restart`](crate::health::ServerHealth::can_restart).
+#[must_use]
+pub fn prevents_restart(problem: &crate::health::Problem) -> bool {
+    let is_unusable = problem
+        .message
+        .contains("the former certificates remain in use");
+    problem.is_present && problem.code == "certificate" && is_unusable
+}

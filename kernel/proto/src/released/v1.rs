@@ -25,7 +25,7 @@ former!(enum PeerMessage = crate::peer::PeerMessage {
     Report(report: Box<(u64, crate::client::ServerStatus, crate::health::ServerHealth)>),
     Fitness(fitness: crate::peer::Fitness),
     Keys { own: Digest, revoked: Vec<Digest>, },
-    Health(report: Box<(crate::peer::Fitness, crate::peer::Latencies)>),
+    Health(report: Box<(crate::peer::Fitness, crate::peer::Latencies, Vec<ServerId>)>),
 });
 
 former!(enum ConsensusMessage = crate::peer::ConsensusMessage {
@@ -95,6 +95,7 @@ former!(enum ControlReply = crate::client::ControlReply {
     Join(result: Box<Result<crate::join::JoinReply, crate::join::JoinRefused>>),
     ServerKeys(keys: Vec<(ServerId, Digest)>),
     Unfit { is_present: bool, },
+    ServerLinks(links: Vec<ServerId>),
 });
 
 former!(struct ServerStatus = crate::client::ServerStatus {

@@ -118,10 +118,11 @@ fn add_frames_of_slow_disks(lines: &mut Lines) {
         sessions: vec![(folkmoot_proto::SessionId(2), 3)],
     };
     lines.extend([
-        PeerMessage::Health(Box::new((FITNESS, latencies))),
+        PeerMessage::Health(Box::new((FITNESS, latencies, vec![ServerId(5)]))),
         PeerMessage::Execution(ExecutionMessage::ToLeader(ceilings)),
     ]);
     lines.extend([ControlReply::Unfit { is_present: true }]);
+    lines.extend([ControlReply::ServerLinks(vec![ServerId(5)])]);
 }
 
 fn requests_for_ranges() -> [ClientFrame; 3] {

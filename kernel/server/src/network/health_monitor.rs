@@ -7,7 +7,7 @@ use folkmoot_core::consensus::Consensus;
 use folkmoot_core::health::{Health, Symptoms, Verdict};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{Fitness, PeerMessage};
-use folkmoot_proto::servers::ServerRole;
+use folkmoot_proto::servers::{ServerRole, Servers};
 use folkmoot_proto::{ServerId, Tick};
 
 use crate::error::RunError;
@@ -113,7 +113,8 @@ impl HealthMonitor {
             figures.tolerance_ms = verdict.tolerance_ms;
         }
         if let Some(report) = verdict.report {
-            peers.report(report);
+            self.review_links(now, consensus.servers(), peers);
+            peers.report(report, &self.health.peers.links.own(now));
         }
         self.publish(verdict);
         self.review_room(
@@ -122,6 +123,27 @@ impl HealthMonitor {
             peers,
             executed.state_bytes,
         );
+    }
+
+    fn review_links(&mut self, now: Tick, servers: &Servers, peers: &Peers) {
+        let links = &mut self.health.peers.links;
+        for peer in &servers.servers {
+            // Such a follower sends nothing regularly, so its connection has to suffice.
+            if peers.version(peer.id).is_some_and(|its| its < Version::V4) {
+                links.received(peer.id, now);
+            }
+        }
+        let missing = links.review(self.own, servers, now);
+        let missing = missing.iter().filter_map(|peer| servers.get(*peer));
+        let named = missing.map(|peer| format!("server {} at {}", peer.id, peer.peer_address));
+        let named = Vec::from_iter(named).join(" and ");
+        let message = (!named.is_empty()).then(|| {
+            format!(
+                "the messages of {named} arrive at other servers, but not at this one: allow UDP \
+                 in both directions, and check that each side's tls.ca accepts the other's certificate"
+            )
+        });
+        self.services.problems.update(ProblemKind::Link, message);
     }
 
     fn publish(&mut self, verdict: Verdict) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use folkmoot_core::consensus::{Consensus, PeerProgress};
+use folkmoot_core::health::Health;
 use folkmoot_proto::servers::{ServerRecord, ServerRole};
 use folkmoot_proto::{Term, Tick};
 
@@ -31,7 +32,7 @@ impl Publisher {
         }
     }
 
-    pub(super) fn end_turn(&mut self, consensus: &Consensus, own: &LocalServer) {
+    pub(super) fn end_turn(&mut self, consensus: &Consensus, health: &Health, own: &LocalServer) {
         let now = clock::now().tick;
         if now < self.due {
             return;
@@ -70,7 +71,7 @@ impl Publisher {
                 ("learner", learners),
                 ("observer", observers),
             ],
-            failures_survived: consensus.failures_survived(),
+            failures_survived: health.failures_survived(now, consensus),
             peers: status.peers.iter().map(peer).collect(),
         };
         let mut figures = self.metrics.figures();

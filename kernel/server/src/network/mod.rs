@@ -185,7 +185,7 @@ impl NetworkStage {
             self.take_all(&mut state, from_peers);
             self.turn(&mut state);
             if let Some(metrics) = &mut metrics {
-                metrics.end_turn(&self.consensus, &self.own);
+                metrics.end_turn(&self.consensus, &state.health_monitor.health, &self.own);
             }
             if pulsed.elapsed() >= PULSE {
                 pulsed = Instant::now();
@@ -238,10 +238,10 @@ impl NetworkStage {
                 reply,
             } => {
                 // This fails only if the client has gone.
-                let _ = reply.send(self.answer(&credential.identity, &request, &state.peers));
+                let _ = reply.send(self.answer(&credential.identity, &request, state));
             }
             OperatorEvent::Reports(answers) => {
-                let own = self.report(&state.peers);
+                let own = self.report(state);
                 state.round.begin(own, &state.peers, answers);
             }
         }
@@ -313,11 +313,20 @@ impl NetworkStage {
                             self.services.keys.revoke(revoked);
                         }
                         PeerMessage::AskReport { round } => {
-                            let (status, health) = self.report(&state.peers);
+                            let (status, health) = self.report(state);
                             let report = PeerMessage::Report(Box::new((round, status, health)));
                             state.peers.send(from, &report);
                         }
-                        PeerMessage::Report(report) => state.round.answered(from, *report),
+                        PeerMessage::Report(mut report) => {
+                            // The frame has no room for the links, which the peer sends regularly.
+                            if state.peers.version(from) >= Some(Version::V5) {
+                                let links = &state.health_monitor.health.peers.links;
+                                report
+                                    .2
+                                    .set_links(links.reported_by(from, now).unwrap_or_default());
+                            }
+                            state.round.answered(from, *report);
+                        }
                         PeerMessage::Execution(message) => {
                             state
                                 .execution

@@ -10,22 +10,21 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, ServerRecord};
 
-use super::NetworkStage;
+use super::{Loop, NetworkStage};
 use crate::clock;
-use crate::peers::dial::Peers;
 
 impl NetworkStage {
     pub(super) fn answer(
         &mut self,
         identity: &str,
         request: &Permitted<OperatorRequest>,
-        peers: &Peers,
+        state: &Loop,
     ) -> ControlReply {
         let now = clock::now().tick;
         let view = &self.services.view;
         let result = match &**request {
             OperatorRequest::Status => {
-                let mut status = self.server_status(peers);
+                let mut status = self.server_status(state);
                 let (gate, mounts) = (view.gate(), view.mounts());
                 gate.filter_status(identity, &mut status, |id| {
                     mounts.get(&id).map(String::as_str)
@@ -33,7 +32,7 @@ impl NetworkStage {
                 return ControlReply::Status(Box::new(status));
             }
             OperatorRequest::Health => {
-                let mut health = self.server_health();
+                let mut health = self.server_health(state);
                 view.gate().filter_health(identity, &mut health);
                 return ControlReply::Health(Box::new(health));
             }
@@ -58,13 +57,13 @@ impl NetworkStage {
     }
 
     /// Returns all that this server reports, for a server that filters it by a client's rights.
-    pub(super) fn report(&self, peers: &Peers) -> (ServerStatus, ServerHealth) {
-        let mut health = self.server_health();
+    pub(super) fn report(&self, state: &Loop) -> (ServerStatus, ServerHealth) {
+        let mut health = self.server_health(state);
         health.bootstrap.clear();
-        (self.server_status(peers), health)
+        (self.server_status(state), health)
     }
 
-    fn server_health(&self) -> ServerHealth {
+    fn server_health(&self, state: &Loop) -> ServerHealth {
         let mut health = ServerHealth::default();
         (health.last_term, health.last_zxid) = self.consensus.log_end();
         health.feature_level = self.consensus.servers().feature_level();
@@ -78,12 +77,15 @@ impl NetworkStage {
                 .problems
                 .extend(pending.is_present.then_some(pending));
         }
+        let links = &state.health_monitor.health.peers.links;
+        health.set_links(links.own(clock::now().tick));
         health.keys = self.services.keys.list(self.own.server);
         health.bootstrap = self.bootstrap.to_vec();
         health
     }
 
-    fn server_status(&self, peers: &Peers) -> ServerStatus {
+    fn server_status(&self, state: &Loop) -> ServerStatus {
+        let (peers, health) = (&state.peers, &state.health_monitor.health);
         let consensus = self.consensus.status();
         let execution = self.services.view.status();
         let now = clock::now().tick;
@@ -134,7 +136,7 @@ impl NetworkStage {
                     .map(listed)
                     .collect(),
             ),
-            failures_survived: self.consensus.failures_survived(),
+            failures_survived: health.failures_survived(now, &self.consensus),
             last_backup_ms: self.services.last_backup.age_ms(),
         }
     }

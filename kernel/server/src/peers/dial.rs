@@ -189,9 +189,12 @@ impl Peers {
     }
 
     /// Sends each connected peer the form of a report that it can read.
-    pub(crate) fn report(&self, report: folkmoot_core::health::Report) {
+    pub(crate) fn report(&self, report: folkmoot_core::health::Report, links: &[ServerId]) {
         for server in self.links.keys() {
-            if let Some(message) = self.version(*server).and_then(|it| report.to_message(it)) {
+            if let Some(message) = self
+                .version(*server)
+                .and_then(|it| report.to_message(it, links))
+            {
                 self.send(*server, &message);
             }
         }

@@ -30,9 +30,10 @@ pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {
         ..Symptoms::default()
     };
     let verdict = health.review(now, consensus, symptoms);
+    let links = health.peers.links.own(now);
     for peer in consensus.servers().servers.iter().filter(|it| it.id != own) {
         let version = ctx.network.version(own).min(ctx.network.version(peer.id));
-        if let Some(message) = verdict.report.and_then(|it| it.to_message(version)) {
+        if let Some(message) = verdict.report.and_then(|it| it.to_message(version, &links)) {
             ctx.send((own, peer.id), message);
         }
     }

@@ -154,6 +154,9 @@ impl ControlStream {
             {
                 self.reply(ControlReply::ServerKeys(health.keys.clone()))
                     .await;
+                if let Some(links) = super::reports::links_frame(health, self.client.version) {
+                    self.reply(links).await;
+                }
             }
             self.conclude(intent, reply).await;
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::access::Credential;
-use folkmoot_proto::client::{ControlRequest, ServerStatus};
+use folkmoot_proto::client::{ControlReply, ControlRequest, ServerStatus};
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::intent::Refused;
 use tokio::sync::{Mutex, mpsc};
@@ -91,6 +92,12 @@ impl ClientsContext {
             sleep_until(next).await;
         }
     }
+}
+
+/// Returns the frame with the links of a report, if it has any, and the client can read it.
+pub(super) fn links_frame(health: &ServerHealth, version: Version) -> Option<ControlReply> {
+    let links = health.links.clone().filter(|_| version >= Version::V5);
+    links.map(ControlReply::ServerLinks)
 }
 
 /// Runs a round, and returns a report for each server. `endpoint` stands for this server while its

@@ -391,8 +391,10 @@ pub(super) async fn send_reports(client: &Client, context: &ClientsContext) {
         };
         let mut frames = Vec::new();
         for (status, health) in reports.into_iter().flat_map(|report| report.answer) {
+            let links = super::reports::links_frame(&health, client.version);
             let health = ControlReply::Health(Box::new(health));
-            for reply in [health, ControlReply::Status(Box::new(status))] {
+            let status = ControlReply::Status(Box::new(status));
+            for reply in links.into_iter().chain([health, status]) {
                 if let Err(error) = frame::encode(&reply, client.version, &mut frames) {
                     tracing::error!(%error, "cannot encode a control frame");
                 }
