@@ -42,6 +42,7 @@ mod rights;
 mod s3;
 mod servers;
 mod sharded_kv;
+mod spare_servers;
 mod standard_plugins;
 mod storms;
 mod support;

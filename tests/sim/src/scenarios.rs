@@ -39,6 +39,7 @@ mod sessions;
 mod sharing;
 mod sick_members;
 mod slow_disks;
+mod stops;
 mod successions;
 mod team_policies;
 mod team_sessions;
@@ -321,6 +322,9 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R64" => relay::a_relay_shares_a_session_with_other_servers,
     "R64" => sessions::no_stream_shares_a_session_that_is_ending,
     "R58" => relay::a_relay_refuses_a_number_only_after_a_quorum_round,
+    "R72" => stops::a_majority_needs_all_its_links,
+    "R72" => stops::a_change_needs_the_links_of_both_majorities,
+    "R72" => stops::a_permitted_stop_leaves_a_cluster_that_serves,
     "R69" => replacements::a_long_migration_is_no_fault_of_the_leader,
     "R69" => slow_disks::a_leader_whose_disk_alone_is_slow_gives_way,
     "R69" => slow_disks::clients_leave_a_follower_whose_disk_hangs,

@@ -8,6 +8,7 @@ mod operator;
 mod progress;
 mod restore;
 pub(crate) mod slow_disks;
+pub(crate) mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,12 +2,18 @@
 
 use folkmoot_core::consensus::Action;
 use folkmoot_core::driver::drain;
-use folkmoot_core::health::Symptoms;
+use folkmoot_core::health::{Health, Symptoms};
 
 use super::gateway_thread::ToGateway;
 use super::{Process, Server};
 use crate::ctx::Ctx;
 use crate::seen::Event;
+
+impl Server {
+    pub(crate) fn health(&self) -> Option<&Health> {
+        Some(&self.process.as_ref()?.health)
+    }
+}
 
 /// Reviews a server if that is due, and returns the further actions of its consensus.
 pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {

@@ -1,0 +1,81 @@
+//! A server may stop only if the others reach each other, and if it could start again.
+
+use std::fs;
+
+use folkmoot_e2e::Cluster;
+
+const CHECK: [&str; 2] = ["cluster", "upgrade-check"];
+
+#[test]
+fn r72_servers_that_do_not_accept_each_other_are_no_majority() {
+    let (mut cluster, other) = (Cluster::start(3), Cluster::init(1));
+    let cli = cluster.cli();
+    cli.run_ok(&CHECK);
+    // Server 3 gets its certificate from an authority that server 2 lacks.
+    let read = |owner: &Cluster| fs::read_to_string(owner.folder().join("ca.pem")).unwrap();
+    let both = [read(&cluster), read(&other)].concat();
+    for folder in [
+        cluster.folder(),
+        cluster.server_folder(1),
+        cluster.server_folder(3),
+    ] {
+        fs::write(folder.join("ca.pem"), &both).unwrap();
+    }
+    cli.run_ok(&["cluster", "transfer", "--to", "1"]);
+    cluster.kill(3);
+    let [authority, out] =
+        [other.folder(), cluster.server_folder(3)].map(|it| it.display().to_string());
+    cli.run_ok(&["certificate", "3", "--authority", &authority, "--out", &out]);
+    cluster.start_server(3);
+
+    let message = cluster.wait_for_problem(2, "link", true);
+    assert!(message.contains("server 3 at"), "{message}");
+    cli.run(&CHECK)
+        .failed(1, "not-ready", "servers 2 and 3 cannot reach each other");
+
+    fs::write(cluster.server_folder(2).join("ca.pem"), both).unwrap();
+    cluster.wait_for_problem(2, "link", false);
+    cli.run_ok(&CHECK);
+}
+
+#[test]
+fn r72_a_server_reports_the_files_that_would_prevent_its_start() {
+    let cluster = Cluster::start(3);
+    let damage = |id: u64, name: &str| {
+        let path = cluster.server_folder(id).join(name);
+        let content = fs::read(&path).unwrap();
+        fs::write(&path, "damaged").unwrap();
+        (path, content)
+    };
+    let files = [(1, "server.key"), (2, "server.toml"), (3, "bootstrap.json")];
+    let originals = files.map(|(id, name)| damage(id, name));
+    for (id, name) in files {
+        let message = cluster.wait_for_problem(id, "restart", true);
+        assert!(message.contains(name), "{message}");
+    }
+    cluster
+        .cli()
+        .run(&CHECK)
+        .failed(1, "not-ready", "could not start again");
+
+    for (path, content) in originals {
+        fs::write(path, content).unwrap();
+    }
+    for (id, _) in files {
+        cluster.wait_for_problem(id, "restart", false);
+    }
+    cluster.cli().run_ok(&CHECK);
+}
+
+#[test]
+fn r72_a_server_stops_when_its_data_is_gone() {
+    let mut cluster = Cluster::start(3);
+    cluster.cli().run_ok(&CHECK);
+    for (id, gone) in [(1, cluster.data(1)), (2, cluster.data(2).join("log"))] {
+        fs::rename(&gone, gone.with_extension("aside")).unwrap();
+        // The log can notice it first, if it is just creating a segment.
+        cluster
+            .ended(id)
+            .failed(1, "server-ended", "the server stopped because");
+    }
+}

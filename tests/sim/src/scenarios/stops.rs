@@ -1,0 +1,54 @@
+//! The servers that may stop while links are missing. Server 0 leads.
+
+use folkmoot_proto::ServerId;
+use folkmoot_proto::redundancy::Redundancy;
+
+use crate::world::stops::{Plan, run};
+
+fn check(voters: u64, cuts: &[(u64, u64)], spare: &[u64], survived: u32) -> Result<(), String> {
+    let plan = Plan {
+        voters,
+        cuts: cuts.to_vec(),
+        ..Plan::default()
+    };
+    match run(&plan) {
+        Ok(found) if found == (spare.to_vec(), Some(survived)) => Ok(()),
+        other => Err(format!("{plan:?} has {other:?}")),
+    }
+}
+
+pub(super) fn a_majority_needs_all_its_links() -> Result<(), String> {
+    check(3, &[(1, 2), (2, 1)], &[1, 2], 0)?;
+    check(3, &[(1, 2)], &[1, 2], 0)?;
+    check(3, &[], &[0, 1, 2], 1)?;
+    check(5, &[(1, 2)], &[0, 1, 2, 3, 4], 1)?;
+    check(5, &[(1, 2), (3, 4)], &[1, 2, 3, 4], 0)
+}
+
+pub(super) fn a_permitted_stop_leaves_a_cluster_that_serves() -> Result<(), String> {
+    let (mut stopped, mut kept) = (0, 0);
+    for plan in (0..16).map(Plan::draw) {
+        let (spare, _) = run(&plan).map_err(|violation| format!("{violation}, in {plan:?}"))?;
+        stopped += spare.len();
+        kept += plan.voters as usize - spare.len();
+    }
+    match stopped.min(kept) >= 8 {
+        true => Ok(()),
+        false => Err(format!(
+            "the worlds stop {stopped} servers, and keep {kept}"
+        )),
+    }
+}
+
+/// Server 3 takes the place of server 2, which receives nothing from server 1.
+pub(super) fn a_change_needs_the_links_of_both_majorities() -> Result<(), String> {
+    let ids = |ids: &[u64]| Vec::from_iter(ids.iter().copied().map(ServerId));
+    let links = |server: ServerId| (server.0 == 2).then(|| ids(&[0, 3]));
+    let status = Redundancy::new(ids(&[0, 1, 3]), ids(&[0, 1, 2]), |_| true, links);
+    let may_stop = |id: &u64| status.without(ServerId(*id)).failures_survived().is_some();
+    let spare = Vec::from_iter((0..4).filter(may_stop));
+    match spare == [1, 2, 3] {
+        true => Ok(()),
+        false => Err(format!("servers {spare:?} may stop")),
+    }
+}
