@@ -219,6 +219,18 @@ pub struct EndpointReport {
     pub endpoint: EndpointStatus,
     /// `None` if the server has not answered, or is of a release that reports no health.
     pub health: Option<ServerHealth>,
+    /// Set if there is no status, but another request may get one.
+    pub absence: Option<Absence>,
+}
+
+/// The reason why a server that may run has not returned its status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Absence {
+    /// Nothing has arrived in time. The server can be busy, or its host can be down.
+    Silent,
+    /// The server has no room for the connection, or must catch up before it admits the identity.
+    Declines,
 }
 
 impl EndpointReport {
@@ -230,7 +242,11 @@ impl EndpointReport {
             Err(error) => (Err(error), None),
         };
         let endpoint = EndpointStatus { endpoint, status };
-        Self { endpoint, health }
+        Self {
+            endpoint,
+            health,
+            absence: None,
+        }
     }
 }
 
@@ -250,7 +266,15 @@ pub async fn cluster_report(config: ClientConfig) -> Result<Vec<EndpointReport>,
     connector.close().await;
     let report = |(endpoint, answer): (String, StatusAnswer)| {
         let report = answer.map(|answer| answer.report);
-        EndpointReport::new(endpoint, report.map_err(AttemptError::from))
+        let absence = match &report {
+            Err(LinkError::NoAnswer { .. }) => Some(Absence::Silent),
+            Err(LinkError::Busy | LinkError::NotCaughtUp(_)) => Some(Absence::Declines),
+            _ => None,
+        };
+        EndpointReport {
+            absence,
+            ..EndpointReport::new(endpoint, report.map_err(AttemptError::from))
+        }
     };
     Ok(answers.into_iter().map(report).collect())
 }
@@ -338,7 +362,7 @@ async fn ask_leader(
                 let ask = async |server: &mut Greeted| server.change_servers(request).await;
                 let answer = connector.change(endpoint, ask).await;
                 let answer = answer.map_err(|error| match (error, &leader.source) {
-                    (error @ LinkError::NoAnswer { .. }, Source::Relay) => failed(format!(
+                    (error, Source::Relay) if error.is_unanswered() => failed(format!(
                         "server {} leads, but at {endpoint} there is {error}; behind a forwarded \
                          port, forward that of the leader",
                         leader.report.0.server

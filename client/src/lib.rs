@@ -69,7 +69,7 @@ mod watch;
 
 pub use cache::{Cache, CacheError, CacheView, CachedNode};
 pub use client::{
-    Client, EndpointReport, EndpointStatus, back_up, change_servers, cluster_report,
+    Absence, Client, EndpointReport, EndpointStatus, back_up, change_servers, cluster_report,
     cluster_status, renew_certificate, request_join, transfer_leadership,
 };
 pub use config::{ClientConfig, Context, ContextChoice, default_context, split_endpoints};

@@ -21,6 +21,10 @@ pub(crate) enum LinkError {
     NoAnswer {
         after: Duration,
     },
+    /// The host refuses both transports, so no server runs there.
+    PortClosed {
+        after: Duration,
+    },
     NotTrusted {
         reason: String,
     },
@@ -47,6 +51,10 @@ impl LinkError {
         matches!(self, Self::Busy)
     }
 
+    pub(crate) fn is_unanswered(&self) -> bool {
+        matches!(self, Self::NoAnswer { .. } | Self::PortClosed { .. })
+    }
+
     pub(crate) fn is_denied(&self) -> bool {
         matches!(self, Self::Denied(_))
     }
@@ -56,6 +64,7 @@ impl LinkError {
         match self {
             Self::Unresolved { .. }
             | Self::NoAnswer { .. }
+            | Self::PortClosed { .. }
             | Self::Busy
             | Self::NotCaughtUp(_)
             | Self::Failed { .. } => true,
@@ -88,7 +97,9 @@ impl From<LinkError> for AttemptError {
     fn from(error: LinkError) -> Self {
         match error {
             LinkError::Unresolved { reason } => Self::Unresolved { reason },
-            LinkError::NoAnswer { after } => Self::NoAnswer { after },
+            LinkError::NoAnswer { after } | LinkError::PortClosed { after } => {
+                Self::NoAnswer { after }
+            }
             LinkError::NotTrusted { reason } => Self::NotTrusted { reason },
             LinkError::CertificateRefused { reason } => Self::CertificateRefused { reason },
             LinkError::OtherCluster { expected, actual } => Self::OtherCluster { expected, actual },

@@ -128,8 +128,13 @@ impl Dialler {
             let silence = LinkError::NoAnswer { after };
             // A server's rejection is more helpful than an address that cannot be reached.
             let rank = |error: &LinkError| {
-                let is_unanswered = matches!(error, LinkError::NoAnswer { .. });
-                (error.is_retryable(), !error.is_busy(), is_unanswered)
+                let is_closed = matches!(error, LinkError::PortClosed { .. });
+                (
+                    error.is_retryable(),
+                    !error.is_busy(),
+                    error.is_unanswered(),
+                    is_closed,
+                )
             };
             Err(failed.into_iter().min_by_key(rank).unwrap_or(silence))
         })
@@ -419,7 +424,8 @@ mod tests {
             .run(Instant::now() + ADDRESSES_TIMEOUT, ADDRESSES_TIMEOUT)
             .await;
         let (error, after) = (failed.err().unwrap(), ADDRESSES_TIMEOUT);
-        assert_eq!(error, LinkError::NoAnswer { after });
+        let public = crate::AttemptError::from(error.clone());
+        assert_eq!(public, crate::AttemptError::NoAnswer { after });
         assert_eq!(
             error.to_string(),
             "no answer over UDP or TCP within 1800 ms: check that a server runs and listens at that port"

@@ -87,6 +87,7 @@ impl Dial {
         first.unwrap_or_else(|| {
             Err(match obstacle {
                 Obstacle::Silence => LinkError::NoAnswer { after: within },
+                Obstacle::PortClosed => LinkError::PortClosed { after: within },
                 Obstacle::Error(LinkError::Failed { reason }) => {
                     failed(format!("no answer over UDP, and over TCP: {reason}"))
                 }
@@ -138,10 +139,12 @@ impl Dial {
                     *obstacle = Obstacle::Error(error);
                     return std::future::pending().await;
                 }
+                // A firewall can refuse TCP in front of a busy server.
+                Err(Obstacle::PortClosed) if !refuses_udp => *obstacle = Obstacle::Silence,
                 Err(error) => *obstacle = error,
             }
             // A forwarded port refuses only UDP, and keeps its head start.
-            if refuses_udp && matches!(obstacle, Obstacle::Silence) {
+            if refuses_udp && matches!(obstacle, Obstacle::Silence | Obstacle::PortClosed) {
                 progress::report(Progress::Doubtful);
             }
             sleep(jitter(pause)).await;

@@ -30,6 +30,7 @@ const CONNECTION_WINDOW_BYTES: u32 = i32::MAX.unsigned_abs();
 /// The reason why TCP has not connected so far.
 pub(crate) enum Obstacle {
     Silence,
+    PortClosed,
     Error(LinkError),
 }
 
@@ -75,7 +76,7 @@ impl Connection {
         let stream = TcpStream::connect(address)
             .await
             .map_err(|error| match error.kind() {
-                io::ErrorKind::ConnectionRefused => Obstacle::Silence,
+                io::ErrorKind::ConnectionRefused => Obstacle::PortClosed,
                 _ => Obstacle::Error(handshake_error(&error)),
             })?;
         let activity = Arc::<Activity>::default();
