@@ -83,7 +83,12 @@ impl Lead {
                 .iter()
                 .filter_map(|it| Some((it, it.latencies.delay_ms?))),
         );
-        ranked.sort_by_key(|(it, _)| (it.is_loading, it.latencies.mean_ms));
+        // Loading ends by itself and delays only calls, whereas a leader's stall delays everything.
+        let is_risky = |it: &Candidate| {
+            let patience_ms = comparison.patience_ms(it.latencies).max(election_ms);
+            own.is_loading && it.latencies.spike_ms > patience_ms
+        };
+        ranked.sort_by_key(|&(it, _)| (it.is_loading, is_risky(it), it.latencies.mean_ms));
         ranked.retain(|(it, _)| !it.is_poor || candidates.iter().all(|it| it.is_poor));
         // A server that has not taken over may have a fault that it does not report.
         let (next, delay_ms) = *ranked.iter().cycle().nth(self.failures)?;
@@ -99,7 +104,7 @@ impl Lead {
             (Handicap::Disk, false)
         } else if is_rested && is_settled && is_ready && comparison.is_slow(own.usual_ms) {
             (Handicap::Disk, true)
-        } else if is_rested && (own.lacks_plugin || (is_late && is_ready)) {
+        } else if is_rested && (own.lacks_plugin || (is_late && is_ready && !is_risky(next))) {
             (Handicap::Plugin, true)
         } else {
             return None;

@@ -359,6 +359,18 @@ fn a_leader_without_a_plugin_tries_the_best_voter_first_and_then_ever_more_rarel
 }
 
 #[test]
+fn r69_a_leader_that_loads_plugins_gives_way_to_no_server_that_has_stalled() {
+    for (last_stalled, successor) in [(1, Some(2)), (2, Some(3)), (3, None)] {
+        let run = run(|id, millis, server| {
+            let stalls = id > 1 && id <= last_stalled && millis < 1_200;
+            server.own.executing_since = SINCE.filter(|_| stalls);
+            server.own.is_loading = id == 1 && millis >= 2_000;
+        });
+        assert_eq!(run.transfers.first().map(|it| it.1), successor, "{run:?}");
+    }
+}
+
+#[test]
 fn a_disk_is_slow_for_the_operator_if_one_write_in_a_hundred_is() {
     let minutes = |quick, slow| {
         let mut writes = Writes::new(at(0));
