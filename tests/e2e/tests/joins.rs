@@ -163,3 +163,19 @@ fn r54_an_authority_without_intermediates_deposits_a_ready_key() {
     let server = folkmoot_e2e::server(&new.join("server.toml"));
     server.note("its role", |line| line.contains("is now: observer"));
 }
+
+/// The server lacks the token's node, and cannot find out whether it is deleted or not yet applied.
+#[test]
+fn a_server_without_a_leader_calls_no_token_used() {
+    let mut cluster = Cluster::start(3);
+    let mut token = issue(&cluster, "");
+    token["endpoints"] = vec![cluster.endpoint(1)].into();
+    let _ = join(&cluster, &token, "first").succeeded();
+    for id in [2, 3] {
+        let _ = cluster.kill(id);
+    }
+    cluster.wait_for_problem(1, "unfit", true);
+    let again = words("join copy.join --directory second --only-files --timeout 1");
+    let ran = cluster.cli().run(&again);
+    ran.failed(3, "no-server-reachable", "cannot check yet");
+}

@@ -1,6 +1,7 @@
 //! The first frame of a connection, at which a client is admitted or refused.
 
 use folkmoot_io::urgency::Urgency;
+use folkmoot_proto::access::is_join_identity;
 use folkmoot_proto::client::ControlRequest;
 
 use super::{Budget, Client, ClientsContext, Handle, audit};
@@ -52,6 +53,15 @@ pub(super) async fn greet(
     }
     if let Err(reason) = authenticated.check(&gate) {
         audit::log_rejection(&reason, &authenticated.credential, &context.services);
+        // A token that is newer than this server's state looks like a used one.
+        let (own, status) = (
+            &authenticated.credential.identity,
+            context.services.view.status(),
+        );
+        if is_join_identity(own) && !(status.has_caught_up && status.has_leader) {
+            let text = format!("{own} has a join token that this server cannot check yet");
+            return Err(Close::NotYetAdmitted(text));
+        }
         return Err(denied(reason));
     }
     let team = authenticated.team(&gate);
