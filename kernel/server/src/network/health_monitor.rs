@@ -107,9 +107,15 @@ impl HealthMonitor {
         // Later installations must not take all servers out of a load balancer.
         self.has_loaded |= self.is_level && !is_loading;
         let verdict = self.health.review(now, consensus, symptoms);
+        let (is_starting, pending) = (is_loading && !self.has_loaded, &self.services.pending);
+        let text = "this server still compiles the plugins that are in use: wait";
+        match is_starting {
+            true => pending.begin(ProblemKind::Plugin, "", text),
+            false => pending.end(ProblemKind::Plugin, ""),
+        };
         if let Some(metrics) = &self.services.metrics {
             let mut figures = metrics.figures();
-            figures.is_loading_plugins = is_loading && !self.has_loaded;
+            figures.is_loading_plugins = is_starting;
             figures.tolerance_ms = verdict.tolerance_ms;
         }
         if let Some(report) = verdict.report {
