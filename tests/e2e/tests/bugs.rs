@@ -1,6 +1,9 @@
 //! Three servers with a planted bug (rule R63).
 
+use folkmoot_client::{Client, NodeKind};
 use folkmoot_e2e::{Cluster, monitor, wait_until};
+
+use crate::support::{client_config, runtime, words};
 
 /// Starts a server that panics at a place, whenever the subject contains a text.
 fn start_with(cluster: &mut Cluster, id: u64, bug: &str) {
@@ -100,6 +103,30 @@ fn r63_no_later_leader_repeats_a_timer_that_panics() {
     let is_gone = || (cli.children("/") == ["folkmoot"]).then_some(());
     wait_until("the suspended expiry", is_gone, String::new);
     cluster.wait_for_problem(1, "suspended", false);
+}
+
+#[test]
+fn r63_commands_name_the_suspended_work_that_they_depend_on() {
+    let mut cluster = Cluster::init(1);
+    start_with(&mut cluster, 1, r#"Execute DeleteNode { path: "/doomed""#);
+    cluster.leader();
+    let cli = cluster.cli();
+    cli.run_ok(&words("partition create workers --ranges 2"));
+    let config = client_config(&cluster).session_timeout(std::time::Duration::from_secs(2));
+    let runtime = runtime();
+    let client = runtime.block_on(Client::connect(config)).unwrap();
+    let session = runtime.block_on(client.open_session()).unwrap();
+    let create = session.create("/doomed", "", NodeKind::EPHEMERAL);
+    runtime.block_on(create).unwrap();
+    let id = session.id();
+    let work = format!(r#"{{"work":"session-end","session":{id}}}"#);
+    let expiry = cli.start(&["session", "expire", &id.to_string()]);
+    expiry.note("the warning", |line| line.contains(&work));
+    let show = format!("session show {id}");
+    for command in ["session list", show.as_str(), "partition explain workers 1"] {
+        let ran = cli.run(&words(command)).succeeded();
+        assert!(ran.stderr.contains(&work), "{ran}");
+    }
 }
 
 #[test]

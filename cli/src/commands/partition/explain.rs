@@ -8,6 +8,7 @@ use folkmoot_admin::inspect::ranges::{RangeNotes, Ranges, hashes};
 use folkmoot_client::{
     Explanation, Group, MapError, PartitionId, PartitionMap, PartitionView, Session,
 };
+use folkmoot_core::execution::Work;
 use folkmoot_proto::partition::ReplicaState;
 use serde::Serialize;
 
@@ -15,6 +16,7 @@ use super::backlog::Backlog;
 use super::choice::{self, Choice};
 use super::waits::{self, Wait};
 use super::{picture, range_text};
+use crate::commands::session::suspended;
 use crate::failure::Failure;
 use crate::renamed::with_former_key;
 use crate::ui::Output;
@@ -67,6 +69,17 @@ pub(super) async fn explain(
             candidate.reasons_against.push(reason.to_owned());
         }
     }
+    let matters = |work: &Work| match work {
+        // Clients do not get a map's id, which is the zxid of its first layout.
+        Work::Map { map } => map.0 <= view.layout.0,
+        Work::Members { group: other } => other == group,
+        // A member whose session cannot end keeps its partitions.
+        _ => matches!(
+            work,
+            Work::Maps | Work::SessionEnd { .. } | Work::FailureDetection
+        ),
+    };
+    suspended::warn(session, matters).await;
     let ids = partition..=partition;
     let awaited = changes.read(|full| awaited(full, ids, &members, backlog.on_loss))?;
     let waits = match Wait::find(&explanation.partition, &waits::absent(&view, &members)) {

@@ -1,12 +1,14 @@
 //! `folkmoot session`: the sessions of all clients.
 
 mod ended;
+pub(crate) mod suspended;
 
 use std::time::Duration;
 
 use clap::Subcommand;
 use folkmoot_admin::inspect::sessions::{host, read_failure, state_of};
 use folkmoot_client::{Session, SessionId, SessionInfo, WallTime};
+use folkmoot_core::execution::Work;
 use tokio::time::Instant;
 
 use crate::args::{Global, duration};
@@ -69,6 +71,7 @@ pub(crate) async fn run(global: &Global, command: SessionCommand) -> Result<(), 
         SessionCommand::Expire { id, now, wait } => {
             let id = SessionId(id);
             if now {
+                warn_if_stuck(session, Some(id)).await;
                 session
                     .expire_session_now(id)
                     .await
@@ -87,14 +90,27 @@ pub(crate) async fn run(global: &Global, command: SessionCommand) -> Result<(), 
     with_session_or_stale(global, Interrupts::End, is_local_read, body).await
 }
 
+/// Warns of suspended work that holds up one session, or any. Returns whether there is certainly none.
+async fn warn_if_stuck(session: &Session, id: Option<SessionId>) -> bool {
+    let matters = |work: &Work| match work {
+        Work::Request { session, .. } | Work::SessionEnd { session } => {
+            id.is_none_or(|id| id == *session)
+        }
+        _ => matches!(work, Work::FailureDetection | Work::HiddenMaps),
+    };
+    suspended::warn(session, matters).await
+}
+
 /// Waits for the end of a session. The right to expire it does not include a watch of its nodes.
 async fn until_ended(
     session: &Session,
     id: SessionId,
     wait: Option<Duration>,
 ) -> Result<(), Failure> {
-    let began = Instant::now();
+    let (began, mut is_clear) = (Instant::now(), true);
     loop {
+        // The end itself can meet the bug.
+        is_clear = is_clear && warn_if_stuck(session, Some(id)).await;
         match session.session_info(id).await {
             Ok(None) => return Ok(()),
             Err(error) if !error.is_retryable() => return Err(read_failure(error)),
@@ -110,6 +126,7 @@ async fn until_ended(
 async fn list(session: &Session, out: Output) -> Result<(), Failure> {
     let mut sessions = session.sessions().await.map_err(read_failure)?;
     sessions.retain(|info| info.id != session.id());
+    warn_if_stuck(session, None).await;
     let headings = facts(&SessionInfo::default()).map(|(name, _)| name.to_uppercase());
     let row = |info: &SessionInfo| facts(info).map(|(_, fact)| fact);
     out.list(headings.each_ref().map(String::as_str), &sessions, row)
@@ -119,6 +136,7 @@ async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failu
     let Some(info) = session.session_with_paths(id).await.map_err(read_failure)? else {
         return ended::show(session, id, out).await;
     };
+    warn_if_stuck(session, Some(id)).await;
     let address = info.process.address.clone().unwrap_or_default();
     let paths = info.paths.iter().flatten();
     let paths = paths.map(|path| match info.revoked.contains(path) {

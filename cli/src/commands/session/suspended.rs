@@ -1,0 +1,38 @@
+//! Warnings about work that the leader has suspended after a bug (rule R63).
+
+use folkmoot_admin::inspect::unless_missing;
+use folkmoot_client::{ReadError, Session};
+use folkmoot_core::execution::Work;
+use folkmoot_core::state::kernel_nodes::SUSPENDED;
+
+use crate::ui::note;
+
+/// The number of pieces of work that one command examines.
+const EXAMINED_MAX: u32 = 1000;
+
+/// Warns of the suspended work that `matters`. Returns whether there is certainly none. An identity
+/// that may not read the nodes gets no warning.
+pub(crate) async fn warn(session: &Session, matters: impl Fn(&Work) -> bool) -> bool {
+    let Ok(mut found) = read(session).await else {
+        return false;
+    };
+    found.retain(matters);
+    for work in &found {
+        note(format!(
+            "warning: after a bug, the leader has suspended {work}, which can hold this up: upgrade, \
+             and resume it with `folkmoot delete {SUSPENDED}/{}`",
+            work.name()
+        ));
+    }
+    found.is_empty()
+}
+
+async fn read(session: &Session) -> Result<Vec<Work>, ReadError> {
+    let page = unless_missing(session.children_page(SUSPENDED, None, EXAMINED_MAX).await)?;
+    let mut all = Vec::new();
+    for name in page.map(|page| page.names).unwrap_or_default() {
+        let node = unless_missing(session.get(&format!("{SUSPENDED}/{name}")).await)?;
+        all.extend(node.and_then(|node| serde_json::from_slice::<Work>(&node.data).ok()));
+    }
+    Ok(all)
+}
