@@ -294,6 +294,10 @@ test('one click shows that a server can stop', async () => {
   await visit(page, '#/');
   await link(region(page, 'Servers'), 'Server 2').click();
   await shows(heading(page), 'You can stop server 2 now');
+  await page.getByRole('button', { name: 'Pause updates' }).click();
+  await shows(heading(page), 'The present status is unknown');
+  await page.getByRole('button', { name: 'Resume updates' }).click();
+  await shows(heading(page), 'You can stop server 2 now');
 });
 
 test('two clicks show why a session has ended', async () => {
@@ -484,6 +488,13 @@ test('with one server stopped, no other one may stop', async () => {
   await cluster.kill(3);
   await visit(page, '#/cluster/2');
   await shows(heading(page), 'Do not stop server 2 now');
+  await visit(page, '#/cluster/3');
+  await shows(heading(page), 'Server 3 cannot be reached');
+  assert.doesNotMatch(await page.locator('main').textContent(), /can stop|cluster replace/);
+  for (const address of ['recipes', 'sessions', 'groups', 'nodes', 'plugins']) {
+    await visit(page, `#/${address}`);
+    await shows(page.getByRole('status'), 'Server 3 cannot be reached');
+  }
   await tab(page, 'Cluster').click();
   await shows(heading(page), 'Server 3 cannot be reached');
   assert.equal(await page.locator('main h2').first().textContent(), 'Needs attention');
@@ -507,5 +518,6 @@ test('the cluster is shown without a leader, and its data marked as old without 
   }
   await cluster.kill(1);
   await shows(page.getByRole('status'), /does not answer.*old data/);
+  await shows(heading(page), 'The present status is unknown');
   await shows(region(page, 'Servers'), 'Server 1');
 });

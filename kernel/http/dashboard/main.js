@@ -3,7 +3,7 @@
 import { h, render } from './dom.js';
 import { read } from './documents.js';
 import { capital, duration } from './format.js';
-import { cluster } from './pages/cluster.js';
+import { cluster, verdictBanner } from './pages/cluster.js';
 import { groups } from './pages/groups.js';
 import { nodes } from './pages/nodes.js';
 import { plugins } from './pages/plugins.js';
@@ -34,8 +34,11 @@ function draw() {
     query,
   } = current();
   const isSigningIn = wantsToken || store.refusal !== undefined;
-  const [me, content] = tracking(() =>
-    isSigningIn ? [undefined, signIn()] : [read.whoami().data, (PAGES.get(first) ?? unknown)({ parts, query })],
+  const showsVerdict = first === 'cluster' && parts.length === 0;
+  const [me, content, verdict] = tracking(() =>
+    isSigningIn
+      ? [undefined, signIn(), false]
+      : [read.whoami().data, (PAGES.get(first) ?? unknown)({ parts, query }), !showsVerdict && verdictBanner()],
   );
   const stale = store.paused ? undefined : staleness();
   const tab = (/** @type {string} */ tab) =>
@@ -54,7 +57,7 @@ function draw() {
       h('nav', { 'aria-label': 'Main' }, [...PAGES.keys()].map(tab)),
       h('div.tools', {}, !isSigningIn && updates(stale !== undefined), themeButton(), !isSigningIn && identity(me)),
     ),
-    h('div.alarm', { role: 'status' }, stale && alarm(stale)),
+    h('div.alarm', { role: 'status' }, stale && alarm(stale), verdict),
     h('main', { key: subject(), tabindex: -1, class: stale?.ageMs && 'stale' }, content),
   ]);
   if (isSigningIn && !wasSigningIn) document.getElementById('token')?.focus();

@@ -17,6 +17,8 @@
 const POLL_MS = 2000;
 /** The time without an answer after which data counts as stale. */
 const LATE_MS = 4000;
+/** The age from which a document permits no verdict, as after the return to a hidden tab. */
+const CURRENT_MS = 15_000;
 const TIMEOUT_MS = 20_000;
 /** The time for which the documents of a former page are kept, so that going back is immediate. */
 const KEEP_MS = 30_000;
@@ -171,13 +173,22 @@ async function get(url, signal) {
   }
 }
 
+/** @param {{asked?: number}} entry */
+const isLate = ({ asked }) => asked !== undefined && performance.now() - asked > LATE_MS;
+
+/**
+ * Returns whether a document describes the present.
+ * @param {Resource<unknown> & {asked?: number}} resource
+ */
+export const isCurrent = (resource) =>
+  !store.paused && !resource.failure && !isLate(resource) && performance.now() - resource.at < CURRENT_MS;
+
 /**
  * Returns why the page is not current, and the age of its oldest such document.
  * @returns {{failure?: Failure, ageMs?: number, isLeaderless?: boolean} | undefined}
  */
 export function staleness() {
   const time = performance.now();
-  const isLate = (/** @type {Entry} */ entry) => time - (entry.asked ?? time) > LATE_MS;
   const isStale = (/** @type {Entry} */ entry) =>
     entry.failure?.status === 0 ||
     entry.failure?.code === 'no-leader' ||

@@ -25,6 +25,7 @@ import {
 import { ring } from '../pictures/ring.js';
 import { page } from '../route.js';
 import { folkmoot } from '../shell.js';
+import { isCurrent } from '../store.js';
 import { groupTable } from './groups.js';
 import { mountTable } from './recipes.js';
 import { endedTable } from './sessions.js';
@@ -37,8 +38,25 @@ import { endedTable } from './sessions.js';
 /** @param {import('../route.js').Route} route */
 export function cluster({ parts: [id] }) {
   const trail = id ? [link(page([]), 'Cluster'), `Server ${id}`] : ['Cluster'];
-  return loadedPage(read.status(), trail, (status) => (id ? server(status, id, trail) : overview(status, trail)));
+  const resource = read.status();
+  const isLive = isCurrent(resource);
+  return loadedPage(resource, trail, (status) =>
+    id ? server(status, isLive, id, trail) : overview(status, isLive, trail),
+  );
 }
+
+/** Returns the line with which every other page shows that the cluster is not healthy. */
+export function verdictBanner() {
+  const resource = read.status();
+  const headline = isCurrent(resource) && resource.data?.headline;
+  if (!headline || headline.verdict === 'healthy') return false;
+  const attributes = { key: 'verdict', class: VERDICTS[headline.verdict] ?? 'bad' };
+  return h('p', attributes, h('strong', {}, `${headline.title}.`), ' ', link(page([]), 'See why.'));
+}
+
+/** @param {Child[]} trail */
+const outdated = (trail) =>
+  hero({ trail, tone: 'quiet', title: 'The present status is unknown', lead: 'This page shows an earlier answer.' });
 
 /**
  * Joins each server with its report.
@@ -69,9 +87,10 @@ function role({ report, role, leads }) {
 
 /**
  * @param {Status} status
+ * @param {boolean} isLive
  * @param {Child[]} trail
  */
-function overview(status, trail) {
+function overview(status, isLive, trail) {
   const all = seats(status);
   const best = (all.find((seat) => seat.leads) ?? all.find((seat) => seat.report))?.report;
   const totals =
@@ -85,7 +104,10 @@ function overview(status, trail) {
   const servers = table(all, (seat) => seat.server, [
     ['Server', (seat) => link(page(['cluster', seat.server]), `Server ${seat.server}`)],
     ['Role', role],
-    ['Can it stop now?', ({ stop, reachable }) => reachable && (stop.safe ? badge('good', 'Yes') : badge('bad', 'No'))],
+    [
+      'Can it stop now?',
+      ({ stop, reachable }) => isLive && reachable && (stop.safe ? badge('good', 'Yes') : badge('bad', 'No')),
+    ],
     ['Address', (seat) => name(seat.endpoint)],
     ['Version', (seat) => seat.report?.version],
     ['Zxid', (seat) => seat.report && String(seat.report.applied_zxid), 'number'],
@@ -104,7 +126,7 @@ function overview(status, trail) {
       h(
         'div',
         {},
-        hero({ trail, tone: VERDICTS[verdict] ?? 'bad', title, lead }),
+        isLive ? hero({ trail, tone: VERDICTS[verdict] ?? 'bad', title, lead }) : outdated(trail),
         attention.length > 0 &&
           section('Needs attention', null, findings(attention.map((text) => ['bad', message(text)]))),
         totals,
@@ -121,24 +143,18 @@ function overview(status, trail) {
         advice.length > 0 &&
           section('Advice', null, findings(advice.map((one) => [toneOf(one.topic), message(one.message)]))),
         elections(status),
-        section(
-          'Checks that pass',
-          `${passed.length} of ${status.checks.length}`,
-          findings(passed.map(({ detail }) => ['good', message(detail)])),
-        ),
+        isLive &&
+          section(
+            'Checks that pass',
+            `${passed.length} of ${status.checks.length}`,
+            findings(passed.map(({ detail }) => ['good', message(detail)])),
+          ),
       ),
       // Without a leader, these requests would only wait.
       h('div', {}, status.leader !== null && [groups(), busyMounts()]),
     ),
     status.leader !== null && expiries(),
-    status.leader === null &&
-      actions([
-        ['See the servers from another host.', folkmoot('cluster status')],
-        verdict === 'no-leader' && [
-          'Only if a majority has lost its data: copy the state of a stopped server.',
-          folkmoot('backup rescue', ['rescued.backup'], '--config server.toml'),
-        ],
-      ]),
+    status.leader === null && actions([['See the servers from another host.', folkmoot('cluster status')]]),
   ];
 }
 
@@ -191,37 +207,49 @@ const expiries = () =>
   );
 
 /**
+ * Returns the top of a server's page.
  * @param {Status} status
+ * @param {Seat} seat
+ * @param {Child[]} trail
+ */
+function standing({ headline, advice }, { server: id, reachable, stop }, trail) {
+  /** @type {(tone: Tone, texts: string[]) => [Tone, Child][]} */
+  const lines = (tone, texts) => texts.map((text) => [tone, message(text)]);
+  const own = advice.map((one) => one.message).filter((text) => text.startsWith(`server ${id} `));
+  const reasons = reachable ? [...lines('bad', stop.reasons), ...lines('quiet', stop.notes)] : lines('warn', own);
+  const top = !reachable
+    ? hero({ trail, tone: 'bad', title: `Server ${id} cannot be reached`, lead: headline.lead })
+    : stop.safe
+      ? hero({
+          trail,
+          tone: VERDICTS[headline.verdict] ?? 'warn',
+          title: `You can stop server ${id} now`,
+          lead: 'The cluster does not need it, if no other server stops at the same time.',
+        })
+      : hero({ trail, tone: 'bad', title: `Do not stop server ${id} now` });
+  return [top, reasons.length > 0 && findings(reasons)];
+}
+
+/**
+ * @param {Status} status
+ * @param {boolean} isLive
  * @param {string} id
  * @param {Child[]} trail
  */
-function server(status, id, trail) {
+function server(status, isLive, id, trail) {
   const all = seats(status);
   const seat = all.find((seat) => String(seat.server) === id);
   if (!seat) return hero({ trail, tone: 'quiet', title: `The cluster has no server ${id}` });
-  const { report, stop } = seat;
+  const { report } = seat;
   const contact = all
     .find((one) => one.leads)
     ?.report?.peers.find((peer) => peer.server === seat.server)?.last_contact_ms;
-  /** @type {[Tone, Child][]} */
-  const reasons = [
-    ...stop.reasons.map((text) => /** @type {[Tone, Child]} */ (['bad', message(text)])),
-    ...stop.notes.map((text) => /** @type {[Tone, Child]} */ (['quiet', message(text)])),
-  ];
   const problems = report?.problems ?? [];
-  const top = stop.safe
-    ? hero({
-        trail,
-        tone: 'good',
-        title: `You can stop server ${id} now`,
-        lead: 'The cluster continues without it, if no other server stops at the same time.',
-      })
-    : hero({ trail, tone: 'bad', title: `Do not stop server ${id} now`, lead: 'The cluster needs it.' });
   return [
     h(
       'div.assembly',
       {},
-      h('div', {}, top, reasons.length > 0 && findings(reasons)),
+      h('div', {}, isLive ? standing(status, seat, trail) : outdated(trail)),
       ring(all, report?.term, seat.server),
     ),
     problems.length > 0 &&
@@ -285,10 +313,7 @@ function server(status, id, trail) {
       !seat.leads &&
         seat.reachable &&
         seat.role === 'voter' && ['Make it the leader.', folkmoot('cluster transfer', [], `--to ${seat.server}`)],
-      !seat.reachable && [
-        'Replace it for good. Fill in the new addresses.',
-        folkmoot('cluster replace', [seat.server, 'HOST:PEER/CLIENT']),
-      ],
+      !seat.reachable && ['See it from another host.', folkmoot('cluster status')],
     ]),
   ];
 }
