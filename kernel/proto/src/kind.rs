@@ -354,7 +354,7 @@ kinds! {
     DecisionsDiffer "decisions-differ"                Never      [5]           []         []     TOOLS
         "The replay decided differently: read its report."
     NotReady "not-ready"                              Never      [1]           []         []     CLUSTER
-        "No server may stop now: wait, or repair the named ones."
+        "No server may stop now, or the cluster is not healthy: wait, or repair what is named."
     InProgress "in-progress"                          Never      [4]           []         []     CLUSTER
         "The change has not ended: see `cluster status`."
     NotTransferred "not-transferred"                  Never      [1]           []         []     CLUSTER

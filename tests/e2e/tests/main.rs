@@ -44,6 +44,7 @@ mod servers;
 mod sharded_kv;
 mod spare_servers;
 mod standard_plugins;
+mod status;
 mod storms;
 mod support;
 mod text;

@@ -85,7 +85,14 @@ pub(crate) enum CertificateCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
     /// Show the status of each server. Works without a leader.
-    Status,
+    ///
+    /// Waits out an election or a busy server within --timeout. The exit code is 0 if the cluster
+    /// has a leader.
+    Status {
+        /// Exit with 1 if the cluster has a leader, but needs attention.
+        #[arg(long)]
+        require_healthy: bool,
+    },
     /// Check whether a server can be stopped for an upgrade. The exit code is 0 if so.
     UpgradeCheck {
         /// The next server.toml, which must be valid. With [auto], it must list all voters.

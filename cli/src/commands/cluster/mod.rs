@@ -8,19 +8,21 @@ pub(crate) mod servers;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use folkmoot_admin::Admin;
 use folkmoot_admin::access::SHORT_KEY_DIGITS;
 use folkmoot_admin::servers::Changed;
 use folkmoot_admin::status::{
-    ClusterStatus, ConsensusRole, Endpoint, Server, ServerRole, Topic, Versions,
+    Assessment, ConsensusRole, Endpoint, Observation, SETTLE, Server, ServerRole, Topic, Verdict,
+    Versions,
 };
 use folkmoot_proto::cluster::Amendment;
-use folkmoot_proto::{LogIndex, ServerId};
+use folkmoot_proto::ServerId;
 
 use crate::args::{Format, Global};
 use crate::commands::server::config::ConfigFile;
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 use crate::{auto, connect};
 use args::Cluster;
@@ -32,7 +34,7 @@ const HEADINGS: [&str; 15] = [
 
 pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Result<(), Failure> {
     match command {
-        Cluster::Status => status(global, out).await,
+        Cluster::Status { require_healthy } => status(global, require_healthy, out).await,
         Cluster::UpgradeCheck {
             config,
             set,
@@ -89,38 +91,45 @@ pub(crate) fn admin(global: &Global) -> Result<Admin<'static>, Failure> {
     })
 }
 
-async fn status(global: &Global, out: Output) -> Result<(), Failure> {
+async fn status(global: &Global, require_healthy: bool, out: Output) -> Result<(), Failure> {
     let admin = admin(global)?;
     // Only the headline needs to know whether a server stays behind.
-    let (status, expected) = match out.format {
-        Format::Text => ClusterStatus::settled(|| admin.status()).await?,
-        Format::Json => (admin.status().await?, LogIndex(0)),
+    let needs_headline = out.format == Format::Text || require_healthy;
+    let settle = if needs_headline {
+        SETTLE
+    } else {
+        Duration::ZERO
     };
-    let endpoints = status.endpoints.iter();
-    let rows: Vec<_> = endpoints.map(|asked| row(asked, &status)).collect();
-    out.table(&HEADINGS, &rows, &status.endpoints)?;
-    let advice = status.advice();
+    let seen = admin.observe(settle).await?;
+    let endpoints = &seen.status.endpoints;
+    let rows: Vec<_> = endpoints.iter().map(|asked| row(asked, &seen)).collect();
+    out.table(&HEADINGS, &rows, endpoints)?;
+    let Assessment {
+        headline,
+        advice,
+        failure,
+        ..
+    } = seen.assess();
     if out.format == Format::Text {
-        let mut headline = status.headline(expected);
         note(format!("{}.", headline.title));
-        // Without a leader, the error has the details.
-        headline.attention.retain(|_| status.leader().is_some());
-        let is_advised = |text: &String| advice.iter().any(|one| one.message.contains(text));
-        let others = headline
-            .attention
-            .into_iter()
-            .filter(|text| !is_advised(text));
-        others.for_each(note);
+        // An error has the details itself.
+        let attention = headline.attention.iter().filter(|_| failure.is_none());
+        let is_new = |text: &&String| !advice.iter().any(|one| one.message.contains(*text));
+        attention.filter(is_new).cloned().for_each(note);
     }
     for advice in advice {
         if out.format == Format::Text || advice.topic <= Topic::DiskFull {
             note(advice.message);
         }
     }
-    // The exit code shows whether the cluster serves.
-    status.serving().map(drop).map_err(|failure| {
-        connect::add_endpoint_hint(global, failure.and_all(status.best_survivor()))
-    })
+    match failure {
+        Some(failure) => Err(connect::add_endpoint_hint(global, failure)),
+        None if require_healthy && headline.verdict != Verdict::Healthy => {
+            let failure = Code::NotReady.because("the cluster needs attention:");
+            Err(failure.and_all(headline.attention))
+        }
+        None => Ok(()),
+    }
 }
 
 async fn check_upgrade(
@@ -165,13 +174,18 @@ fn role(server: &Server) -> String {
     }
 }
 
-fn row(endpoint: &Endpoint, status: &ClusterStatus) -> Vec<String> {
+fn row(endpoint: &Endpoint, seen: &Observation) -> Vec<String> {
+    let status = &seen.status;
     let (name, none) = (endpoint.endpoint.clone(), || "-".to_owned());
     let key = status.key_at(endpoint).map_or_else(none, |key| {
         key.to_string().chars().take(SHORT_KEY_DIGITS).collect()
     });
     let Some(server) = endpoint.server() else {
-        let mut row = vec![name, none(), "unreachable".to_owned()];
+        let role = match seen.has_declined(&name) {
+            true => "not-ready",
+            false => "unreachable",
+        };
+        let mut row = vec![name, none(), role.to_owned()];
         row.resize(HEADINGS.len() - 1, none());
         row.push(key);
         return row;

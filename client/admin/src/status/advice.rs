@@ -1,6 +1,6 @@
 //! The conclusions from a status, and what to do if something is wrong.
 
-use folkmoot_client::{Problem, ServerHealth};
+use folkmoot_client::{LogIndex, PeerStatus, Problem, ServerHealth, ServerId};
 use folkmoot_proto::health::CLIENT_EXPIRY;
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +8,8 @@ use super::{Answer, ClusterStatus, Endpoint, Listed, Reported, Server, ServerRol
 
 /// Milliseconds without an answer after which a server counts as failed.
 pub(super) const SILENT_MS: u64 = 2000;
+/// The same before the advice mentions its replacement. A restart of its host takes less.
+const GONE_MS: u64 = 5 * 60_000;
 /// Milliseconds for which a failure is mentioned after its cause has ended.
 const RECENT_MS: u64 = 24 * 3_600_000;
 
@@ -37,7 +39,12 @@ pub enum Topic {
 }
 
 impl ClusterStatus {
+    /// Returns the advice of [`assess`](Self::assess), as if no server were behind.
     pub fn advice(&self) -> Vec<Advice> {
+        self.advice_at(LogIndex(0))
+    }
+
+    pub(super) fn advice_at(&self, expected: LogIndex) -> Vec<Advice> {
         let mut all = Vec::new();
         let mut add = |topic, message| all.push(Advice { topic, message });
         for endpoint in &self.former {
@@ -68,7 +75,7 @@ impl ClusterStatus {
         if let Some(leader) = self.leader() {
             for (topic, lines) in [
                 (Topic::StateSize, Vec::from_iter(self.state_size())),
-                (Topic::Redundancy, leader.redundancy()),
+                (Topic::Redundancy, self.advice_on_voters(leader, expected)),
                 (Topic::Backup, Vec::from_iter(self.last_backup())),
             ] {
                 lines.into_iter().for_each(|line| add(topic, line));
@@ -76,6 +83,22 @@ impl ClusterStatus {
         }
         all.sort_by_key(|advice| advice.topic);
         all
+    }
+
+    fn advice_on_voters(&self, leader: &Server, expected: LogIndex) -> Vec<String> {
+        let handicap =
+            |listed: &Listed| leader.handicap(listed, self.answer_of(listed.server).is_none());
+        let lines = leader.servers.iter().filter_map(handicap);
+        let survival = leader.survival(self.spare_failures(leader, expected));
+        lines.chain(survival).collect()
+    }
+
+    /// Returns the failures that the cluster survives. Version 1 of the protocol lists no servers.
+    pub(super) fn spare_failures(&self, leader: &Server, expected: LogIndex) -> Option<u32> {
+        match leader.servers.is_empty() {
+            true => leader.failures_survived,
+            false => self.failures_survived(expected),
+        }
     }
 
     /// Names the server whose log reaches furthest. Applied entries say nothing: a server that has
@@ -130,13 +153,13 @@ impl Server {
         let lines = self
             .servers
             .iter()
-            .filter_map(|listed| self.handicap(listed));
-        lines.chain(self.survival()).collect()
+            .filter_map(|listed| self.handicap(listed, false));
+        lines.chain(self.survival(self.failures_survived)).collect()
     }
 
     /// Describes the failures that the cluster survives.
-    pub(super) fn survival(&self) -> Option<String> {
-        Some(match self.failures_survived {
+    pub(super) fn survival(&self, spare: Option<u32>) -> Option<String> {
+        Some(match spare {
             // Nobody expects more of a single server, such as that of `folkmoot dev`.
             _ if self.voters.len() == 1 => return None,
             None => "the cluster is about to lose its majority".to_owned(),
@@ -146,20 +169,37 @@ impl Server {
         })
     }
 
-    /// Describes a server that is neither a working voter nor an observer.
-    fn handicap(&self, Listed { server, role, .. }: &Listed) -> Option<String> {
-        use ServerRole::{Learner, Observer, Voter};
+    fn progress(&self, server: ServerId) -> Option<&PeerStatus> {
         let mut peers = self.peers.iter().map(|peer| &peer.status);
-        let peer = peers.find(|peer| peer.server == *server);
-        let is_silent =
-            peer.is_some_and(|peer| peer.last_contact_ms.is_none_or(|ms| ms > SILENT_MS));
+        peers.find(|peer| peer.server == server)
+    }
+
+    /// Returns whether this leader has had no recent answer from a server.
+    pub(super) fn misses(&self, server: ServerId) -> bool {
+        let peer = self.progress(server);
+        peer.is_some_and(|peer| peer.last_contact_ms.is_none_or(|ms| ms > SILENT_MS))
+    }
+
+    /// Describes a server that is neither a working voter nor an observer. It `is_missing` if it was
+    /// asked for its status in vain.
+    fn handicap(&self, Listed { server, role, .. }: &Listed, is_missing: bool) -> Option<String> {
+        use ServerRole::{Learner, Observer, Voter};
+        let (peer, is_silent) = (self.progress(*server), self.misses(*server));
+        let silent_ms = peer.and_then(|peer| peer.last_contact_ms).unwrap_or(0);
         let connected = peer.filter(|peer| peer.protocol.is_some());
         let behind = connected.map(|peer| self.last_index.0.saturating_sub(peer.match_index.0));
         Some(match (role, behind) {
+            (Reported::Known(Voter), _) if is_missing && silent_ms > GONE_MS => format!(
+                "server {server} has not answered for {}: start it. If its machine is lost, replace it \
+                 with `folkmoot cluster replace {server} HOST:PEER/CLIENT`",
+                age(silent_ms)
+            ),
+            (Reported::Known(Voter), _) if is_missing && is_silent => format!(
+                "server {server} does not vote at present: start it, or check its network if it runs"
+            ),
             (Reported::Known(Voter), _) if is_silent => format!(
-                "server {server} does not vote at present: if it runs, check its network and its disk. Otherwise \
-                 start it, or replace it with `folkmoot \
-                 cluster replace {server} HOST:PEER/CLIENT`"
+                "server {server} does not answer the leader: if that lasts, check its process, its \
+                 network and its disk"
             ),
             (Reported::Known(Voter | Observer), _) => return None,
             (Reported::Known(Learner), None) => format!(
@@ -202,9 +242,8 @@ fn age(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_client::{LogIndex, ServerId};
-
     use super::*;
+    use crate::status::stop::tests::cluster;
     use crate::status::tests::leader_of;
 
     #[test]
@@ -231,8 +270,13 @@ mod tests {
     #[test]
     fn advice_describes_a_server_that_does_not_vote() {
         for (role, entries, contact_ms, expected) in [
-            ("voter", 10, Some(SILENT_MS + 1), "cluster replace 2"),
-            ("voter", 0, None, "cluster replace 2"),
+            (
+                "voter",
+                10,
+                Some(SILENT_MS + 1),
+                "does not answer the leader",
+            ),
+            ("voter", 0, None, "does not answer the leader"),
             ("learner", 0, None, "run `folkmoot join`"),
             ("learner", 10, None, "does not run"),
             ("learner", 0, Some(0), "lacks 10 entries"),
@@ -247,6 +291,23 @@ mod tests {
             let lines = leader.redundancy();
             assert_eq!(lines.len(), 2, "{lines:?}");
             assert!(lines[0].contains(expected), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_server_that_has_long_been_gone_is_to_be_replaced() {
+        for (answers, contact_ms, expected) in [
+            (false, Some(GONE_MS + 1), true),
+            (false, Some(GONE_MS), false),
+            (false, None, false),
+            (true, Some(GONE_MS + 1), false),
+        ] {
+            let status = cluster(&["voter"; 3], |id, own| {
+                own.peers[0].status.last_contact_ms = contact_ms;
+                id != 2 || answers
+            });
+            let advice = format!("{:?}", status.advice());
+            assert_eq!(advice.contains("cluster replace 2"), expected, "{advice}");
         }
     }
 

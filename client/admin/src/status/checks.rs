@@ -45,8 +45,8 @@ impl ClusterStatus {
     pub fn checks(&self, expected: LogIndex) -> Vec<Check> {
         let mut checks = vec![self.has_leader(), self.all_reachable()];
         if let Some(leader) = self.leader() {
-            let survives = leader.failures_survived > Some(0);
-            let survival = leader.survival();
+            let spare = self.spare_failures(leader, expected);
+            let (survives, survival) = (spare > Some(0), leader.survival(spare));
             checks.extend(survival.map(|text| Check::new("redundancy", survives, text)));
             let behind = self.behind(expected).map(|own| {
                 let entries = expected.0 - own.applied_index.0;
@@ -66,18 +66,19 @@ impl ClusterStatus {
     fn has_leader(&self) -> Check {
         let detail = match self.serving() {
             Ok(leader) => format!("server {} leads in term {}", leader.server, leader.term),
-            Err(failure) => failure
-                .and_all(self.best_survivor().map(|it| format!("({it})")))
-                .to_string(),
+            Err(failure) => failure.to_string(),
         };
         Check::new("leader", self.serving().is_ok(), detail)
     }
 
     fn all_reachable(&self) -> Check {
-        let servers = self.listed().iter().map(|listed| listed.server);
-        let missing = servers.filter(|server| self.answer_of(*server).is_none());
+        let missing = self.missing().into_iter();
         let missing = missing.map(|server| format!("server {server} cannot be reached"));
-        Check::from_findings("reachable", "all servers answer", missing)
+        // Servers without data list no others.
+        let silent = self.endpoints.iter().filter(|at| at.server().is_none());
+        let unlisted = silent.filter(|_| self.listed().is_empty());
+        let unlisted = unlisted.map(|at| format!("{} cannot be reached", at.endpoint));
+        Check::from_findings("reachable", "all servers answer", missing.chain(unlisted))
     }
 
     /// Fails once the state takes nine tenths of its room.
@@ -166,8 +167,8 @@ mod tests {
             (|own| own.health = health(89, false), &[]),
             (|own| own.role = "candidate".into(), &["leader"]),
             (|own| own.failures_survived = Some(0), &["redundancy"]),
-            (|own| own.applied_index.0 = 9, &["caught-up"]),
-            (|own| own.disk_full = true, &["disks"]),
+            (|own| own.applied_index.0 = 9, &["redundancy", "caught-up"]),
+            (|own| own.disk_full = true, &["redundancy", "disks"]),
             (|own| own.health = health(90, false), &["room"]),
             (|own| own.health = health(0, true), &["problems"]),
             (|own| own.state_hash.push('1'), &["same-state"]),
@@ -188,7 +189,7 @@ mod tests {
         }
         assert_eq!(
             failed(cluster(&["voter"; 3], |id, _| id < 3)),
-            ["reachable"]
+            ["reachable", "redundancy"]
         );
     }
 }

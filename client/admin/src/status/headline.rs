@@ -1,9 +1,21 @@
-//! A status in one sentence, which the command line and the dashboard share.
+//! The verdict on a status, which the command line and the dashboard share.
 
 use folkmoot_client::{LogIndex, ServerId};
 use serde::Serialize;
 
-use super::{ClusterStatus, Server};
+use super::state::{Outage, State};
+use super::{Advice, ClusterStatus, Server};
+use crate::{Code, Failure};
+
+/// The verdict on a status, with all that follows from it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Assessment {
+    pub headline: Headline,
+    pub advice: Vec<Advice>,
+    /// The reason why the cluster cannot serve, in the words of the headline.
+    pub failure: Option<Failure>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
@@ -30,62 +42,63 @@ pub enum Verdict {
     /// No leader has answered, but the servers that have not answered may have one.
     CutOff,
     NoLeader,
+    /// The endpoints belong to different clusters.
+    SeveralClusters,
 }
 
 impl ClusterStatus {
-    /// Sums up the checks. `expected` is an entry that was committed before.
+    /// Judges the answers. `expected` is an entry that was committed before.
+    pub fn assess(&self, expected: LogIndex) -> Assessment {
+        self.assess_as(self.state(), expected)
+    }
+
+    /// Returns the headline of [`assess`](Self::assess).
     pub fn headline(&self, expected: LogIndex) -> Headline {
+        self.assess(expected).headline
+    }
+
+    /// Returns the leader, or the reason for which the cluster cannot serve.
+    pub fn serving(&self) -> Result<&Server, Failure> {
+        match self.state() {
+            State::Led(leader) => Ok(leader),
+            State::Down(outage) => Err(self.explain(outage).1),
+        }
+    }
+
+    pub(super) fn assess_as(&self, state: State<'_>, expected: LogIndex) -> Assessment {
         let failed = self.checks(expected).into_iter().filter(|check| !check.ok);
         let failed = failed.filter(|check| !["leader", "problems"].contains(&check.name));
-        let mut attention = Vec::from_iter(failed.map(|check| check.detail).chain(self.problems()));
-        attention.extend(self.several_clusters());
-        let listed = self.listed().iter().map(|listed| listed.server);
-        let (seen, missing): (Vec<_>, Vec<_>) =
-            listed.partition(|id| self.answer_of(*id).is_some());
-        let leaderless = self.servers().filter(|own| own.leader.is_none());
-        let leaderless = Vec::from_iter(leaderless.map(|own| own.server));
-        let absent = format!("{} cannot be reached", named(&missing));
-        let (verdict, title, lead) = match self.leader() {
-            Some(leader) if attention.is_empty() => (
-                Verdict::Healthy,
-                "The cluster is healthy".into(),
-                reserve(leader),
-            ),
-            Some(leader) if missing.is_empty() => (
-                Verdict::Degraded,
-                "The cluster needs attention".into(),
-                reserve(leader),
-            ),
-            Some(leader) => (Verdict::Degraded, absent, reserve(leader)),
-            None if seen.is_empty() => (
-                Verdict::CutOff,
-                "No server can be reached".into(),
-                "The servers may work. Ask from another host.".into(),
-            ),
-            None if self.may_be_cut_off() => (
-                Verdict::CutOff,
-                match &leaderless[..] {
-                    [] => "The leader cannot be reached from here".into(),
-                    servers => format!("{} cannot reach a leader", named(servers)),
-                },
-                format!(
-                    "{absent} from here, and may work. Look at another server first. Start those that \
-                     are down, and delete no data."
-                ),
-            ),
-            None => {
-                let remedy = match (self.lost_majority(), missing.is_empty()) {
-                    (Some(lost), _) => {
-                        attention.extend([lost].into_iter().chain(self.best_survivor()));
-                        "Too few servers can vote.".to_owned()
-                    }
-                    (None, true) => "An election is in progress.".to_owned(),
-                    (None, false) => format!("{absent}. Start what is down, and delete no data."),
-                };
-                let lead = format!("Writes are not possible. {remedy}");
-                (Verdict::NoLeader, "The cluster has no leader".into(), lead)
+        let attention = Vec::from_iter(failed.map(|check| check.detail).chain(self.problems()));
+        let (headline, failure) = match state {
+            State::Led(leader) => (self.sum_up(leader, expected, attention), None),
+            State::Down(outage) => {
+                let (mut headline, failure) = self.explain(outage);
+                headline.attention.extend(attention);
+                (headline, Some(failure))
             }
         };
+        Assessment {
+            headline,
+            advice: self.advice_at(expected),
+            failure,
+        }
+    }
+
+    fn sum_up(&self, leader: &Server, expected: LogIndex, mut attention: Vec<String>) -> Headline {
+        // Among five voters, one of these fails no check.
+        let recovering = self.without_vote(leader).into_iter();
+        attention.extend(recovering.map(|id| format!("server {id} does not vote yet")));
+        let apart = self.out_of_touch(leader).into_iter();
+        attention.extend(apart.map(|id| format!("server {id} does not answer the leader")));
+        let (verdict, title) = match self.missing().as_slice() {
+            [] if attention.is_empty() => (Verdict::Healthy, "The cluster is healthy".to_owned()),
+            [] => (Verdict::Degraded, "The cluster needs attention".to_owned()),
+            missing => (
+                Verdict::Degraded,
+                format!("{} cannot be reached", named(missing)),
+            ),
+        };
+        let lead = reserve(leader, self.spare_failures(leader, expected));
         Headline {
             verdict,
             title,
@@ -93,10 +106,108 @@ impl ClusterStatus {
             attention,
         }
     }
+
+    /// Returns the headline of an outage, and the same as an error.
+    fn explain(&self, outage: Outage<'_>) -> (Headline, Failure) {
+        let (verdict, title, lead) = self.words(outage);
+        let (code, attention) = match outage {
+            Outage::Unreachable | Outage::Declined => (Code::NoServerReachable, None),
+            Outage::SeveralClusters(_) => (Code::OtherCluster, None),
+            Outage::Empty | Outage::Electing => (Code::NoLeader, None),
+            Outage::CutOff | Outage::TooFew | Outage::LostMajority(_) => {
+                (Code::NoLeader, self.best_survivor())
+            }
+        };
+        let mut attention = Vec::from_iter(attention);
+        if let Outage::LostMajority(best) = outage {
+            attention.push(format!(
+                "unless the cluster is just starting, a majority has lost its data, and waiting does \
+                 not help: use `folkmoot backup rescue`. If the servers have [auto], as in the Helm \
+                 chart, set `replace` to {} instead, and restart them all",
+                best.cluster
+            ));
+        }
+        let failure = code.because(title.to_lowercase()).and(lead.as_str());
+        let failure = failure.and_all(attention.clone());
+        (
+            Headline {
+                verdict,
+                title,
+                lead,
+                attention,
+            },
+            failure,
+        )
+    }
+
+    /// Returns the verdict, the title and the lead of an outage.
+    fn words(&self, outage: Outage<'_>) -> (Verdict, String, String) {
+        let absent = format!("{} cannot be reached", named(&self.missing()));
+        let no_leader = |reason: &str| {
+            let lead = format!("Writes are not possible. {reason}");
+            (
+                Verdict::NoLeader,
+                "The cluster has no leader".to_owned(),
+                lead,
+            )
+        };
+        let cut_off =
+            |title: &str, lead: &str| (Verdict::CutOff, title.to_owned(), lead.to_owned());
+        match outage {
+            Outage::Unreachable => cut_off(
+                "No server can be reached",
+                "If the servers run, ask from another host.",
+            ),
+            Outage::Declined => cut_off(
+                "No server reports its status yet",
+                "Servers run, but are busy, or need a leader before they admit this identity.",
+            ),
+            Outage::SeveralClusters([(first, one), (second, other)]) => (
+                Verdict::SeveralClusters,
+                "The servers belong to different clusters".to_owned(),
+                format!(
+                    "{first} belongs to cluster {}, but {second} to cluster {}: stop the servers of \
+                     the wrong one.",
+                    one.cluster, other.cluster
+                ),
+            ),
+            Outage::Empty if self.all_answer() => no_leader(
+                "The servers that were asked all answer, but have no data. If that lasts, read \
+                 their logs.",
+            ),
+            Outage::Empty => cut_off(
+                "The servers that answer have no data",
+                "They wait for the others. Start those that are down, and delete no data.",
+            ),
+            Outage::CutOff => {
+                let leaderless = self.servers().filter(|own| own.leader.is_none());
+                let title = match Vec::from_iter(leaderless.map(|own| own.server)).as_slice() {
+                    [] => "The leader cannot be reached from here".to_owned(),
+                    servers => format!("{} cannot reach a leader", named(servers)),
+                };
+                let lead = format!(
+                    "{absent} from here, and may work. Ask from another host first. Start those that \
+                     are down, and delete no data."
+                );
+                (Verdict::CutOff, title, lead)
+            }
+            Outage::LostMajority(best) => no_leader(&format!(
+                "{} cannot vote, and the others are too few.",
+                named(&self.without_vote(best))
+            )),
+            Outage::TooFew => no_leader(&format!(
+                "{absent}. Start what is down, and delete no data."
+            )),
+            Outage::Electing => no_leader(
+                "An election is in progress. If it does not end, check the servers' logs, and the \
+                 connections between them.",
+            ),
+        }
+    }
 }
 
-fn reserve(leader: &Server) -> String {
-    let reserve = match leader.failures_survived {
+fn reserve(leader: &Server, spare: Option<u32>) -> String {
+    let reserve = match spare {
         _ if leader.voters.len() == 1 => "It is the only voter.".to_owned(),
         None => "It is about to lose its majority.".to_owned(),
         Some(0) => "The next failure of a server stops the cluster.".to_owned(),
@@ -122,6 +233,72 @@ mod tests {
 
     use super::*;
     use crate::status::stop::tests::cluster;
+
+    /// Returns the status of voters, of which each is the `L`eader, a `F`ollower of server 1, a
+    /// `C`andidate, `N`ew, `E`mpty, of an`O`ther cluster, or absent.
+    fn voters(servers: &str) -> ClusterStatus {
+        cluster(&vec!["voter"; servers.len()], |id, own| {
+            own.role = "follower".into();
+            match servers.as_bytes()[id as usize - 1] {
+                b'L' => own.role = "leader".into(),
+                b'F' => own.leader = Some(ServerId(1)),
+                b'C' => own.role = "candidate".into(),
+                b'N' => own.term.0 = 0,
+                b'O' => own.cluster.0 = [2; 16],
+                b'E' => {
+                    (own.role, own.last_index) = ("recovering".into(), LogIndex(0));
+                    (own.voters, own.servers) = (Vec::new(), Vec::new());
+                }
+                _ => return false,
+            }
+            true
+        })
+    }
+
+    #[test]
+    fn each_state_has_its_verdict_and_its_wait() {
+        for (servers, verdict, lead, waits) in [
+            ("LFF", Verdict::Healthy, "failure of one server", false),
+            ("LF-", Verdict::Degraded, "The next failure", false),
+            ("LFFFE", Verdict::Degraded, "Server 1 leads", false),
+            ("LFO", Verdict::SeveralClusters, "the wrong one", false),
+            ("CCC", Verdict::NoLeader, "An election", true),
+            ("-CC", Verdict::NoLeader, "An election", true),
+            ("NEE", Verdict::NoLeader, "An election", true),
+            ("EEE", Verdict::NoLeader, "have no data", true),
+            ("CEE", Verdict::NoLeader, "2 and 3 cannot vote", true),
+            ("CE-", Verdict::NoLeader, "Start what is down", false),
+            ("-FF", Verdict::CutOff, "may work", true),
+            ("--C", Verdict::CutOff, "may work", false),
+            ("---", Verdict::CutOff, "another host", false),
+        ] {
+            let status = voters(servers);
+            let headline = status.headline(LogIndex(10));
+            assert_eq!(headline.verdict, verdict, "{servers}");
+            assert!(headline.lead.contains(lead), "{servers}: {headline:?}");
+            assert_eq!(status.awaits_leader(), waits, "{servers}");
+        }
+    }
+
+    #[test]
+    fn the_headline_the_advice_and_the_error_agree_in_all_states() {
+        let kinds = ['L', 'F', 'C', 'N', 'E', 'O', '-'];
+        for number in 0..7_usize.pow(3) {
+            let servers = String::from_iter([1, 7, 49].map(|unit: usize| kinds[number / unit % 7]));
+            let found = voters(&servers).assess(LogIndex(10));
+            let (headline, all) = (&found.headline, format!("{servers}: {found:?}"));
+            let serves = servers.contains('L') && !servers.contains('O');
+            let is_up = matches!(headline.verdict, Verdict::Healthy | Verdict::Degraded);
+            assert_eq!((is_up, found.failure.is_none()), (serves, serves), "{all}");
+            if let Some(failure) = &found.failure {
+                assert!(failure.details.contains(&headline.lead), "{all}");
+            }
+            assert_eq!(all.contains("No server can"), servers == "---", "{all}");
+            let is_lost = servers.matches('E').count() == 2 && servers.contains(['F', 'C']);
+            let steps = ["rescue", "replace", "rebuild"];
+            assert_eq!(steps.iter().any(|it| all.contains(*it)), is_lost, "{all}");
+        }
+    }
 
     #[test]
     fn a_headline_claims_only_what_the_answers_show() {

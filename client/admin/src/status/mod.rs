@@ -3,7 +3,9 @@
 mod advice;
 mod checks;
 mod headline;
+mod state;
 mod stop;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,15 +21,13 @@ use serde::{Deserialize, Serialize};
 
 pub use self::advice::{Advice, Topic};
 pub use self::checks::Check;
-pub use self::headline::{Headline, Verdict};
+pub use self::headline::{Assessment, Headline, Verdict};
 pub use self::stop::{Standing, Stop};
+pub use self::wait::{Observation, SETTLE};
 use crate::{Admin, Code, Failure};
 
 /// The time in which the servers have to catch up before an upgrade continues.
 const CATCH_UP: Duration = Duration::from_secs(5);
-/// The time in which servers have to apply an entry before they count as behind. Under load, each of
-/// them lacks the latest one.
-const SETTLE: Duration = Duration::from_secs(1);
 /// The pause between two looks at their progress.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -201,21 +201,6 @@ pub(crate) fn check_admitted(reports: &[EndpointReport]) -> Result<(), ChangeErr
 }
 
 impl ClusterStatus {
-    /// Asks until the servers have applied an entry that was committed at first, for a second at most.
-    /// Returns the last answer, and that entry.
-    pub async fn settled<E, F: Future<Output = Result<Self, E>>>(
-        ask: impl Fn() -> F,
-    ) -> Result<(Self, LogIndex), E> {
-        let mut status = ask().await?;
-        let committed = status.leader().map(|leader| leader.commit_index);
-        let (expected, until) = (committed.unwrap_or(LogIndex(0)), Instant::now() + SETTLE);
-        while status.behind(expected).count() > 0 && Instant::now() < until {
-            tokio::time::sleep(LOOK_EVERY).await;
-            status = ask().await?;
-        }
-        Ok((status, expected))
-    }
-
     /// Returns the size of the state, and the size that a majority of the voters has room for. If that
     /// is unknown, or servers cannot stop by themselves, it returns the room of the smallest one.
     pub fn room(&self) -> Option<(u64, u64)> {
@@ -230,16 +215,6 @@ impl ClusterStatus {
         rooms.sort_unstable_by(|one, other| other.cmp(one));
         let of_majority = rooms.get(voters.len() / 2);
         Some((size, of_majority.copied().unwrap_or(least)))
-    }
-
-    /// Returns whether servers that have not answered may have a leader. A server that is cut off must
-    /// not declare an outage of the others.
-    fn may_be_cut_off(&self) -> bool {
-        let is_missing = |voter: &&_| self.answer_of(**voter).is_none();
-        self.servers().any(|own| {
-            2 * own.voters.iter().filter(is_missing).count() > own.voters.len()
-                || own.leader.iter().any(|leader| is_missing(&leader))
-        })
     }
 
     /// Returns the servers that have answered.
@@ -286,66 +261,8 @@ impl ClusterStatus {
 
     /// Returns all servers as the leader lists them, or else the server with the longest log.
     fn listed(&self) -> &[Listed] {
-        let longest = || self.servers().max_by_key(|server| server.last_index);
-        let lister = self.leader().or_else(longest);
+        let lister = self.leader().or_else(|| self.longest());
         lister.map_or(&[], |server| &server.servers)
-    }
-
-    /// Returns the leader, or the reason for which the cluster cannot serve.
-    pub fn serving(&self) -> Result<&Server, Failure> {
-        if self.servers().next().is_none() {
-            return Err(Code::NoServerReachable.because("no server can be reached"));
-        }
-        if let Some(text) = self.several_clusters() {
-            return Err(Code::OtherCluster.because(text));
-        }
-        let text = match self.may_be_cut_off() {
-            true => {
-                "none of the reachable servers is the leader, but the others may have one: ask them from \
-                 another host. Start those that are down, and delete no data. Only if a majority has lost \
-                 its data, use `folkmoot backup rescue`"
-            }
-            false => {
-                "none of the reachable servers is the leader, so writes are not possible: start the missing \
-                 servers, and delete no data. If a majority has lost its data, use `folkmoot backup rescue`"
-            }
-        };
-        self.leader()
-            .ok_or_else(|| Code::NoLeader.because(text).and_all(self.lost_majority()))
-    }
-
-    /// Describes servers that belong to different clusters.
-    fn several_clusters(&self) -> Option<String> {
-        let mut answers = self
-            .endpoints
-            .iter()
-            .filter_map(|at| Some((&at.endpoint, at.server()?.cluster)));
-        let (first, cluster) = answers.next()?;
-        let (second, other) = answers.find(|(_, other)| *other != cluster)?;
-        Some(format!(
-            "{first} belongs to cluster {cluster}, but {second} to cluster {other}: stop the servers of \
-             the wrong one"
-        ))
-    }
-
-    /// Describes a cluster in which too few servers can vote, even if all others return.
-    fn lost_majority(&self) -> Option<String> {
-        let best = self.servers().max_by_key(|server| server.last_index)?;
-        let recovering = self
-            .servers()
-            .filter(|own| own.role == ConsensusRole::Recovering);
-        let lost = recovering.filter(|own| best.voters.contains(&own.server));
-        let lost: Vec<_> = lost.map(|own| own.server.to_string()).collect();
-        let has_begun = best.role != ConsensusRole::Recovering;
-        (has_begun && 2 * lost.len() >= best.voters.len()).then(|| {
-            format!(
-                "servers {} have no vote: unless the cluster is just starting, a majority has lost \
-                 its data, and waiting does not help. If the servers have [auto], as in the Helm \
-                 chart, set `replace` to {}, and restart them all",
-                lost.join(", "),
-                best.cluster
-            )
-        })
     }
 
     /// Checks that a further server may stop. Each has to apply the `expected` entry, which was

@@ -34,12 +34,13 @@ pub(super) struct Status {
 
 pub(super) async fn get(caller: Caller) -> Result<Json<Status>, ApiError> {
     let (cluster, expected) = ClusterStatus::settled(|| caller.cluster()).await?;
+    let assessment = cluster.assess(expected);
     Ok(Json(Status {
         now_ms: now_ms(),
         leader: cluster.leader().map(|leader| leader.server),
-        headline: cluster.headline(expected),
+        headline: assessment.headline,
         checks: cluster.checks(expected),
-        advice: cluster.advice(),
+        advice: assessment.advice,
         servers: cluster.standings(expected),
         elections: caller.entrance().elections(),
         cluster,

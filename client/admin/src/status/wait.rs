@@ -1,0 +1,210 @@
+//! Asks for the status until a passing state has ended.
+
+use std::time::Duration;
+
+use folkmoot_client::{Absence, EndpointReport, LogIndex, cluster_report};
+use tokio::time::{Instant, sleep};
+
+use super::state::{Outage, State};
+use super::{Assessment, ClusterStatus, LOOK_EVERY, check_admitted};
+use crate::{Admin, Failure, Notes};
+
+/// The time in which servers have to apply an entry before they count as behind. Under load, each of
+/// them lacks the latest one.
+pub const SETTLE: Duration = Duration::from_secs(1);
+/// The wait after which the operator gets its reason.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
+
+/// The last answers of the servers.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    pub status: ClusterStatus,
+    /// The last entry that was committed when a leader first answered.
+    expected: Option<LogIndex>,
+    /// The endpoints that may answer later.
+    absent: Vec<(String, Absence)>,
+}
+
+impl Observation {
+    fn new(reports: Vec<EndpointReport>) -> Self {
+        let absent = reports
+            .iter()
+            .filter_map(|it| Some((it.endpoint.endpoint.clone(), it.absence?)));
+        let mut absent = Vec::from_iter(absent);
+        let status = ClusterStatus::from(reports);
+        absent.retain(|(endpoint, _)| !status.former.contains(endpoint));
+        Self {
+            expected: status.committed(),
+            status,
+            absent,
+        }
+    }
+
+    /// Returns the verdict, with all that follows from it.
+    pub fn assess(&self) -> Assessment {
+        let any_runs = self.absent.iter().any(|it| it.1 == Absence::Declines);
+        let state = match self.status.state() {
+            State::Down(Outage::Unreachable) if any_runs => State::Down(Outage::Declined),
+            state => state,
+        };
+        let expected = self.expected.unwrap_or(LogIndex(0));
+        self.status.assess_as(state, expected)
+    }
+
+    /// Returns whether the server at an endpoint runs, but has turned the request away for now.
+    pub fn has_declined(&self, endpoint: &str) -> bool {
+        let mut absent = self.absent.iter();
+        absent.any(|(at, absence)| at == endpoint && *absence == Absence::Declines)
+    }
+
+    /// Describes the end of a passing state.
+    fn awaited(&self) -> Option<String> {
+        match self.absent.first() {
+            Some((endpoint, _)) => Some(format!("the status of {endpoint}")),
+            None => self.status.awaits_leader().then(|| "a leader".to_owned()),
+        }
+    }
+}
+
+impl Admin<'_> {
+    /// Asks all servers for their status, and waits out an election or a busy server within the
+    /// timeout. Followers then get the time `settle` to catch up, usually [`SETTLE`]. It does not
+    /// wait for a server whose port is closed.
+    pub async fn observe(&self, settle: Duration) -> Result<Observation, Failure> {
+        let ask = |within: Duration| {
+            let mut config = self.config.clone();
+            config.connect_timeout = within;
+            async move {
+                let reports = cluster_report(config).await?;
+                check_admitted(&reports)?;
+                Ok::<_, Failure>(Observation::new(reports))
+            }
+        };
+        wait_out(self.config.connect_timeout, settle, self.note, ask).await
+    }
+}
+
+async fn wait_out<F: Future<Output = Result<Observation, Failure>>>(
+    timeout: Duration,
+    settle: Duration,
+    note: Notes<'_>,
+    ask: impl Fn(Duration) -> F,
+) -> Result<Observation, Failure> {
+    let began = Instant::now();
+    let left = || timeout.saturating_sub(began.elapsed());
+    let (mut steady_since, mut has_explained) = (None::<Instant>, false);
+    let mut last = ask(timeout).await?;
+    while left() > 2 * LOOK_EVERY {
+        if let Some(awaited) = last.awaited() {
+            steady_since = None;
+            if began.elapsed() >= EXPLAIN_AFTER && !has_explained {
+                note(format!("waiting for {awaited} until the timeout"));
+                has_explained = true;
+            }
+        } else if steady_since.get_or_insert_with(Instant::now).elapsed() >= settle
+            || !last.status.is_settling(last.expected)
+        {
+            break;
+        }
+        sleep(LOOK_EVERY).await;
+        let mut next = ask(left()).await?;
+        let worth = |it: &ClusterStatus| (it.leader().is_some(), it.servers().count());
+        // The timeout has cut this round short, so a missing answer proves nothing.
+        if left() <= LOOK_EVERY && worth(&next.status) <= worth(&last.status) {
+            break;
+        }
+        next.expected = last.expected.or(next.expected);
+        last = next;
+    }
+    Ok(last)
+}
+
+impl ClusterStatus {
+    /// Asks until an election has ended, and the servers have applied an entry that was committed at
+    /// first, for a second at most. Returns the last answer, and that entry.
+    pub async fn settled<E, F: Future<Output = Result<Self, E>>>(
+        ask: impl Fn() -> F,
+    ) -> Result<(Self, LogIndex), E> {
+        let mut status = ask().await?;
+        let (mut expected, until) = (status.committed(), Instant::now() + SETTLE);
+        while (status.awaits_leader() || status.is_settling(expected)) && Instant::now() < until {
+            sleep(LOOK_EVERY).await;
+            status = ask().await?;
+            expected = expected.or(status.committed());
+        }
+        Ok((status, expected.unwrap_or(LogIndex(0))))
+    }
+
+    fn committed(&self) -> Option<LogIndex> {
+        self.leader().map(|leader| leader.commit_index)
+    }
+
+    /// Returns whether the answers disagree with the leader's, as they do just after a change.
+    fn is_settling(&self, expected: Option<LogIndex>) -> bool {
+        self.leader()
+            .zip(expected)
+            .is_some_and(|(leader, expected)| {
+                self.behind(expected).count() > 0
+                    || !self.out_of_touch(leader).is_empty()
+                    || !self.without_vote(leader).is_empty()
+                    || self.spare_failures(leader, expected) < leader.failures_survived
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::stop::tests::cluster;
+
+    /// Observes three servers that have a fault for some seconds. Returns the headline, and the whole
+    /// seconds of the wait.
+    async fn observe(
+        (answering, has_leader, absence): (u64, bool, Option<Absence>),
+        lasts: u64,
+    ) -> (String, u64) {
+        let began = Instant::now();
+        let ask = |_: Duration| {
+            let is_over = began.elapsed().as_secs() >= lasts;
+            let status = cluster(&["voter"; 3], |id, own| {
+                if !is_over && !has_leader {
+                    own.role = "candidate".into();
+                }
+                is_over || id <= answering
+            });
+            let absence = absence.filter(|_| !is_over);
+            std::future::ready(Ok::<_, Failure>(Observation {
+                expected: status.committed(),
+                status,
+                absent: Vec::from_iter(absence.map(|it| (String::new(), it))),
+            }))
+        };
+        let timeout = Duration::from_secs(10);
+        let seen = wait_out(timeout, Duration::ZERO, &drop::<String>, ask).await;
+        let title = seen.unwrap().assess().headline.title;
+        (title, began.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_passing_state_is_waited_out_and_only_within_the_timeout() {
+        let (silent, declines) = (Some(Absence::Silent), Some(Absence::Declines));
+        for (fault, lasts, title, waited) in [
+            ((3, false, None), 4, "The cluster is healthy", 4),
+            ((3, false, None), 60, "The cluster has no leader", 9),
+            ((2, true, silent), 6, "The cluster is healthy", 6),
+            ((2, true, silent), 60, "Server 3 cannot be reached", 9),
+            ((2, true, None), 1, "Server 3 cannot be reached", 0),
+            ((1, false, None), 1, "Server 1 cannot reach a leader", 0),
+            ((0, false, None), 1, "No server can be reached", 0),
+            (
+                (0, false, declines),
+                60,
+                "No server reports its status yet",
+                9,
+            ),
+        ] {
+            let expected = (title.to_owned(), waited);
+            assert_eq!(observe(fault, lasts).await, expected, "{fault:?}");
+        }
+    }
+}
