@@ -32,6 +32,10 @@ standardPlugins: true
 # and any change while a server is down.
 updateCheck: true
 
+# The feature level above which the cluster does not rise; 0 for no limit. Set it to the present level
+# with a new image, so that you can roll back. Set it to 0 to finalise the upgrade.
+featureLevelMax: 0
+
 # Whether the servers note their cluster in a ConfigMap, for which they get a Role. After the loss of
 # all volumes, they then wait for you, also without backups.
 history: true

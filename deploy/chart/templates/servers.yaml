@@ -57,6 +57,9 @@ spec:
             {{- if .Values.standardPlugins }}
             - {name: FOLKMOOT_STANDARD_PLUGINS, value: "true"}
             {{- end }}
+            {{- with int .Values.featureLevelMax }}
+            - {name: FOLKMOOT_FEATURE_LEVEL_MAX, value: {{ quote . }}}
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

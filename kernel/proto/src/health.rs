@@ -71,7 +71,7 @@ pub struct Problem {
     /// The last failure, and what to do about it.
     pub message: String,
     /// The number of failures since the server's start. It is 0 for a condition that is pending: it
-    /// becomes a problem unless it passes soon.
+    /// becomes a problem unless it passes soon. If it is not present either, it is only a notice.
     pub count: u64,
     /// Milliseconds since the last failure.
     pub age_ms: u64,

@@ -3,11 +3,13 @@
 use std::error::Error;
 use std::fmt::Debug;
 use std::net::UdpSocket;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use folkmoot_host::Compiler;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::expected::Service;
+use folkmoot_proto::servers::FEATURE_LEVEL;
 
 use crate::config::ServerConfig;
 use crate::metrics::Metrics;
@@ -37,6 +39,8 @@ pub struct ServerOptions {
     pub commit: Option<&'static str>,
     /// Without it, the server expects its next start to have the present configuration.
     pub config_source: Option<Box<dyn ConfigSource>>,
+    /// The feature level above which this server keeps the cluster from rising (rule R5).
+    pub feature_level_max: Option<NonZeroU32>,
 }
 
 /// The origin of a configuration. A server reads it regularly, to check that it could start again.
@@ -47,6 +51,14 @@ pub trait ConfigSource: Debug + Send + Sync {
     ///
     /// Fails if it is missing or invalid.
     fn next_config(&self, server: ServerId) -> Result<ServerConfig, Box<dyn Error>>;
+}
+
+impl ServerOptions {
+    /// Returns the highest feature level to which this server agrees.
+    pub(crate) fn offered_level(&self) -> u32 {
+        let held = self.feature_level_max;
+        held.map_or(FEATURE_LEVEL, |held| held.get().min(FEATURE_LEVEL))
+    }
 }
 
 /// The conditions for a checkpoint. One is taken as soon as any of them is reached. A server lowers

@@ -40,6 +40,7 @@ mod recipes;
 mod recordings;
 mod rights;
 mod s3;
+mod second_thoughts;
 mod servers;
 mod sharded_kv;
 mod spare_servers;

@@ -6,6 +6,7 @@ pub(crate) mod join;
 
 use std::ffi::OsStr;
 use std::io;
+use std::num::NonZeroU32;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -177,6 +178,7 @@ pub(crate) async fn start(
         metrics: metrics.clone(),
         commit: COMMIT,
         config_source,
+        feature_level_max: feature_level_max()?,
         ..ServerOptions::default()
     };
     let start = move || {
@@ -193,6 +195,21 @@ pub(crate) async fn start(
     started
         .map_err(|error| Code::Panicked.because(error))?
         .map_err(not_started)
+}
+
+/// Reads the hold of the feature level. It is a variable, because the former release would refuse
+/// an unknown key or option after a rollback.
+fn feature_level_max() -> Result<Option<NonZeroU32>, Failure> {
+    let value = std::env::var_os("FOLKMOOT_FEATURE_LEVEL_MAX").unwrap_or_default();
+    match value.to_string_lossy().trim() {
+        "" => Ok(None),
+        text => text.parse().map(Some).map_err(|_| {
+            Failure::configuration(format!(
+                "FOLKMOOT_FEATURE_LEVEL_MAX is {text:?}: set it to the `feature_level` that \
+                 `folkmoot cluster status --output json` shows, or remove it"
+            ))
+        }),
+    }
 }
 
 /// Converts the error with which a server stopped.

@@ -7,8 +7,8 @@ use folkmoot_proto::client::{
     ControlReply, DetectorStatus, ListedServer, PeerStatus, ServerStatus,
 };
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::health::ServerHealth;
-use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, ServerRecord};
+use folkmoot_proto::health::{Problem, ServerHealth};
+use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, FEATURE_LEVEL, ServerRecord};
 
 use super::{Loop, NetworkStage};
 use crate::clock;
@@ -71,6 +71,8 @@ impl NetworkStage {
         health.state_bytes_max = self.links.state_limit.bytes();
         self.services.review_expiries();
         health.problems = self.services.problems.list();
+        let hold = hold_notice(self.own.offered_level, health.feature_level);
+        health.problems.extend(hold);
         for mut pending in self.services.pending.list() {
             pending.count = 0;
             health
@@ -140,6 +142,26 @@ impl NetworkStage {
             last_backup_ms: self.services.last_backup.age_ms(),
         }
     }
+}
+
+/// Describes a hold of the feature level. A present problem would fail the former release's
+/// `upgrade-check`, and so block the rollback.
+fn hold_notice(offered: u32, in_use: u32) -> Option<Problem> {
+    (offered < FEATURE_LEVEL).then(|| {
+        let mut notice = Problem::default();
+        notice.code = "feature-level".to_owned();
+        notice.message = match in_use <= offered {
+            true => format!(
+                "the feature level is held at {offered}, so you can roll back: to finalise the \
+                 upgrade, restart each server without FOLKMOOT_FEATURE_LEVEL_MAX"
+            ),
+            false => format!(
+                "FOLKMOOT_FEATURE_LEVEL_MAX is {offered}, but the cluster has reached level \
+                 {in_use}, and cannot go back: remove the variable"
+            ),
+        };
+        notice
+    })
 }
 
 /// Returns the version with the commit as its build metadata. The frame has no other place for the

@@ -48,7 +48,10 @@ impl Replica {
             true if log.admitted || options.never_started.contains(&server) => Founder::Only,
             true => Founder::OnlyAndNew,
         };
-        let config = ConsensusConfig::new(server, data.directory.incarnation(), run);
+        let config = ConsensusConfig {
+            feature_level: options.offered_level(),
+            ..ConsensusConfig::new(server, data.directory.incarnation(), run)
+        };
         let (bootstrap, now) = (data.bootstrap_bytes.clone(), clock::now().tick);
         let consensus = Consensus::start(config.clone(), log, bootstrap, seed, now);
         let mut consensus =
@@ -80,6 +83,7 @@ impl NetworkStage {
             incarnation: data.directory.incarnation(),
             bootstrap: Digest::sha256(&data.bootstrap_bytes),
             address: config.peer.advertise.clone(),
+            offered_level: replica.config.feature_level,
             process: PeerProcess {
                 starts: data.directory.count_start(),
                 run: replica.config.run,

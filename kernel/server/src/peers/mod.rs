@@ -14,7 +14,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use folkmoot_core::driver::ConsensusInput;
-use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::handshake::{Protocol, Version, server_name};
 use folkmoot_proto::peer::{PeerHello, PeerMessage, PeerProcess, StreamPurpose};
@@ -71,6 +70,8 @@ pub(crate) struct LocalServer {
     /// The address for other servers.
     pub(crate) address: String,
     pub(crate) process: PeerProcess,
+    /// The highest feature level to which this server agrees.
+    pub(crate) offered_level: u32,
 }
 
 impl LocalServer {
@@ -82,7 +83,7 @@ impl LocalServer {
             incarnation: self.incarnation,
             purpose,
             address: Some(self.address.clone()),
-            feature_level: Some(FEATURE_LEVEL),
+            feature_level: Some(self.offered_level),
         }
     }
 
@@ -481,6 +482,7 @@ mod tests {
             bootstrap: Digest::sha256(b"three servers"),
             address: "localhost:1".to_owned(),
             process: PeerProcess { starts: 1, run: 1 },
+            offered_level: 1,
         };
         let mut hello = own.hello(StreamPurpose::Ordered);
         hello.from = ServerId(2);

@@ -1,7 +1,7 @@
 //! Upgrades three servers from the last release to the working tree, under load from old and new
-//! clients, as `docs/operate/upgrade.md` describes it. One server goes back before the last is
-//! upgraded. The cluster has an access document throughout. Then runs the release's tests of the Python
-//! and Go clients.
+//! clients, as `docs/operate/upgrade.md` describes it. The feature level is held at first, and all
+//! servers go back once. The cluster has an access document throughout. Then runs the release's tests
+//! of the Python and Go clients.
 
 mod http;
 mod libraries;
@@ -37,7 +37,7 @@ struct Arguments {
 /// The program of the release or of the working tree.
 #[derive(Clone, Debug)]
 struct Version {
-    /// `old` or `new`.
+    /// `old`, `new`, or `held` for the new one that holds the feature level.
     name: &'static str,
     program: String,
     cli: Cli,
@@ -128,13 +128,27 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
     let load = Load::start([old, new], cluster)?;
     rights::apply(old, &folder)?;
 
+    let holding = |version: &Version, name| Version {
+        name,
+        program: version.program.clone(),
+        cli: version
+            .cli
+            .clone()
+            .with("FOLKMOOT_FEATURE_LEVEL_MAX", RELEASE_LEVEL.to_string()),
+    };
+    let (held, back) = (holding(new, "held"), holding(old, "old"));
     for (id, version, step) in [
-        (1, new, "Upgrading server 1"),
-        (2, new, "Upgrading server 2"),
-        (2, old, "Taking server 2 back"),
-        (2, new, "Upgrading server 2 again"),
-        (3, new, "Upgrading server 3"),
-        (1, new, "Restarting server 1 with all servers upgraded"),
+        (1, &held, "Upgrading server 1"),
+        (2, &held, "Upgrading server 2"),
+        (3, &held, "Upgrading server 3"),
+        (1, &back, "Taking server 1 back"),
+        (2, &back, "Taking server 2 back"),
+        (3, &back, "Taking server 3 back"),
+        (1, &held, "Upgrading server 1 again"),
+        (2, new, "Upgrading server 2 without a hold"),
+        (3, new, "Upgrading server 3 without a hold"),
+        (1, new, "Finalising the upgrade on server 1"),
+        (2, new, "Restarting server 2 at the new level"),
     ] {
         report(step);
         version.insist(&["cluster", "upgrade-check"]);
@@ -151,8 +165,8 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
         rights::check([old, new]).with_context(|| load.notes_of_holders())?;
         write_checkpoints(cluster)?;
         let (zxid, hash) = load.paused(|| cluster.wait_for_agreement());
-        let is_mixed = running.values().any(|name| *name == old.name);
-        let level = match is_mixed {
+        let can_go_back = running.values().any(|name| *name != new.name);
+        let level = match can_go_back {
             true => RELEASE_LEVEL,
             false => FEATURE_LEVEL,
         };
