@@ -93,6 +93,7 @@ fn golden_frames() {
             );
             add_frames_of_slow_disks(&mut lines);
             add_frames_of_plugin_logs(&mut lines);
+            add_frames_of_services(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
@@ -246,6 +247,17 @@ fn add_frames_of_plugin_logs(lines: &mut Lines) {
         })]);
         lines.extend([ServerFrame::ReadReply { id, zxid, result }]);
     }
+}
+
+fn add_frames_of_services(lines: &mut Lines) {
+    use folkmoot_proto::client::KernelOperation;
+    use folkmoot_proto::cluster::Amendment;
+    use folkmoot_proto::expected::Service;
+    let report = LeaderMessage::Services(Service::ALL.to_vec());
+    lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(report))]);
+    let retire = KernelOperation::AmendCluster(Box::new(Amendment::Retire(Service::Http)));
+    let request = crate::released::request(retire.into());
+    lines.extend([ClientFrame::Request(request)]);
 }
 
 fn add_frames_of_joins(lines: &mut Lines) {
