@@ -59,6 +59,8 @@ fn a_successor_must_have_the_services_of_the_replaced_server() {
     });
     configure(&mut cluster, 3, &[Backups, Http]);
     configure(&mut cluster, 4, &[Http]);
+    // No time passes from here on, so this leader must get the successor's report at once.
+    cluster.change_leader(server(2));
     change(&mut cluster, |all| {
         *all = all.promoted(&[server(4)]).expect("a change")
     });
