@@ -82,6 +82,14 @@ impl Expected {
             .collect()
     }
 
+    /// Returns the servers that do not have a service.
+    #[must_use]
+    pub fn lacking(&self, servers: &Servers, service: Service) -> Vec<ServerId> {
+        let all = counted(servers).map(|server| server.id);
+        all.filter(|server| !self.provided_by(*server).contains(&service))
+            .collect()
+    }
+
     /// Records the `reports` of the present servers, and removes all other servers.
     pub fn update(&mut self, servers: &Servers, reports: &BTreeMap<ServerId, Vec<Service>>) {
         let counted = Vec::from_iter(counted(servers).map(|server| server.id));

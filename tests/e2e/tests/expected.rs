@@ -2,7 +2,7 @@
 
 use folkmoot_e2e::{Cluster, wait_until};
 
-use crate::support::words;
+use crate::support::{wait_for_services, words};
 
 /// Starts a cluster whose last server makes backups, and waits until it has recorded that.
 fn with_backups(servers: usize) -> Cluster {
@@ -12,9 +12,7 @@ fn with_backups(servers: usize) -> Cluster {
         config.insert("backups".to_owned(), backups.into());
     });
     let cluster = cluster.start_all();
-    let read = || cluster.cli().run(&words("get /folkmoot/cluster"));
-    let is_recorded = || read().stdout.contains("backups").then_some(());
-    wait_until("the record", is_recorded, || read().to_string());
+    wait_for_services(&cluster.cli(), 1);
     cluster.wait_for_agreement();
     cluster
 }
@@ -48,4 +46,19 @@ fn taking_the_last_maker_of_backups_warns_even_if_it_is_down() {
     assert!(warns(&format!("cluster replace 3 {address}")));
     assert!(!warns("cluster remove 4"));
     assert!(warns("cluster remove 3"));
+}
+
+#[test]
+fn the_status_names_the_one_server_that_has_restarted_without_its_port() {
+    let mut cluster = Cluster::init(3);
+    let _ = cluster.serve_zookeeper();
+    let mut cluster = cluster.start_all();
+    wait_for_services(&cluster.cli(), 3);
+    cluster.kill(2);
+    cluster.configure(2, |config| drop(config.remove("zookeeper")));
+    cluster.start_server(2);
+    let loss = "the ZooKeeper port is on 2 of formerly 3 servers, and not on server 2:";
+    let status = || cluster.cli().run(&words("cluster status --timeout 1"));
+    let is_named = || status().stdout.contains(loss).then_some(());
+    wait_until(loss, is_named, || status().to_string());
 }

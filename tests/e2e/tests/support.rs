@@ -69,6 +69,19 @@ pub(crate) fn wait_for_archive(cli: &Cli, place: &str, zxid: u64) {
     wait_until("the archived write", archived, || verify().to_string());
 }
 
+/// Waits until the cluster has recorded the services of so many servers. Each report can take a zxid.
+pub(crate) fn wait_for_services(cli: &Cli, servers: usize) {
+    let read = || cli.run(&["get", "/folkmoot/cluster"]);
+    let recorded = || {
+        let node: Value = serde_json::from_str(&read().stdout).ok()?;
+        let record: Value = serde_json::from_str(node["data"].as_str()?).ok()?;
+        (record["expected"]["servers"].as_object()?.len() == servers).then_some(())
+    };
+    wait_until("the record of the services", recorded, || {
+        read().to_string()
+    });
+}
+
 /// Waits until the entry of a member in the list of the group `workers` meets a condition.
 pub(crate) fn wait_for_member(cli: &Cli, id: &str, is: impl Fn(&Value) -> bool) {
     let list = || cli.ask(&["member", "list", "workers"]);

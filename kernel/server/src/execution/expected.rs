@@ -13,12 +13,13 @@ pub(super) fn review(state: &State) -> Vec<((ProblemKind, String), String)> {
     let expected = state.cluster_record().expected;
     for (service, wanted) in expected.missing() {
         let (name, (what, setting)) = (service.name(), describe(service));
-        let providers = expected.providers(service);
-        let loss = match Vec::from_iter(providers.iter().map(|id| format!("server {id}"))) {
-            left if left.is_empty() => format!("the cluster had {what}, which no server has now"),
+        let lacking = expected.lacking(state.servers(), service);
+        let lacking = Vec::from_iter(lacking.iter().map(|id| format!("server {id}")));
+        let loss = match expected.providers(service).len() {
+            0 => format!("the cluster had {what}, which no server has now"),
             left => format!(
-                "{wanted} servers had {what}, which is now only on {}",
-                left.join(" and ")
+                "{what} is on {left} of formerly {wanted} servers, and not on {}",
+                lacking.join(" or ")
             ),
         };
         let message = format!(
