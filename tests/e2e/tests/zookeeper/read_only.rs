@@ -2,12 +2,14 @@
 
 use folkmoot_e2e::wait_until;
 
+use crate::support::wait_for_services;
 use crate::zookeeper::start;
 use crate::zookeeper::wire::*;
 
 #[test]
 fn a_client_that_asks_for_it_reads_without_a_majority() {
     let (mut cluster, gateways) = start(3, "read_only_mode = true");
+    wait_for_services(&cluster.cli(), 3);
     let open = |hello| Connection::open(dial(&gateways[0]), hello);
     let wait_for = |mode| {
         let has_mode = || (command(&gateways[0], "isro") == mode).then_some(());
