@@ -9,7 +9,9 @@ use std::{fs, io};
 
 use folkmoot_admin::files::create_directory;
 use folkmoot_auto::{Description, Empty, Own, Record, Volume, Write};
+use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::servers::Servers;
+use folkmoot_server::config::Moved;
 use folkmoot_server::{ServerConfig, restored_path, servers_path, set_data_aside, write_durably};
 
 use crate::failure::{Failure, not_started};
@@ -19,6 +21,7 @@ pub(super) struct Files {
     bootstrap: PathBuf,
     data: PathBuf,
     address: String,
+    moved: Moved,
 }
 
 impl Files {
@@ -27,6 +30,7 @@ impl Files {
             bootstrap: config.bootstrap.clone(),
             data: config.data.clone(),
             address: config.peer.advertise.clone(),
+            moved: config.moved.clone(),
         }
     }
 
@@ -108,12 +112,25 @@ impl Files {
         Ok(Own {
             address: self.address.clone(),
             record,
-            description,
+            description: description.map(|stored| self.after_moves(stored)),
             spare: Volume(u64::from_le_bytes(random()?)),
             replaced: BTreeSet::new(),
             traces: None,
             claims: false,
         })
+    }
+
+    /// Applies `[moved]`, with which the operator states that the volumes are no copies.
+    fn after_moves(&self, mut description: Description) -> Description {
+        if !self.moved.is_empty()
+            && let Ok(file) = Bootstrap::from_bytes(description.bootstrap.as_bytes())
+        {
+            let first = || Servers::from_bootstrap(&file);
+            for server in &mut description.servers.get_or_insert_with(first).servers {
+                server.peer_address = self.moved.address(server);
+            }
+        }
+        description
     }
 
     /// Makes a change.

@@ -417,7 +417,8 @@ fn misplaced(
     (!views.any(is_here) && !mutation::is_on(Mutation::ServeUnderOtherAddress)).then(|| {
         format!(
             "its volume is that of server {id} at {known}, and may be a copy: discard the volume, or \
-             first give the cluster the new address with `folkmoot cluster move`"
+             first give the cluster the new address with `folkmoot cluster move`. If the servers have \
+             all moved, list their new peer addresses under [moved] in server.toml"
         )
     })
 }

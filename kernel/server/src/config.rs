@@ -59,6 +59,7 @@
 mod audit;
 mod http;
 mod monitor;
+mod moved;
 mod sasl;
 mod tls;
 mod zookeeper;
@@ -77,6 +78,7 @@ use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 pub use self::audit::Audit;
 pub use self::http::{Http, HttpConfigError, HttpTls};
 pub use self::monitor::Monitor;
+pub use self::moved::Moved;
 pub use self::sasl::ZooKeeperSasl;
 pub use self::tls::{ClientAuthority, Tls};
 pub use self::zookeeper::{ZooKeeper, ZooKeeperTls};
@@ -108,6 +110,8 @@ pub struct ServerConfig {
     pub peer: Endpoint,
     /// The endpoint for clients.
     pub client: Endpoint,
+    #[serde(default, skip_serializing_if = "Moved::is_empty")]
+    pub moved: Moved,
     /// The server's certificate and the cluster's certificate authority.
     pub tls: Tls,
     #[serde(default)]

@@ -372,6 +372,12 @@ impl Cluster {
         self.cli()
             .run_ok(&["cluster", "move", &id.to_string(), &to.to_string()]);
         let _ = self.stop(id).succeeded();
+        self.set_address(id, to);
+        self.start_server(id);
+    }
+
+    /// Changes the addresses in a server's configuration, but not those that the cluster has recorded.
+    pub fn set_address(&mut self, id: u64, to: Address) {
         self.configure(id, |config| {
             for (listener, port) in [("peer", to.peer), ("client", to.client)] {
                 let address = toml::Value::from(to.at(port));
@@ -384,7 +390,6 @@ impl Cluster {
         if self.has_monitors {
             self.add_monitor(id);
         }
-        self.start_server(id);
     }
 
     /// Changes `server.toml` of a server.

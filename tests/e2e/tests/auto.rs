@@ -451,6 +451,21 @@ fn r61_a_cluster_that_began_by_mistake_yields_and_a_copy_stays_out() {
 }
 
 #[test]
+fn servers_that_have_all_moved_keep_their_cluster() {
+    let mut fleet = Fleet::new(3);
+    fleet.start(&[1, 2, 3], &[]);
+    let first = fleet.healthy();
+    fleet.stop(&[1, 2, 3]);
+    let moved = [1, 2, 3].map(|id: usize| {
+        let peer = Address::free().peer;
+        fleet.addresses[id - 1].peer = peer;
+        format!("moved.{id}=127.0.0.1:{peer}")
+    });
+    fleet.start(&[1, 2, 3], &moved.each_ref().map(String::as_str));
+    assert_eq!(fleet.healthy(), first);
+}
+
+#[test]
 fn the_founder_of_an_empty_cluster_installs_the_standard_plugins() {
     let mut fleet = Fleet::new(1);
     fleet.start(&[1], &["auto.standard_plugins=true"]);

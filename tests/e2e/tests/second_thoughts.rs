@@ -1,6 +1,6 @@
 //! An operator changes their mind about an upgrade, the limits or the addresses of a cluster.
 
-use folkmoot_e2e::{Cluster, Process, wait_until};
+use folkmoot_e2e::{Address, Cluster, Process, wait_until};
 use folkmoot_proto::servers::FEATURE_LEVEL;
 use serde_json::Value;
 
@@ -63,4 +63,64 @@ fn a_hold_that_cannot_work_is_reported() {
     cluster.set_environment(1, vec![(HOLD, "1".into())]);
     let text = advice(&cluster.start_all());
     assert!(text.contains("cannot go back"), "{text}");
+}
+
+/// Returns the first block of this kind in a part of the manual.
+fn block<'a>(text: &'a str, kind: &str) -> &'a str {
+    let (_, rest) = text.split_once(&format!("```{kind}\n")).unwrap();
+    rest.split_once("```").unwrap().0.trim()
+}
+
+#[test]
+fn the_manual_starts_a_cluster_whose_addresses_have_all_changed() {
+    let page = include_str!("../../../docs/operate/servers.md");
+    let (_, steps) = page.split_once("## If all addresses have changed").unwrap();
+    let mut steps = steps.to_owned();
+    let mut cluster = Cluster::start(3);
+    cluster.cli().run_ok(&["create", "/kept", "before"]);
+    cluster.wait_for_agreement();
+    for id in 1..=3 {
+        cluster.kill(id);
+        let to = Address::free();
+        cluster.set_address(id, to);
+        steps = steps
+            .replace(&format!("10.1.0.{id}:7101/7201"), &to.to_string())
+            .replace(
+                &format!("10.1.0.{id}:7101"),
+                &format!("127.0.0.1:{}", to.peer),
+            )
+            .replace(&format!("10.1.0.{id}:7201"), &cluster.endpoint(id));
+    }
+    let (table, script) = (block(&steps, "toml"), block(&steps, "sh"));
+    let mut lines = table.lines().skip(1).chain(script.lines());
+    assert!(lines.all(|line| line.matches(':').count() == line.matches("127.0.0.1:").count()));
+
+    for id in 1..=3 {
+        cluster.configure(id, |config| {
+            config.extend(table.parse::<toml::Table>().unwrap())
+        });
+        cluster.start_server(id);
+    }
+    cluster
+        .process(1)
+        .note("the advice", |line| line.contains("under [moved]"));
+    let mut lines = script.lines().map(str::trim);
+    let endpoints = lines
+        .next()
+        .unwrap()
+        .strip_prefix("export FOLKMOOT_ENDPOINTS=");
+    let cli = cluster.cli().with("FOLKMOOT_ENDPOINTS", endpoints.unwrap());
+    assert_eq!(cli.value("/kept"), "before");
+    for line in lines {
+        cli.run_ok(&words(line)[1..]);
+    }
+
+    for id in 1..=3 {
+        cluster.kill(id);
+        cluster.configure(id, |config| drop(config.remove("moved")));
+    }
+    for id in 1..=3 {
+        cluster.start_server(id);
+    }
+    cli.run_ok(&["set", "/kept", "after"]);
 }

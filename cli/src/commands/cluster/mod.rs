@@ -60,8 +60,8 @@ pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Resul
         Cluster::Move { server, to } => {
             admin(global)?.move_server(ServerId(server), &to).await?;
             let text = format!(
-                "The others use the new addresses of server {server} from now on. Change \
-                 `advertise` and `listen` in its server.toml, and restart it."
+                "The others use the new addresses of server {server} from now on. Unless it runs there \
+                 already, change `advertise` and `listen` in its server.toml, and restart it."
             );
             out.print(&text, &Changed::Moved(ServerId(server)))
         }

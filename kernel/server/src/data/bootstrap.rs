@@ -32,6 +32,13 @@ pub(crate) fn read(config: &ServerConfig) -> Result<(Bytes, Bootstrap), StartErr
     let path = &config.bootstrap;
     let (bytes, bootstrap) = read_file(config)?;
     let servers = servers_file::read(path).unwrap_or_else(|| Servers::from_bootstrap(&bootstrap));
+    for server in config
+        .moved
+        .servers()
+        .filter(|id| servers.get(*id).is_none())
+    {
+        tracing::warn!(%server, "[moved] in server.toml names an unknown server: check its id");
+    }
     let is_founder = bootstrap.voters().contains(&config.id);
     match servers.get(config.id) {
         Some(own) => check_advertised(config, own)?,
@@ -59,7 +66,8 @@ fn check_advertised(config: &ServerConfig, own: &ServerRecord) -> Result<(), Sta
             tracing::warn!(
                 %server, %configured, %known,
                 "the cluster knows another address of this server for {what}s: unless it was changed \
-                 already, run `folkmoot cluster move`"
+                 already, run `folkmoot cluster move`. If there is no leader because the servers have \
+                 all moved, first list their new peer addresses under [moved] in each server.toml"
             );
         } else if configured != bootstrapped {
             return Err(StartError::Advertised {

@@ -28,6 +28,7 @@ use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::clock;
+use crate::config::Moved;
 use crate::data::log::LogLink;
 use crate::data::servers_file::ServersFile;
 use crate::error::RunError;
@@ -91,6 +92,7 @@ pub(crate) struct NetworkStage {
     bootstrap: Bytes,
     /// The servers to connect to until the log names others.
     first_servers: Servers,
+    moved: Moved,
     /// Stores the servers, so that this server finds them even if its data is lost.
     servers_file: ServersFile,
     consensus: Consensus,
@@ -112,7 +114,11 @@ pub(crate) struct NetworkStage {
 impl NetworkStage {
     /// Serves until the server stops, then closes the connections.
     pub(crate) async fn run(mut self) {
-        let mut peers = dial::Peers::new(self.peer_endpoint.clone(), self.peers_context.clone());
+        let mut peers = dial::Peers::new(
+            self.peer_endpoint.clone(),
+            self.peers_context.clone(),
+            self.moved.clone(),
+        );
         peers.follow(&self.first_servers);
         if let Some(certificates) = self.certificates.take() {
             self.services.fatal.spawn(certificates.renew());

@@ -115,6 +115,7 @@ impl NetworkStage {
         Ok(Self {
             bootstrap: data.bootstrap_bytes.clone(),
             first_servers: data.servers.clone(),
+            moved: config.moved.clone(),
             servers_file: ServersFile::start(&config.bootstrap, &services.fatal)?,
             consensus: replica.consensus,
             election_timeout_ms: replica.config.election_timeout_ms,

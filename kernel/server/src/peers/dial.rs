@@ -23,6 +23,7 @@ use super::sender::Sender;
 use super::{
     PeersContext, accept_streams, close, is_removed, peer_certificate, peer_version, route,
 };
+use crate::config::Moved;
 use crate::fatal::Task;
 use crate::lock::lock;
 use crate::peers::PeerEvent;
@@ -57,6 +58,7 @@ pub(crate) struct Peers {
     context: PeersContext,
     names: Names,
     links: BTreeMap<ServerId, Dialled>,
+    moved: Moved,
 }
 
 /// The addresses of a peer, the last reported one first. They are dialled in turn, because the log
@@ -87,12 +89,17 @@ struct Link {
 }
 
 impl Peers {
-    pub(crate) fn new(endpoint: folkmoot_quic::Endpoint, context: PeersContext) -> Self {
+    pub(crate) fn new(
+        endpoint: folkmoot_quic::Endpoint,
+        context: PeersContext,
+        moved: Moved,
+    ) -> Self {
         Self {
             endpoint,
             context,
             names: Names::default(),
             links: BTreeMap::new(),
+            moved,
         }
     }
 
@@ -107,7 +114,8 @@ impl Peers {
             self.hang_up(server);
         }
         for server in &servers.servers {
-            self.dial(server.id, &server.peer_address);
+            let address = self.moved.address(server);
+            self.dial(server.id, &address);
         }
     }
 

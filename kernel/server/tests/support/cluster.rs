@@ -216,6 +216,7 @@ fn configure(
         data: path("data"),
         bootstrap: path("bootstrap.json"),
         protocol: None,
+        moved: folkmoot_server::config::Moved::default(),
         peer: endpoint(peer),
         // The tests of whole processes have the default, which is one thread on a small machine.
         client: Endpoint {
