@@ -299,6 +299,12 @@ async fn limit_of_sessions(config: ClientConfig) -> Option<String> {
                  or have the limit raised. An operator sees it in `folkmoot quota list`"
                 .to_owned()
         }
+        // The limit was raised, and only a session could read its value.
+        false if status.sessions > u64::from(limit) => format!(
+            "the cluster has {} sessions, and has reached its `sessions_max` or the `sessions` of \
+             a role of this identity: close one, or have the limit raised",
+            status.sessions
+        ),
         false => format!(
             "the cluster has the {limit} sessions that its `sessions_max` permits: close one, or \
              try again later"

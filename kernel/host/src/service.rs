@@ -123,7 +123,7 @@ impl Shared {
 
 impl PluginService {
     /// Starts the threads, which call `on_done` with each completion. It must not wait, or use the service.
-    /// The completions of one component are in the order of the submissions. `component_bytes_max` is the cluster's limit.
+    /// The completions of one component are in the order of the submissions. Components above `component_bytes_max` are refused.
     pub fn start(
         components: Arc<Components>,
         component_bytes_max: usize,

@@ -158,6 +158,12 @@ mutations! {
     SnapshotKeepsServers = "R45",
     /// The leader raises the feature level before all servers support it.
     RaiseLevelAlone = "R5",
+    /// A raise of a limit undoes those that are not applied yet.
+    RaiseFromAppliedLimits = "R74",
+    /// A state from a checkpoint has the limits of the bootstrap entry.
+    CheckpointForgetsLimits = "R74",
+    /// Watches keep the limits with which their server has started.
+    WatchesKeepLimits = "R74",
     /// The servers change again before the last change is committed.
     ChangeBeforeCommit = "R45",
     /// A leader changes the servers before an entry of its own term is committed.

@@ -115,7 +115,7 @@ impl Bootstrap {
 }
 
 /// Returns limits that pass the check if the first release has accepted the given ones. It had
-/// wider bounds for four limits, and the limits of an existing cluster cannot change.
+/// wider bounds for four limits, and the limits of an existing cluster cannot fall.
 fn within_present_bounds(limits: &Limits) -> Limits {
     const FIRST_TXN_BYTES_MIN: u32 = 16 * 1024;
     Limits {

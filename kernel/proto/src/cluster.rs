@@ -32,6 +32,8 @@ pub enum Amendment {
     EndWait,
     /// Records that ZooKeeper's clients can get a session timeout of this many milliseconds.
     GatewayTimeout(u32),
+    /// Sets one of the [`Limits`](crate::limits::Limits), which have a node of their own.
+    RaiseLimit { name: String, value: u64 },
 }
 
 impl Amendment {
@@ -42,6 +44,7 @@ impl Amendment {
             Self::Retire(service) => format!("retire {}", service.name()),
             Self::EndWait => "end-wait".to_owned(),
             Self::GatewayTimeout(millis) => format!("gateway-timeout {millis}"),
+            Self::RaiseLimit { name, value } => format!("raise {name:.64} to {value}"),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! All limits, with their reasons; `docs/reference/limits.md` lists them for users. Those in [`Limits`] are
-//! fixed when a cluster is created, and clients read them from `/folkmoot/limits`. The others are
-//! part of the protocol.
+//! set when a cluster is created, and can be raised later. The others are part of the protocol.
+
+/// The node with the present [`Limits`], as JSON.
+pub const LIMITS: &str = "/folkmoot/limits";
 
 /// Bytes in a path, so that it fits into a key of a checkpoint, and into a chunk of a listing.
 pub const PATH_BYTES_MAX: usize = 32 * 1024;
@@ -199,7 +201,45 @@ pub struct BadLimit {
     pub max: u64,
 }
 
+/// The reason why a limit is not raised.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RaiseError {
+    #[error("there is no limit {name:?}: `folkmoot get {LIMITS}` lists them")]
+    Unknown { name: String },
+    #[error("the limit {name} is {present}, and cannot be lowered, because data can depend on it")]
+    Lower { name: String, present: u64 },
+    #[error("the limit {name} cannot be as high as {value}: choose a lower value")]
+    TooHigh { name: String, value: u64 },
+    #[error(transparent)]
+    Bad(#[from] BadLimit),
+}
+
 impl Limits {
+    /// Returns these limits with a new value for one of them (rule R74).
+    ///
+    /// # Errors
+    ///
+    /// The name is unknown, a maximum would fall, or the result fails [`Limits::check`].
+    pub fn raised(&self, name: &str, value: u64) -> Result<Self, RaiseError> {
+        // A refusal with the name is logged, so it must be short.
+        let name = format!("{name:.64}");
+        let mut fields = serde_json::to_value(self).unwrap_or_default();
+        let Some(field) = fields.get_mut(name.as_str()) else {
+            return Err(RaiseError::Unknown { name });
+        };
+        let present = field.as_u64().unwrap_or_default();
+        // The only minimum applies when a session opens, so nothing depends on it.
+        if value < present && name != "session_timeout_min_ms" {
+            return Err(RaiseError::Lower { name, present });
+        }
+        *field = value.into();
+        let raised = serde_json::from_value::<Self>(fields);
+        let raised = raised.map_err(|_| RaiseError::TooHigh { name, value })?;
+        raised.check()?;
+        Ok(raised)
+    }
+
     /// Checks that a cluster can work with these limits.
     ///
     /// A transaction must fit into a frame, together with the envelope. A value must fit into a
@@ -300,6 +340,25 @@ mod tests {
     #[test]
     fn the_defaults_are_valid() {
         assert_eq!(Limits::default().check(), Ok(()));
+    }
+
+    #[test]
+    fn each_limit_can_rise_and_no_maximum_can_fall() {
+        let limits = Limits::default();
+        let fields = serde_json::to_value(&limits).unwrap();
+        for (name, present) in fields.as_object().unwrap() {
+            let present = present.as_u64().unwrap();
+            let with = |value: u64| limits.raised(name, value);
+            let mut expected = fields.clone();
+            expected[name] = (present + 1).into();
+            assert_eq!(
+                serde_json::to_value(with(present + 1).unwrap()).unwrap(),
+                expected
+            );
+            assert_eq!(with(present).unwrap(), limits);
+            assert_eq!(with(present - 1).is_ok(), name == "session_timeout_min_ms");
+            assert_eq!(with(1 << 32).is_ok(), name == "components_bytes_max");
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::LogIndex;
+use folkmoot_proto::limits::Limits;
 use folkmoot_stages::{Kind, OwnedStage, Pool, Timer};
 use folkmoot_storage::LogCommand;
 use tokio::sync::{mpsc, oneshot};
@@ -91,7 +92,8 @@ pub(crate) fn start(
     let restart = RestartThread::new(&mut parts, &services);
     threads.push(("restart", Box::new(|| restart.run())));
 
-    let (listeners, turns) = listen(&parts, sockets.zookeeper, &services, &mut threads)?;
+    let limits = execution.state().limits();
+    let (listeners, turns) = listen(limits, sockets.zookeeper, &services, &mut threads)?;
     listeners.subscribe(&mut execution);
     let (keeper, archive) =
         Keeper::new(&parts.config, parts.data.bootstrap.cluster, &services).unzip();
@@ -230,7 +232,7 @@ fn start_stages(
 /// Creates the listeners, and adds their threads. Also returns the queue and the ids for QUIC, whose
 /// listener needs the network stage.
 fn listen(
-    parts: &Parts,
+    limits: &Limits,
     zookeeper: Option<zookeeper::Bound>,
     services: &Services,
     threads: &mut Vec<Thread>,
@@ -239,7 +241,6 @@ fn listen(
     let (sender, receiver) = quic::mailbox(services.view.clone());
     let turns = listeners.add(|ids| (sender, (receiver, ids)));
     if let Some(bound) = zookeeper {
-        let limits = &parts.data.bootstrap.limits;
         let gateway = listeners.add(|ids| ZooKeeperThread::new(bound, limits, services, ids));
         threads.push(as_task("zookeeper", runtime("zookeeper")?, gateway.serve()));
     }

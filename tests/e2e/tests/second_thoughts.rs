@@ -124,3 +124,48 @@ fn the_manual_starts_a_cluster_whose_addresses_have_all_changed() {
     }
     cli.run_ok(&["set", "/kept", "after"]);
 }
+
+#[test]
+fn a_raised_limit_outlasts_a_restart_a_join_and_a_restore() {
+    let mut cluster = Cluster::init(1);
+    for folder in [cluster.folder(), cluster.server_folder(1)] {
+        let file = folder.join("bootstrap.json");
+        let text = std::fs::read_to_string(&file).unwrap();
+        let text = text.replace(
+            r#""value_bytes_max": 1048576"#,
+            r#""value_bytes_max": 4096"#,
+        );
+        std::fs::write(&file, text).unwrap();
+    }
+    cluster = cluster.start_all();
+    let (cli, value) = (cluster.cli(), "x".repeat(8192));
+    let refused = cli.run(&["create", "/large", &value]);
+    refused.failed(1, "too-large", "4096");
+    for (name, to, reason) in [
+        ("value_bytes_max", "4095", "cannot be lowered"),
+        ("value_bytes_max", "5MiB", "must be between"),
+        ("value_max", "1", "there is no limit"),
+    ] {
+        let refused = cli.run(&["cluster", "raise-limit", name, to]);
+        assert_eq!(refused.error()["error"], "bad-arguments", "{refused}");
+        assert!(refused.stderr.contains(reason), "{refused}");
+    }
+    cli.run_ok(&words("cluster raise-limit value_bytes_max 8KiB"));
+    cli.run_ok(&["create", "/large", &value]);
+
+    let _ = cluster.stop(1).succeeded();
+    cluster.start_server(1);
+    cli.run_ok(&["set", "/large", &value]);
+    let backup = cluster.folder().join("raised.backup").display().to_string();
+    cli.run_ok(&["backup", "create", &backup]);
+
+    let id = cluster.add_server(&words("cluster replace 1"));
+    cluster.wait_for_voters(&[id]);
+    cluster.cli_of(id).run_ok(&["set", "/large", &value]);
+
+    let (folder, options) = (tempfile::tempdir().unwrap(), words("--segment-bytes 8MiB"));
+    let restored = Cluster::restore_with(folder, 1, &backup, &options).start_all();
+    restored.cli().run_ok(&["set", "/large", &value]);
+    let refused = restored.cli().run(&["set", "/large", &format!("{value}x")]);
+    refused.failed(1, "too-large", "8192");
+}

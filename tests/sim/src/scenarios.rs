@@ -22,6 +22,7 @@ mod imports;
 mod joins;
 mod large_maps;
 mod leader;
+mod limits;
 mod log;
 mod map_copies;
 mod maps;
@@ -268,6 +269,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R4" => sessions::a_new_leader_waits_for_its_first_entry,
     "R17" => followers::a_truncation_ends_the_durability_of_writes,
     "R22" => log::a_recovered_entry_survives_a_power_failure,
+    "R74" => limits::raised_limits_add_up_and_last,
+    "R74" => limits::watches_follow_a_raised_limit,
     "R31" => components::a_call_waits_for_the_compiler,
     "R71" => previous::a_repeated_deployment_keeps_the_way_back,
     "R71" => previous::a_full_quota_leaves_the_way_back,

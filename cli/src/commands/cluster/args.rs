@@ -136,6 +136,13 @@ pub(crate) enum Cluster {
         #[arg(value_name = "HOST:PEER/CLIENT")]
         to: Addresses,
     },
+    /// Raise a limit of bootstrap.json, without a restart. You cannot lower it again.
+    RaiseLimit {
+        /// Name of the limit, as in `folkmoot get /folkmoot/limits`.
+        name: String,
+        /// Its new value: a number, a size such as 2MiB, or a duration such as 10m.
+        value: String,
+    },
     /// Transfer the leadership, for example before maintenance.
     Transfer {
         /// Id of the next leader. [default: the server with the most recent data]

@@ -4,6 +4,7 @@
 pub(crate) mod args;
 pub(crate) mod certificate;
 pub(crate) mod init;
+mod limits;
 pub(crate) mod servers;
 
 use std::collections::BTreeMap;
@@ -70,6 +71,7 @@ pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Resul
             let text = "The cluster no longer waits for former leases.";
             out.print(text, &BTreeMap::from([("waits_for_leases", false)]))
         }
+        Cluster::RaiseLimit { name, value } => limits::raise(global, &name, &value, out).await,
         Cluster::RotateCertificates { authority } => {
             certificate::rotate(global, authority, out).await
         }

@@ -58,8 +58,8 @@ impl Kind {
             }
             Self::BadPath => "the path is too long, or has characters that the cluster refuses",
             Self::LargeValue => {
-                "the node exceeds the cluster's value_bytes_max or txn_bytes_max: create a cluster \
-                 with higher limits"
+                "the node exceeds the cluster's value_bytes_max or txn_bytes_max: see `folkmoot \
+                 cluster raise-limit`"
             }
             Self::LargeAcl => "the access control list has too many entries",
             Self::BadZxid => "the node has a negative zxid",

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::committed::{Position, State};
 use super::key::{Key, NODE_TAG};
 use super::record::RestoreError;
+use crate::mutation::{self, Mutation};
 
 /// The level that adds revocations, the processes of sessions, the causes of their expiries, and the
 /// event about changed nodes.
@@ -168,6 +169,9 @@ impl State {
                 expected: meta.state_hash,
                 actual,
             });
+        }
+        if !mutation::is_on(Mutation::CheckpointForgetsLimits) {
+            state.load_limits();
         }
         state.convert_queues(former_queues);
         state.add_missing_servers();

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::codec::Input;
 use folkmoot_proto::import::History;
+use folkmoot_proto::limits::{LIMITS, Limits};
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogIndex, LogTime, RequestId, SecretHash, SessionId, Term, WallTime, Zxid};
@@ -37,6 +38,8 @@ pub struct State {
     pub(super) bootstrap: Bootstrap,
     bootstrap_bytes: Bytes,
     bootstrap_hash: u64,
+    /// The decoded [`kernel_nodes::recorded_limits`].
+    limits: Limits,
     /// The servers as of the last applied entry (rule R45).
     servers: Servers,
     /// The payload of the entry with these servers; empty if they have never changed.
@@ -122,6 +125,7 @@ impl State {
         self.feature_level = self.feature_level.max(self.bootstrap.supported_level()?);
         self.bootstrap_hash = xxh3_64(&bootstrap);
         self.bootstrap_bytes = bootstrap;
+        self.load_limits();
         self.servers = Servers::from_bootstrap(&self.bootstrap);
         self.servers_bytes = Bytes::new();
         self.position.zxid = zxid;
@@ -220,7 +224,8 @@ impl State {
     pub(super) fn empty(bootstrap: Bootstrap, bootstrap_bytes: Bytes, feature_level: u32) -> Self {
         Self {
             feature_level,
-            views: Views::new(bootstrap.limits.views_max as usize),
+            limits: bootstrap.limits.clone(),
+            views: Views::new(),
             servers: Servers::from_bootstrap(&bootstrap),
             servers_bytes: Bytes::new(),
             bootstrap,
@@ -238,6 +243,10 @@ impl State {
             copying: None,
             buffer: Vec::new(),
         }
+    }
+
+    pub(super) fn load_limits(&mut self) {
+        self.limits = kernel_nodes::recorded_limits(&*self);
     }
 
     pub(super) fn move_to(&mut self, position: Position) {
@@ -400,6 +409,10 @@ impl View for State {
         &self.bootstrap
     }
 
+    fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
     fn feature_level(&self) -> u32 {
         self.feature_level
     }
@@ -522,6 +535,9 @@ impl Store for State {
         self.counters.count_node(path, Some(before), Some(data));
         self.tree.set_data(id, data, version, stamp);
         self.after_node(path, id);
+        if path == LIMITS {
+            self.load_limits();
+        }
     }
 
     fn set_history(&mut self, path: &str, history: &History) {

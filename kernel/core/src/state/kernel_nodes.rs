@@ -2,7 +2,7 @@
 //! kernel writes them. Servers, limits, mounts and plugins are JSON nodes, written from the typed records
 //! in the same transaction, and therefore replicated and hashed like all others. The nodes of
 //! groups, failure detectors, revocations and suspended work are written by ordinary effects, and so
-//! are those of servers once the servers have changed.
+//! are those of servers and limits once these have changed.
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::ChangeKind;
@@ -10,6 +10,7 @@ use folkmoot_proto::cluster::CLUSTER;
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::GROUPS;
 use folkmoot_proto::import::IMPORTS;
+use folkmoot_proto::limits::{LIMITS, Limits};
 use folkmoot_proto::plugin_history::PREVIOUS;
 use folkmoot_proto::session::REVOCATIONS;
 use folkmoot_proto::{Digest, MountId, WallTime, Zxid, split_last};
@@ -19,6 +20,7 @@ use super::apply::Stamp;
 use super::key::is_within;
 use super::store::Store;
 use super::value::{Component, Directory, Mount, NodeFixed};
+use super::view::View;
 
 pub const ROOT: &str = "/folkmoot";
 
@@ -29,7 +31,6 @@ pub(crate) const MEMBERS: &str = "/folkmoot/members";
 pub const SUSPENDED: &str = "/folkmoot/suspended";
 /// The recipes of mounts that were removed while they had holders (rule R70).
 pub const UNMOUNTED: &str = "/folkmoot/unmounted";
-const LIMITS: &str = "/folkmoot/limits";
 pub(crate) const MOUNTS: &str = "/folkmoot/mounts";
 const PLUGINS: &str = "/folkmoot/plugins";
 
@@ -58,7 +59,7 @@ pub fn is_reserved(path: &str) -> bool {
 
 /// Returns whether the node is derived from a record and therefore has no effects of its own. This
 /// holds for all of the kernel's nodes except those of the cluster, servers, groups, failure detectors,
-/// imports, previous plugins, installations, revocations, removed mounts and suspended work.
+/// imports, limits, previous plugins, installations, revocations, removed mounts and suspended work.
 #[must_use]
 pub(super) fn mirrors_records(path: &str) -> bool {
     let is_of_groups = path != GROUPS && is_within(path, GROUPS);
@@ -68,6 +69,7 @@ pub(super) fn mirrors_records(path: &str) -> bool {
         CLUSTER,
         DETECTORS,
         IMPORTS,
+        LIMITS,
         PREVIOUS,
         REVOCATIONS,
         SUSPENDED,
@@ -78,6 +80,17 @@ pub(super) fn mirrors_records(path: &str) -> bool {
     let is_below_component =
         is_below(PLUGINS) && split_last(path).is_some_and(|(parent, _)| parent != PLUGINS);
     is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators && !is_below_component
+}
+
+/// Returns the limits of the last raise, or else those of the bootstrap entry. In a restored cluster,
+/// an unchanged node is that of the former bootstrap entry.
+pub(crate) fn recorded_limits(view: &impl View) -> Limits {
+    let raised = view.node(LIMITS).filter(|node| node.stat.version > 0);
+    match raised.map(|node| serde_json::from_slice(node.data)) {
+        None => view.bootstrap().limits.clone(),
+        Some(Ok(limits)) => limits,
+        Some(Err(error)) => panic!("cannot decode {LIMITS}: {error}"),
+    }
 }
 
 /// Creates the tree of a new cluster, as of zxid 0, with the servers in the directory `servers`.

@@ -10,6 +10,7 @@ use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::import::History;
+use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogTime, Zxid};
 
@@ -340,6 +341,10 @@ impl View for Speculative {
 
     fn bootstrap(&self) -> &Bootstrap {
         self.base.bootstrap()
+    }
+
+    fn limits(&self) -> &Limits {
+        self.base.limits()
     }
 
     fn feature_level(&self) -> u32 {

@@ -77,9 +77,8 @@ pub trait View {
         attributes.map_or(&[], |attributes| &attributes.acl)
     }
 
-    fn limits(&self) -> &Limits {
-        &self.bootstrap().limits
-    }
+    /// Returns the limits as of the last applied transaction, also in an overlay (rule R74).
+    fn limits(&self) -> &Limits;
 
     fn session(&self, id: SessionId) -> Option<&Session> {
         match self.value(&Key::Session(id))? {

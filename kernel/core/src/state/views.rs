@@ -57,9 +57,8 @@ pub struct ViewRecords {
 pub(super) struct Views {
     open: BTreeMap<ViewId, OpenView>,
     next: u64,
-    /// The views of listings and watches, and their limit.
+    /// The views of listings and watches, which have a limit.
     limited: Pool,
-    limit: usize,
 }
 
 #[derive(Debug)]
@@ -77,12 +76,11 @@ struct OpenView {
 }
 
 impl Views {
-    pub(super) fn new(limit: usize) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             open: BTreeMap::new(),
             next: 1,
             limited: Pool::default(),
-            limit,
         }
     }
 
@@ -167,14 +165,17 @@ impl State {
         span: Span,
     ) -> Result<ViewId, TooManyViews> {
         if span.is_limited() && !self.has_view_for(team) {
-            let limit = self.views.limit;
+            let limit = self.limits().views_max as usize;
             return Err(TooManyViews { limit });
         }
         Ok(self.add_view(span, team))
     }
 
     pub(crate) fn has_view_for(&self, team: Option<&Team>) -> bool {
-        self.views.limited.room(team, self.views.limit as u64) > 0
+        self.views
+            .limited
+            .room(team, self.limits().views_max.into())
+            > 0
     }
 
     /// Returns the views that must end, so that the old values of each team fit into its share of

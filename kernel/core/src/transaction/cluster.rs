@@ -1,12 +1,15 @@
 //! Changes of the cluster's record.
 
 use folkmoot_proto::cluster::{Amendment, CLUSTER, ClusterRecord};
-use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::limits::LIMITS;
+use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 
 use super::TransactionBuilder;
 use super::groups::json;
 use super::revocations::check_level;
 use super::tree::put;
+use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes::recorded_limits;
 use crate::state::{LEVEL_OF_CLUSTER_RECORD, View};
 
 /// Executes an operator's change.
@@ -21,6 +24,7 @@ pub(crate) fn amend(
         Amendment::GatewayTimeout(millis) => {
             record.gateway_timeout_ms = record.gateway_timeout_ms.max(millis);
         }
+        Amendment::RaiseLimit { name, value } => raise_limit(draft, &name, value)?,
     }
     store(draft, &record)?;
     Ok(Outcome::Invoked(b"null".to_vec()))
@@ -33,4 +37,21 @@ pub(crate) fn store(draft: &mut TransactionBuilder, record: &ClusterRecord) -> R
         return Ok(());
     }
     put(draft, CLUSTER, json(record), None)
+}
+
+/// Writes a limit, which takes effect when a server applies the transaction (rule R74).
+fn raise_limit(draft: &mut TransactionBuilder, name: &str, value: u64) -> Result<(), Refusal> {
+    check_level(draft.view(), LEVEL_OF_CLUSTER_RECORD)?;
+    let present = match mutation::is_on(Mutation::RaiseFromAppliedLimits) {
+        true => draft.view().limits().clone(),
+        false => recorded_limits(draft.view()),
+    };
+    let raised = present.raised(name, value).map_err(|error| {
+        let reason = error.to_string();
+        KernelRefusal::BadArguments { reason }
+    })?;
+    if raised == present {
+        return Ok(());
+    }
+    put(draft, LIMITS, json(&raised), None)
 }

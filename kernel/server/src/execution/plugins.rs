@@ -46,7 +46,8 @@ impl Plugins {
         let Parts { data, fatal, .. } = parts;
         let compiler = parts.options.compiler.clone().unwrap_or(Compiler::Here);
         let directory = data.directory.path().join("compiled");
-        let component_bytes_max = data.bootstrap.limits.component_bytes_max as usize;
+        // The leader checks each upload against the cluster's limit, which can rise.
+        let component_bytes_max = usize::MAX;
         let failed = |reason: String| StartError::PluginHost { reason };
         let sandbox = Sandbox::new().map_err(|error| failed(error.to_string()))?;
         let components = Components::in_directory(sandbox, compiler, &directory)

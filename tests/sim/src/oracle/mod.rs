@@ -373,6 +373,10 @@ impl Oracle {
     }
 
     fn set(&mut self, zxid: Zxid, path: &str, data: &[u8], version: u64) -> Result<(), String> {
+        // No effect creates this node.
+        if path == folkmoot_proto::limits::LIMITS && self.tree.now(path).is_none() {
+            self.tree.put(Zxid::ZERO, path, Some(NodeAt::default()));
+        }
         let before = self.tree.now(path).ok_or("the node does not exist")?;
         if version != before.version + 1 {
             return Err(format!("the previous version is {}", before.version));

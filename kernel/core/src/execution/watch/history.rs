@@ -25,8 +25,9 @@ const IDLE_LAG_DIVISOR: usize = 8;
 pub(super) struct History {
     txns: VecDeque<Recent>,
     bytes: usize,
-    bytes_max: usize,
-    /// The cluster's limit, which `bytes_max` never exceeds.
+    /// The host's limit.
+    allowed_bytes: usize,
+    /// The cluster's limit.
     configured_bytes: usize,
     floor: Zxid,
     /// The bytes that were added since [`History::take_advance`] returned true.
@@ -50,7 +51,7 @@ impl History {
         Self {
             txns: VecDeque::new(),
             bytes: 0,
-            bytes_max,
+            allowed_bytes: usize::MAX,
             configured_bytes: bytes_max,
             floor,
             advance_bytes: 0,
@@ -61,7 +62,16 @@ impl History {
 
     /// Sets a further limit, which applies from the next transaction on.
     pub(super) fn limit(&mut self, bytes: usize) {
-        self.bytes_max = self.configured_bytes.min(bytes);
+        self.allowed_bytes = bytes;
+    }
+
+    /// Sets the cluster's limit.
+    pub(super) fn configure(&mut self, bytes: usize) {
+        self.configured_bytes = bytes;
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.configured_bytes.min(self.allowed_bytes)
     }
 
     /// Returns the oldest zxid after which the history is complete.
@@ -71,7 +81,7 @@ impl History {
 
     /// Returns whether an eighth of the history is new since this last returned true.
     pub(super) fn take_advance(&mut self) -> bool {
-        let has_advanced = self.advance_bytes >= self.bytes_max / IDLE_LAG_DIVISOR;
+        let has_advanced = self.advance_bytes >= self.bytes_max() / IDLE_LAG_DIVISOR;
         if has_advanced {
             self.advance_bytes = 0;
         }
@@ -94,7 +104,7 @@ impl History {
             changes,
             bytes,
         });
-        while self.bytes > self.bytes_max
+        while self.bytes > self.bytes_max()
             && let Some(oldest) = self.txns.pop_front()
         {
             self.bytes -= oldest.bytes;

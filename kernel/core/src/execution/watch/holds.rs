@@ -58,6 +58,10 @@ impl HeldFrames {
         }
     }
 
+    pub(super) fn set_limits(&mut self, limits: &Limits) {
+        self.bytes_max = Self::new(limits).bytes_max;
+    }
+
     /// Holds back a stream whose client is about to register the watches that it resumes. `owed` is
     /// added to the limit, because completions can exceed the session's limit of bytes.
     pub(super) fn announce(&mut self, stream: StreamId, owed: usize) {

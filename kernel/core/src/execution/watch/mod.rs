@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_proto::access::Team;
 use folkmoot_proto::client::{ChangeKind, ServerFrame, Watch, WatchEnd};
-use folkmoot_proto::limits::Limits;
+use folkmoot_proto::limits::{LIMITS, Limits};
 use folkmoot_proto::{NodePath, Tick, WatchId, Zxid};
 
 use self::history::History;
@@ -34,7 +34,7 @@ use self::watcher::{Phase, Watcher};
 use super::StreamId;
 use crate::fairness::{FairSet, Pool, share};
 use crate::mutation::{self, Mutation};
-use crate::state::{AppliedTxn, NodeChange, State, ViewId};
+use crate::state::{AppliedTxn, NodeChange, State, View as _, ViewId};
 
 type WatcherKey = (StreamId, WatchId);
 
@@ -146,6 +146,14 @@ impl Watches {
             budget: limits.watcher_bytes_max,
             watches_max: limits.session_watches_max as usize,
         }
+    }
+
+    fn set_limits(&mut self, limits: &Limits) {
+        self.history
+            .configure(limits.watch_history_bytes_max as usize);
+        self.holds.set_limits(limits);
+        self.budget = limits.watcher_bytes_max;
+        self.watches_max = limits.session_watches_max as usize;
     }
 
     /// Limits the frames that wait for all clients together. Beyond it, live watches fall behind.
@@ -369,6 +377,9 @@ impl Watches {
         self.history.push(txn);
         let mut affected: BTreeMap<WatcherKey, Vec<&NodeChange>> = BTreeMap::new();
         for change in &txn.changes {
+            if change.path == LIMITS && !mutation::is_on(Mutation::WatchesKeepLimits) {
+                self.set_limits(state.limits());
+            }
             self.scopes.visit(&change.path, |key| {
                 affected.entry(key).or_default().push(change);
             });

@@ -64,8 +64,8 @@ pub(super) fn warn_of_lower_limits(request_bytes_max: usize, limits: &Limits) {
         if limit < default && (limit as usize) < request_bytes_max {
             tracing::warn!(
                 "ZooKeeper's clients can send requests of {request_bytes_max} bytes, but the \
-                 cluster refuses writes beyond its {name} of {limit}: only a new cluster can have \
-                 a higher limit"
+                 cluster refuses writes beyond its {name} of {limit}: run `folkmoot cluster \
+                 raise-limit {name} {default}`"
             );
         }
     }

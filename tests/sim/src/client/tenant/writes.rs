@@ -364,6 +364,11 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             let compared = nodes::copied(dice, oracle).to_compact();
             match oracle.zxid.0 % 2 {
                 0 => ("import-compare", compared),
+                _ if oracle.zxid.0.is_multiple_of(3) => {
+                    let limit = json!({"name": "views_max", "value": oracle.zxid.0});
+                    let raise = json!({"raise-limit": limit});
+                    ("amend-cluster", raise.to_string().into_bytes())
+                }
                 _ => ("amend-cluster", br#"{"retire":"backups"}"#.to_vec()),
             }
         }
