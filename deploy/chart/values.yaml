@@ -112,7 +112,7 @@ monitoring:
   # Labels by which Prometheus selects the objects.
   labels: {}
 
-# Further keys of server.toml, such as {audit.directory: /backups/audit}.
+# Further keys of server.toml, such as {audit.directory: /backups/audit}. They can be nested.
 settings: {}
 
 # Further volumes of the servers, such as one with the certificate of an outside authority.

@@ -117,8 +117,19 @@ impl Setting {
             let not_a_table = || format!("--set {}: {part} is not a table", self.key);
             table = inner.as_table_mut().ok_or_else(not_a_table)?;
         }
-        table.insert(last.to_owned(), self.value.clone());
+        merge(table, last, &self.value);
         Ok(())
+    }
+}
+
+/// Sets a key. A table keeps the keys that the new value does not name.
+fn merge(table: &mut Table, key: &str, value: &Value) {
+    if let (Some(Value::Table(present)), Value::Table(new)) = (table.get_mut(key), value) {
+        for (key, value) in new {
+            merge(present, key, value);
+        }
+    } else {
+        table.insert(key.to_owned(), value.clone());
     }
 }
 
@@ -153,6 +164,17 @@ mod tests {
         assert_eq!(config.client.tcp, Some(false));
         assert_eq!(config.memory.state_bytes_max, Some(1 << 30));
         assert!(config.data.is_absolute());
+    }
+
+    #[test]
+    fn a_table_keeps_its_other_keys_at_each_depth() {
+        let file = "id = 1\n[zookeeper]\nlisten = '127.0.0.1:2181'\n\
+            tls = { listen = '127.0.0.1:2281', certificate = 'pem', key = 'old' }";
+        let config = read(file, &["zookeeper={dump=true,tls={key='/new'}}"]).unwrap();
+        let gateway = config.zookeeper.unwrap();
+        assert!(gateway.dump && gateway.listen.is_some());
+        let tls = gateway.tls.unwrap();
+        assert_eq!((tls.listen.port(), &*tls.key), (2281, Path::new("/new")));
     }
 
     #[test]
