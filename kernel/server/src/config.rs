@@ -58,6 +58,7 @@
 
 mod audit;
 mod http;
+mod mistakes;
 mod monitor;
 mod moved;
 mod sasl;
@@ -133,6 +134,9 @@ pub struct ServerConfig {
     /// The audit log. The default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<Audit>,
+    /// A message for each setting of the file that cannot be meant. The server reports them.
+    #[serde(skip)]
+    pub mistakes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -396,7 +400,9 @@ impl ServerConfig {
             let (path, reason) = (path.to_owned(), error.to_string());
             return Err(ConfigError::Malformed { path, reason });
         }
-        self.resolve(path.parent().unwrap_or(Path::new("")));
+        let directory = path.parent().unwrap_or(Path::new(""));
+        self.mistakes = mistakes::find(&self, directory);
+        self.resolve(directory);
         Ok(self)
     }
 

@@ -34,6 +34,8 @@ pub enum ProblemKind {
     Restart,
     /// The process has nearly as many open files as it may have.
     OpenFiles,
+    /// A setting cannot be meant.
+    Setting,
     /// A component cannot be compiled or loaded.
     Plugin,
     /// The state has no room to grow.
@@ -97,6 +99,7 @@ impl ProblemKind {
         Self::Link,
         Self::Restart,
         Self::OpenFiles,
+        Self::Setting,
         Self::Plugin,
         Self::Memory,
         Self::Buffers,
@@ -136,6 +139,7 @@ impl ProblemKind {
             Self::Link => "link",
             Self::Restart => RESTART,
             Self::OpenFiles => "open-files",
+            Self::Setting => "setting",
             Self::Plugin => "plugin",
             Self::Memory => "memory",
             Self::Buffers => "buffers",

@@ -16,6 +16,7 @@ use crate::listeners::quic::Entrance;
 use crate::listeners::zookeeper;
 use crate::options::ServerOptions;
 use crate::parts::Parts;
+use crate::problems::ProblemKind;
 use crate::threads::{self, Sockets, Threads};
 use crate::tls::{self, Identity};
 use crate::{host, transport};
@@ -79,6 +80,8 @@ impl Server {
             "starting Folkmoot {}",
             env!("CARGO_PKG_VERSION")
         );
+        let mistakes = Some(config.mistakes.join("; ")).filter(|text| !text.is_empty());
+        options.problems.update(ProblemKind::Setting, mistakes);
         host::raise_files_max();
         directory::check_usable(&config.data)?;
         let (bootstrap_bytes, bootstrap) = data::bootstrap::read(&config)?;

@@ -42,6 +42,7 @@ mod rights;
 mod s3;
 mod second_thoughts;
 mod servers;
+mod settings;
 mod sharded_kv;
 mod spare_servers;
 mod standard_plugins;

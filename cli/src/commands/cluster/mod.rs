@@ -141,6 +141,9 @@ async fn check_upgrade(
     out: Output,
 ) -> Result<(), Failure> {
     let next = next.map(|file| file.read()).transpose()?;
+    for mistake in next.iter().flat_map(|(config, _)| &config.mistakes) {
+        note(format!("warning: {mistake}"));
+    }
     let proceed = |reason| {
         let versions = BTreeMap::new();
         out.print(

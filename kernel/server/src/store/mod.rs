@@ -75,6 +75,11 @@ impl Store {
         text.contains("://")
     }
 
+    /// Returns whether this is the URL of a bucket, or of a directory in one.
+    pub(crate) fn is_bucket(text: &str) -> bool {
+        Url::parse(text).is_ok_and(|url| s3::path_in_bucket(&url).is_some())
+    }
+
     /// Returns the local path that a path or a `file://` URL names; none for other URLs.
     #[must_use]
     pub fn local_path(location: &Path) -> Option<PathBuf> {

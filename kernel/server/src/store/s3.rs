@@ -36,6 +36,14 @@ pub(super) struct Prefix {
     path: Path,
 }
 
+/// Returns the path that a URL names, if the URL is one of S3.
+pub(super) fn path_in_bucket(url: &Url) -> Option<Path> {
+    match ObjectStoreScheme::parse(url) {
+        Ok((ObjectStoreScheme::AmazonS3, path)) => Some(path),
+        _ => None,
+    }
+}
+
 impl Prefix {
     pub(super) fn open(text: &str) -> io::Result<Self> {
         let variables = std::env::vars_os().filter_map(|(name, value)| {
@@ -49,7 +57,7 @@ impl Prefix {
         variables: impl Iterator<Item = (String, String)>,
     ) -> io::Result<Self> {
         let url = Url::parse(text).map_err(io::Error::other)?;
-        let Ok((ObjectStoreScheme::AmazonS3, path)) = ObjectStoreScheme::parse(&url) else {
+        let Some(path) = path_in_bucket(&url) else {
             return Err(io::Error::other(
                 "files cannot be stored at such a URL: use a directory or s3://BUCKET/DIRECTORY, \
                  and set AWS_ENDPOINT for a store other than Amazon's",

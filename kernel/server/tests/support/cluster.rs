@@ -237,6 +237,7 @@ fn configure(
         monitor: None,
         backups: None,
         audit: None,
+        mistakes: Vec::new(),
         memory: folkmoot_server::config::Memory::default(),
     }
 }
