@@ -625,6 +625,8 @@ mutations! {
     ForgetSpikes = "R69",
     /// The pause between voluntary transfers does not grow.
     TransferWithoutPause = "R69",
+    /// A leader that loads plugins gives way to a server that has stalled.
+    LoadingIgnoresStalls = "R69",
     /// A migration within its budget counts as a stall.
     MigrationIsStall = "R69",
     /// A leader sends its clients away, because it applies no entry during a long transaction.

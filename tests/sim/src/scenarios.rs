@@ -328,6 +328,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R72" => stops::a_majority_needs_all_its_links,
     "R72" => stops::a_change_needs_the_links_of_both_majorities,
     "R72" => stops::a_permitted_stop_leaves_a_cluster_that_serves,
+    "R69" => replacements::a_loading_leader_gives_way_to_no_server_that_has_stalled,
     "R69" => replacements::a_long_migration_is_no_fault_of_the_leader,
     "R69" => slow_disks::a_leader_whose_disk_alone_is_slow_gives_way,
     "R69" => slow_disks::clients_leave_a_follower_whose_disk_hangs,

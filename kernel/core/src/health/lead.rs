@@ -86,7 +86,9 @@ impl Lead {
         // Loading ends by itself and delays only calls, whereas a leader's stall delays everything.
         let is_risky = |it: &Candidate| {
             let patience_ms = comparison.patience_ms(it.latencies).max(election_ms);
-            own.is_loading && it.latencies.spike_ms > patience_ms
+            own.is_loading
+                && it.latencies.spike_ms > patience_ms
+                && !mutation::is_on(Mutation::LoadingIgnoresStalls)
         };
         ranked.sort_by_key(|&(it, _)| (it.is_loading, is_risky(it), it.latencies.mean_ms));
         ranked.retain(|(it, _)| !it.is_poor || candidates.iter().all(|it| it.is_poor));

@@ -7,7 +7,7 @@ use folkmoot_core::health::{Health, Symptoms};
 use folkmoot_core::plugin::MIGRATION_MILLIS_MAX;
 use folkmoot_core::state::{View as _, progress};
 use folkmoot_proto::client::{Operation, ServerFrame};
-use folkmoot_proto::peer::{Fitness, PeerMessage};
+use folkmoot_proto::peer::{ConsensusMessage, Fitness, Latencies, PeerMessage};
 use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
 use folkmoot_proto::{Digest, ErrorKind, ServerId};
 
@@ -157,6 +157,47 @@ pub(super) fn a_long_migration_is_no_fault_of_the_leader() -> Result<(), String>
         if let Some(fault) = health.review(now, &mut leader.consensus, symptoms).fault {
             return Err(format!(
                 "after {millis} ms, the leader has the fault {fault:?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn a_loading_leader_gives_way_to_no_server_that_has_stalled() -> Result<(), String> {
+    for (spike_ms, expected) in [(0, true), (5_000, false)] {
+        let mut leader = consensus::leader()?;
+        let last = leader.consensus.status().last_index;
+        let fitness = Fitness {
+            commit: last,
+            serves: true,
+            is_well: true,
+            is_loading: false,
+        };
+        let latencies = Latencies {
+            delay_ms: Some(0),
+            latest_ms: 0,
+            mean_ms: 0,
+            spike_ms,
+        };
+        let report = PeerMessage::Health(Box::new((fitness, latencies)));
+        let symptoms = Symptoms {
+            is_listed: true,
+            applied: last,
+            is_loading: true,
+            ..Symptoms::default()
+        };
+        let mut health = Health::new(SERVER, leader.now);
+        for _ in 0..30 {
+            leader.acknowledge(last);
+            health.peers.received(ServerId(2), &report, leader.now);
+            health.review(leader.now, &mut leader.consensus, symptoms);
+            leader.settle();
+            leader.pass(50);
+        }
+        let gives_way = leader.has_sent(|it| matches!(it, ConsensusMessage::TimeoutNow { .. }));
+        if gives_way != expected {
+            return Err(format!(
+                "after its follower's stall of {spike_ms} ms, the leader gives way: {gives_way}"
             ));
         }
     }
