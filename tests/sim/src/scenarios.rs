@@ -84,6 +84,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R19" => consensus::a_server_gives_way_to_a_rival_once,
     "R19" => consensus::a_leader_without_a_quorum_steps_down,
     "R8" => consensus::contact_counts_from_sending,
+    "R8" => consensus::a_silence_from_before_the_election_gets_a_length,
     "R17" => consensus::a_vote_waits_for_the_disk,
     "R18" => consensus::an_earlier_terms_entry_is_not_counted,
     "R20" => consensus::a_read_waits_for_a_round,

@@ -157,7 +157,7 @@ impl Leadership {
         let describe = |(server, progress): (&ServerId, &Progress)| PeerProgress {
             server: *server,
             match_index: progress.match_index,
-            last_contact_ms: progress.contact.map(|contact| now.millis_since(contact)),
+            last_contact_ms: progress.silence_ms(now),
             applied_index: progress.applied,
         };
         self.peers.iter().map(describe).collect()

@@ -549,3 +549,17 @@ pub(super) fn a_batch_follows_the_last_appended_one() -> Result<(), String> {
         other => Err(format!("a batch behind a missing one returns {other:?}")),
     }
 }
+
+pub(super) fn a_silence_from_before_the_election_gets_a_length() -> Result<(), String> {
+    let mut machine = leader()?;
+    for millis in (50..=61_000_u64).step_by(50) {
+        machine.acknowledge(machine.consensus.status().last_index);
+        machine.pass(50);
+        let peers = machine.consensus.status().peers;
+        let silence_ms = peers.last().and_then(|peer| peer.last_contact_ms);
+        if silence_ms != (millis >= 60_000).then_some(millis) {
+            return Err(format!("after {millis} ms, the leader reports {peers:?}"));
+        }
+    }
+    Ok(())
+}
