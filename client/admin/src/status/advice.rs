@@ -174,6 +174,12 @@ impl Server {
         peers.find(|peer| peer.server == server)
     }
 
+    /// Returns the time for which this leader has certainly had no answer from a server.
+    pub(super) fn silent_ms(&self, server: ServerId) -> u64 {
+        let peer = self.progress(server);
+        peer.and_then(|peer| peer.last_contact_ms).unwrap_or(0)
+    }
+
     /// Returns whether this leader has had no recent answer from a server.
     pub(super) fn misses(&self, server: ServerId) -> bool {
         let peer = self.progress(server);
@@ -185,7 +191,7 @@ impl Server {
     fn handicap(&self, Listed { server, role, .. }: &Listed, is_missing: bool) -> Option<String> {
         use ServerRole::{Learner, Observer, Voter};
         let (peer, is_silent) = (self.progress(*server), self.misses(*server));
-        let silent_ms = peer.and_then(|peer| peer.last_contact_ms).unwrap_or(0);
+        let silent_ms = self.silent_ms(*server);
         let connected = peer.filter(|peer| peer.protocol.is_some());
         let behind = connected.map(|peer| self.last_index.0.saturating_sub(peer.match_index.0));
         Some(match (role, behind) {

@@ -12,6 +12,8 @@ use crate::{Admin, Failure, Notes};
 /// The time in which servers have to apply an entry before they count as behind. Under load, each of
 /// them lacks the latest one.
 pub const SETTLE: Duration = Duration::from_secs(1);
+/// The longest silence towards its leader for which a server counts as busy, and not as down.
+const BUSY_MS_MAX: u64 = 60_000;
 /// The wait after which the operator gets its reason.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
 
@@ -59,7 +61,8 @@ impl Observation {
 
     /// Describes the end of a passing state.
     fn awaited(&self) -> Option<String> {
-        match self.absent.first() {
+        let mut absent = self.absent.iter();
+        match absent.find(|it| it.1 == Absence::Declines || !self.status.is_down(&it.0)) {
             Some((endpoint, _)) => Some(format!("the status of {endpoint}")),
             None => self.status.awaits_leader().then(|| "a leader".to_owned()),
         }
@@ -69,7 +72,7 @@ impl Observation {
 impl Admin<'_> {
     /// Asks all servers for their status, and waits out an election or a busy server within the
     /// timeout. Followers then get the time `settle` to catch up, usually [`SETTLE`]. It does not
-    /// wait for a server whose port is closed.
+    /// wait for a server whose port is closed, or that has long been silent.
     pub async fn observe(&self, settle: Duration) -> Result<Observation, Failure> {
         let ask = |within: Duration| {
             let mut config = self.config.clone();
@@ -135,6 +138,16 @@ impl ClusterStatus {
         Ok((status, expected.unwrap_or(LogIndex(0))))
     }
 
+    /// A host without power refuses no connection, and would delay each status by the whole timeout.
+    fn is_down(&self, endpoint: &str) -> bool {
+        self.leader().is_some_and(|leader| {
+            let mut listed = leader.servers.iter();
+            listed.any(|it| {
+                it.client_address == endpoint && leader.silent_ms(it.server) > BUSY_MS_MAX
+            })
+        })
+    }
+
     fn committed(&self) -> Option<LogIndex> {
         self.leader().map(|leader| leader.commit_index)
     }
@@ -183,6 +196,29 @@ mod tests {
         let seen = wait_out(timeout, Duration::ZERO, &drop::<String>, ask).await;
         let title = seen.unwrap().assess().headline.title;
         (title, began.elapsed().as_secs())
+    }
+
+    #[test]
+    fn a_server_that_has_long_been_silent_is_not_awaited() {
+        for (endpoint, absence, contact_ms, waits) in [
+            ("third", Absence::Silent, None, true),
+            ("third", Absence::Silent, Some(BUSY_MS_MAX), true),
+            ("third", Absence::Silent, Some(BUSY_MS_MAX + 1), false),
+            ("third", Absence::Declines, Some(BUSY_MS_MAX + 1), true),
+            ("other", Absence::Silent, Some(BUSY_MS_MAX + 1), true),
+        ] {
+            let status = cluster(&["voter"; 3], |id, own| {
+                own.servers[2].client_address = "third".into();
+                own.peers[1].status.last_contact_ms = contact_ms;
+                id < 3
+            });
+            let seen = Observation {
+                status,
+                expected: None,
+                absent: vec![(endpoint.to_owned(), absence)],
+            };
+            assert_eq!(seen.awaited().is_some(), waits, "{seen:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
