@@ -60,7 +60,7 @@ pub(super) fn delete_two_volumes(release: &mut Release) -> Result<String> {
     let former = Holder::new(release)?;
     release.delete_volumes("{1,2}")?;
     eventually("advice in the status", || {
-        let advice = release.folkmoot("cluster status 2>&1 || true")?;
+        let advice = release.folkmoot("cluster status --timeout 2 2>&1 || true")?;
         let expected = format!("set `replace` to {cluster}");
         ensure!(advice.contains(&expected), "{advice}");
         Ok(())

@@ -79,7 +79,8 @@ impl Release {
 
     /// Returns a line for each server, even without a leader.
     pub(super) fn status(&self) -> Result<Vec<Value>> {
-        let printed = self.folkmoot("cluster status --output json 2>/dev/null || true")?;
+        let printed =
+            self.folkmoot("cluster status --timeout 2 --output json 2>/dev/null || true")?;
         Ok(serde_json::from_str(&printed)?)
     }
 

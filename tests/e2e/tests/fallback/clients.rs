@@ -29,7 +29,7 @@ fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
         forwarders.push(Proxy::dropping_udp(&listen));
     }
     let first = through(&cluster.cli(), &forwarders[0]);
-    let status = || first.run(&["cluster", "status"]);
+    let status = || first.run(&words("cluster status --timeout 2"));
     let leader = || {
         let servers: Vec<Value> = serde_json::from_str(&status().stdout).ok()?;
         let id = |role: &str| servers.iter().find(|of| of["role"] == role)?["server"].as_u64();
