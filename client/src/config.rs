@@ -365,7 +365,7 @@ fn read_renewable(path: &Path) -> Result<Vec<u8>, ConfigError> {
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, ConfigError> {
-    std::fs::read(path).map_err(|error| ConfigError::File {
+    folkmoot_io::input::read(path).map_err(|error| ConfigError::File {
         path: path.display().to_string(),
         reason: error.to_string(),
     })

@@ -10,12 +10,14 @@ pub(crate) use folkmoot_admin::inspect::plugins::{
     describes_itself_as, label, names_of, with_digest,
 };
 use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Replacement, Session, Zxid};
+use folkmoot_proto::limits::Limits;
 use serde_json::Value;
 use wasmparser::{Parser, Payload};
 use wit_component::ComponentEncoder;
 
 use self::standard::Standard;
 use crate::failure::{Code, Failure};
+use crate::input::Bound;
 
 /// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
 const TYPE_SECTION: &str = "component-type";
@@ -31,10 +33,24 @@ pub(crate) fn standard_instead_of(file: &Path) -> Option<Standard> {
 /// Reads a component, a standard plugin, or a core module from `cargo build`, which it encodes as a
 /// component. The cluster examines the result, except for an empty file, which would not be sent.
 pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
+    // The component can be meant for a cluster that allows larger ones than the default.
+    read_at_most(file, Limits::default().components_bytes_max)
+}
+
+/// Does the same as [`read`], with the size limit of a cluster.
+pub(crate) async fn read_for(session: &Session, file: &Path) -> Result<Vec<u8>, Failure> {
+    let node = session.get("/folkmoot/limits").await.ok();
+    match node.and_then(|node| serde_json::from_slice::<Limits>(&node.data).ok()) {
+        Some(limits) => read_at_most(file, limits.component_bytes_max.into()),
+        None => read(file),
+    }
+}
+
+fn read_at_most(file: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
     if let Some(plugin) = standard_instead_of(file) {
         return Ok(plugin.component.to_vec());
     }
-    let bytes = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
+    let bytes = Bound::Bytes(bytes_max).read(file)?;
     let component = if bytes.is_empty() {
         Err("is empty: it is not a component".to_owned())
     } else if Parser::is_core_wasm(&bytes) {

@@ -1,7 +1,6 @@
 //! Reports on backups, and the restore of a cluster. The caller reads and writes the states,
 //! because only the server's crate has their formats.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use folkmoot_proto::bootstrap::Bootstrap;
@@ -92,7 +91,7 @@ impl Restore {
         }
         // The cluster whose certificates continue can be a restored one.
         let former = self.plan.authority.as_ref().and_then(|directory| {
-            let bytes = fs::read(directory.join("bootstrap.json")).ok()?;
+            let bytes = folkmoot_io::input::read(directory.join("bootstrap.json")).ok()?;
             Bootstrap::from_bytes(&bytes).ok()?.restored
         });
         let known = self.after_zxid.max(self.found.restored_zxid);

@@ -130,7 +130,7 @@ pub fn existing(plan: &Plan, out: &Path) -> Result<Option<Created>, Failure> {
         ));
     }
     let file = out.join("bootstrap.json");
-    let bytes = match fs::read(&file) {
+    let bytes = match folkmoot_io::input::read(&file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         bytes => bytes.map_err(|error| Failure::file(&file, &error))?,
     };
@@ -182,7 +182,7 @@ fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
     // The list accompanies the key. So the new one is complete, even if the former one is read-only.
     let former = plan.authority.as_ref().map(|at| at.join(issued::FILE));
     if let Some(file) = former.filter(|file| file.exists()) {
-        let list = fs::read(&file).map_err(|error| Failure::file(&file, &error))?;
+        let list = folkmoot_io::input::read(&file).map_err(|error| Failure::file(&file, &error))?;
         write(&directory.join(issued::FILE), list, PUBLIC)?;
     }
     authority.register.directories.push(directory.to_owned());

@@ -2,7 +2,6 @@
 //! server is added that cannot join.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 
 use folkmoot_client::{
@@ -190,7 +189,8 @@ fn bootstrap(
         .into_iter()
         .chain(&new.beside_bootstrap)
         .filter_map(|file| {
-            text::exact_json(fs::read(file.with_file_name("bootstrap.json")).ok()?).ok()
+            text::exact_json(folkmoot_io::input::read(file.with_file_name("bootstrap.json")).ok()?)
+                .ok()
         });
     let mut candidates = reported.chain(stored);
     let own = candidates

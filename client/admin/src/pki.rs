@@ -261,7 +261,7 @@ pub(crate) fn read<T>(
     path: &Path,
     parse: fn(&[u8]) -> Result<T, pem::PemError>,
 ) -> Result<(T, String), Failure> {
-    let bytes = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
+    let bytes = folkmoot_io::input::read(path).map_err(|error| Failure::file(path, &error))?;
     let content = parse(&bytes);
     let content =
         content.map_err(|error| Failure::configuration(format!("{}: {error}", path.display())))?;

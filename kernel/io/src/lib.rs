@@ -4,6 +4,7 @@
 pub mod accept;
 pub mod certificate;
 pub mod escape;
+pub mod input;
 pub mod names;
 pub mod pem;
 pub mod pipes;

@@ -38,9 +38,9 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Reads a file, and returns its text as [`decode`] does.
+/// Reads a file of [limited size](crate::input::read), and returns its text as [`decode`] does.
 pub fn read(path: &Path) -> io::Result<String> {
-    Ok(decode(&std::fs::read(path)?)?)
+    Ok(decode(&crate::input::read(path)?)?)
 }
 
 /// Returns the text of a file in UTF-8 or UTF-16, without byte order marks, and with `\n` as the end

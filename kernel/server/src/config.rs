@@ -412,7 +412,9 @@ impl ServerConfig {
     ///
     /// Fails if the file cannot be read, or is not text.
     pub fn read_bootstrap(&self) -> std::io::Result<Vec<u8>> {
-        Ok(text::exact_json(std::fs::read(&self.bootstrap)?)?)
+        Ok(text::exact_json(folkmoot_io::input::read(
+            &self.bootstrap,
+        )?)?)
     }
 
     /// Returns the newest version of the protocols to offer.

@@ -57,6 +57,7 @@ pub use data::servers_file::servers_path;
 pub use error::{EndpointError, RunError, StartError};
 pub use folkmoot_core::state::chronicle::{FormerHolder, GrantEnd, MoveStep, Step};
 pub use folkmoot_host::Compiler;
+pub use host::free_memory;
 pub use listeners::handshakes::Handshakes;
 pub use listeners::quic::{Admitted, Entrance, NotAdmitted, Presented, Report};
 pub use metrics::{Check, Metrics};

@@ -225,7 +225,7 @@ fn refused_operations_change_nothing() {
 fn refuse_large_values_and_paths(cli: &Cli, folder: &Path) {
     for (bytes, says) in [
         (1024 * 1024 + 1, "1048577 bytes of a value, at most 1048576"),
-        (8 * 1024 * 1024, "bytes of a request, at most"),
+        (8 * 1024 * 1024, "too large, at most 4980736 bytes"),
     ] {
         let file = folder.join("value");
         fs::write(&file, vec![b'x'; bytes]).unwrap();

@@ -1,5 +1,7 @@
 //! Settings, options and inputs do not fail silently.
 
+use std::fs;
+
 use folkmoot_e2e::Cluster;
 
 use crate::support::words;
@@ -23,4 +25,30 @@ fn a_server_starts_with_settings_that_cannot_be_meant_and_reports_them() {
         assert!(problem.contains(key), "{problem}");
         assert!(warnings.contains(key), "{warnings}");
     }
+}
+
+#[test]
+fn a_huge_input_is_refused_for_its_size() {
+    let cluster = Cluster::start(1);
+    let (cli, huge) = (cluster.cli(), cluster.folder().join("huge"));
+    fs::File::create(&huge).unwrap().set_len(3 << 30).unwrap();
+    for (command, exit, code) in [
+        ("put /a --file", 1, "too-large"),
+        ("txn", 1, "too-large"),
+        ("plugin install", 1, "too-large"),
+        ("import", 2, "configuration"),
+        ("plugin replay lock", 2, "configuration"),
+        ("get /a --context", 2, "configuration"),
+        ("get /a --key", 2, "configuration"),
+        ("cluster upgrade-check --config", 2, "configuration"),
+    ] {
+        let mut arguments = words(command);
+        arguments.push(huge.to_str().unwrap());
+        cli.run(&arguments)
+            .failed(exit, code, "the input is too large");
+    }
+    let mut put = cli.command(&["put", "/a", "-"]);
+    let ended = put.stdin(fs::File::open(&huge).unwrap()).output().unwrap();
+    let error = String::from_utf8_lossy(&ended.stderr);
+    assert!(error.contains("stdin: the input is too large"), "{error}");
 }

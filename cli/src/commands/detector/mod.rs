@@ -1,7 +1,7 @@
 //! `folkmoot detector`: chooses failure detectors, and compares them offline.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::{Args, Subcommand, ValueEnum};
 use folkmoot_client::{DetectorInfo, DetectorStatus, PluginUser, PolicyConfig, Session};
@@ -21,6 +21,7 @@ use crate::components;
 use crate::components::policy::Policy;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
+use crate::input::Bound;
 use crate::ui::{Changed, Output, note};
 
 #[derive(Debug, Subcommand)]
@@ -277,7 +278,8 @@ fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
         outcomes.push(run(&world.trace(simulate.seed, simulate.hours))?);
     }
     for file in &simulate.recording {
-        let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
+        let text = text::decode(&Bound::RecordedHeartbeats.read(file)?);
+        let text = text.map_err(|error| Failure::file(file, &io::Error::from(error)))?;
         let name = components::stem(file);
         let trace = recorded::read(&name, &text)
             .map_err(|error| Failure::configuration(format!("{}: {error}", file.display())))?;

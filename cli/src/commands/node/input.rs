@@ -1,21 +1,24 @@
 //! Reads values and documents from arguments, files and stdin.
 
 use std::fmt::Display;
-use std::io::{IsTerminal as _, Read as _};
+use std::io::IsTerminal as _;
 use std::path::Path;
 
 use folkmoot_io::text;
+use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use serde::de::DeserializeOwned;
 
 use super::args::{Node, Put};
 use crate::failure::Failure;
+use crate::input::Bound;
 use crate::ui::note;
 
 /// Returns the value or payload of a command.
 pub(super) fn value(command: &Node) -> Result<Vec<u8>, Failure> {
+    let bound = Bound::Bytes(REQUEST_BYTES_MAX as u64);
     let text = match command {
         Node::Set { value, .. } | Node::Put(Put { value, .. }) => match &value.file {
-            Some(file) => return std::fs::read(file).map_err(|error| Failure::file(file, &error)),
+            Some(file) => return bound.read(file),
             None => value.value.as_deref().unwrap_or_default(),
         },
         Node::Create(create) => &create.value,
@@ -23,20 +26,24 @@ pub(super) fn value(command: &Node) -> Result<Vec<u8>, Failure> {
         _ => "",
     };
     match text {
-        "-" => stdin(),
+        "-" => bound.read_stdin(),
         _ => Ok(text.into()),
     }
 }
 
 /// Reads an object of JSON from a file, or from stdin for `-`. `example` shows its form.
-pub(super) fn document<T: DeserializeOwned>(file: &Path, example: &str) -> Result<T, Failure> {
+pub(super) fn document<T: DeserializeOwned>(
+    file: &Path,
+    bound: Bound,
+    example: &str,
+) -> Result<T, Failure> {
     let bytes = if is_stdin(file) {
         if std::io::stdin().is_terminal() {
             note(format!("type {example}, and end with Ctrl-D"));
         }
-        stdin()?
+        bound.read_stdin()?
     } else {
-        std::fs::read(file).map_err(|error| Failure::file(file, &error))?
+        bound.read(file)?
     };
     let text = text::decode(&bytes).map_err(|error| invalid(file, error))?;
     drop(bytes);
@@ -68,11 +75,4 @@ pub(super) fn invalid(file: &Path, mistake: impl Display) -> Failure {
 
 fn is_stdin(file: &Path) -> bool {
     file.as_os_str() == "-"
-}
-
-fn stdin() -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    let read = std::io::stdin().lock().read_to_end(&mut bytes);
-    read.map_err(|error| Failure::configuration(format!("cannot read stdin: {error}")))?;
-    Ok(bytes)
 }

@@ -25,6 +25,7 @@ use crate::commands::migration::files::is_config;
 use crate::commands::migration::import::Load;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
+use crate::input::Bound;
 use crate::ui::progress::Progress;
 use crate::ui::{Output, nodes};
 
@@ -94,7 +95,7 @@ pub(super) async fn run(
     load: &Load,
     out: Output,
 ) -> Result<(), Failure> {
-    let export = input::document(file, EXAMPLE).map_err(|failure| {
+    let export = input::document(file, Bound::Export, EXAMPLE).map_err(|failure| {
         if is_config(file) {
             input::invalid(
                 file,

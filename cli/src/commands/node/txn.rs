@@ -14,9 +14,13 @@ use super::input;
 use crate::args::{Format, Global};
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{self, Code, Failure};
+use crate::input::Bound;
 use crate::ui::{At, Changed, Output};
 
 const EXAMPLE: &str = r#"{"operations": [{"op": "set", "path": "/a", "data": "1"}]}"#;
+
+/// Room for the largest request, even if each byte is escaped and the file is in UTF-16.
+const DOCUMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Serialize)]
 struct Done<'a> {
@@ -38,7 +42,7 @@ pub(super) async fn run(
     more_guards: &Guards,
     out: Output,
 ) -> Result<(), Failure> {
-    let multi: Multi = input::document(file, EXAMPLE)?;
+    let multi: Multi = input::document(file, Bound::Bytes(DOCUMENT_BYTES_MAX), EXAMPLE)?;
     let mut guards: Vec<Guard> = multi.guards.into();
     guards.extend_from_slice(&more_guards.guards);
     let mut operations = Vec::new();

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::args::{Format, Global};
 use crate::components::{
-    find, find_or_install, is_same_version, label, latest, previous, read, remove, standard,
+    find, find_or_install, is_same_version, label, latest, previous, read_for, remove, standard,
     standard_instead_of, stem, with_digest,
 };
 use crate::connect::{self, Interrupts, with_session_or_stale};
@@ -169,7 +169,7 @@ async fn install(
         return Ok((name.to_owned(), digest));
     }
     let name = name.unwrap_or_else(|| stem(file));
-    let component = read(file)?;
+    let component = read_for(session, file).await?;
     check(Digest::sha256(&component))?;
     let installed = progress::install(session, &component, &name).await;
     let digest = installed.map_err(|failure| match failure.code == Code::AccessDenied {

@@ -68,7 +68,9 @@ impl Revocable {
             file.with_extension("pem"),
             file.with_extension("crt"),
         ];
-        let mut contents = files.iter().filter_map(|file| std::fs::read(file).ok());
+        let mut contents = files
+            .iter()
+            .filter_map(|file| folkmoot_io::input::read(file).ok());
         let found = contents.find_map(|content| Self::in_pem(&content, key, file.display()));
         found.unwrap_or(Ok(Self::AnyKey(key)))
     }

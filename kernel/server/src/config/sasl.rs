@@ -35,7 +35,8 @@ impl ZooKeeperSasl {
             path: self.users.clone(),
             reason,
         };
-        let bytes = std::fs::read(&self.users).map_err(|error| unusable(error.to_string()))?;
+        let bytes =
+            folkmoot_io::input::read(&self.users).map_err(|error| unusable(error.to_string()))?;
         let text = match text::decode(&bytes) {
             // Java accepts comments in any encoding. The parser refuses such passwords.
             Err(TextError::Encoding { .. }) => String::from_utf8_lossy(&bytes).into_owned(),

@@ -21,7 +21,7 @@ pub fn servers_path(bootstrap: &Path) -> PathBuf {
 
 /// Reads the file, if there is a valid one.
 pub(crate) fn read(bootstrap: &Path) -> Option<Servers> {
-    let bytes = std::fs::read(servers_path(bootstrap)).ok()?;
+    let bytes = folkmoot_io::input::read(servers_path(bootstrap)).ok()?;
     Servers::from_bytes(&folkmoot_io::text::exact_json(bytes).ok()?).ok()
 }
 

@@ -93,6 +93,12 @@ impl Memory {
     }
 }
 
+/// Returns the bytes of memory that this process can still use, if the system reports them.
+#[must_use]
+pub fn free_memory() -> Option<u64> {
+    Memory::read(0).map(|memory| memory.free)
+}
+
 pub(super) fn resident_bytes() -> Option<u64> {
     Some(field(&files::read("/proc/self/status")?, "VmRSS:")? * 1024)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+pub use self::memory::free_memory;
 use self::memory::{CONNECTION_BYTES, Memory};
 use crate::config;
 use crate::metrics::{Metrics, Process};

@@ -428,7 +428,7 @@ fn read<T>(
         path: path.to_owned(),
         reason,
     };
-    let file = fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+    let file = folkmoot_io::input::read(path).map_err(|error| unreadable(error.to_string()))?;
     parse(&file).map_err(|error| unreadable(error.to_string()))
 }
 

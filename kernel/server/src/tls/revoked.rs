@@ -15,7 +15,7 @@ pub(crate) const FILE: &str = "revoked-keys";
 /// Reads the file in a data directory. It exists only once a key is revoked.
 pub(crate) fn read(data: &Path) -> Result<BTreeSet<Digest>, CertificateError> {
     let path = data.join(FILE);
-    let keys = match std::fs::read(&path) {
+    let keys = match folkmoot_io::input::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
         Err(error) => Err(error.to_string()),
         Ok(bytes) => serde_json::from_slice(&bytes)

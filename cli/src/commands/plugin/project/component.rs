@@ -128,7 +128,7 @@ fn build_rust(directory: &Path) -> Result<(String, PathBuf), Failure> {
 /// class or a constant.
 fn world_of(source: &Path) -> Result<World, Failure> {
     // Python can declare other encodings, so that the compiler decides what is valid.
-    let bytes = std::fs::read(source).map_err(|error| Failure::file(source, &error))?;
+    let bytes = folkmoot_io::input::read(source).map_err(|error| Failure::file(source, &error))?;
     let text =
         text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
     let defines = |line: &&str| line.starts_with("class ") || line.starts_with("export ");
@@ -171,7 +171,7 @@ fn mentions_callers(source: &Path) -> bool {
     let files = files.keys();
     let mut files = files.filter(|file| file.extension() == source.extension());
     files.any(|file| {
-        let bytes = std::fs::read(file).unwrap_or_default();
+        let bytes = folkmoot_io::input::read(file).unwrap_or_default();
         String::from_utf8_lossy(&bytes).lines().any(imports_callers)
     })
 }

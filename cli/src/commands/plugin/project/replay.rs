@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::component::{Component, Examined};
 use crate::commands::plugin::shadow::recipes;
 use crate::failure::{Code, Failure};
+use crate::input::Bound;
 use crate::ui::{Output, note};
 
 #[derive(Debug, Args)]
@@ -27,7 +28,7 @@ pub(crate) struct Replay {
 
 pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
     let (file, path) = (&options.file, &options.recording);
-    let recording = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
+    let recording = Bound::RecordedCalls.read(path)?;
     let examined = Component::read(file)?.examine()?;
     let candidate = examined.recipe()?;
     let recorded = options.recorded.as_ref();

@@ -42,7 +42,7 @@ pub(super) fn update(project: &Path, language: Language, kind: Kind) -> Result<(
         let (file, latest) = (project.join(name), checksum(code));
         let stamp = format!("\n{comment}{STAMP}");
         let stamped = format!("{code}\n{stamp}{latest}\n");
-        let present = match std::fs::read(&file) {
+        let present = match folkmoot_io::input::read(&file) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == ErrorKind::NotFound => code.to_owned(),
             Err(error) => return Err(Failure::file(&file, &error)),

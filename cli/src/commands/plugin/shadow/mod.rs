@@ -42,7 +42,7 @@ pub(crate) struct Shadow {
 pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Result<(), Failure> {
     let file = Path::new(&options.plugin);
     let component = match file.is_file() {
-        true => Some(components::read(file)?),
+        true => Some(components::read_for(session, file).await?),
         false => None,
     };
     let candidate = match &component {
