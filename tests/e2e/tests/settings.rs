@@ -52,3 +52,16 @@ fn a_huge_input_is_refused_for_its_size() {
     let error = String::from_utf8_lossy(&ended.stderr);
     assert!(error.contains("stdin: the input is too large"), "{error}");
 }
+
+#[test]
+fn a_syntax_error_in_the_context_is_named() {
+    let cluster = Cluster::init(1);
+    let folder = cluster.folder();
+    fs::write(folder.join("context.toml"), "endpoints = oops").unwrap();
+    let mut arguments = words("certificate client --name app --out app --authority");
+    arguments.push(folder.to_str().unwrap());
+    cluster
+        .cli()
+        .run(&arguments)
+        .failed(2, "configuration", "line 1 (endpoints)");
+}

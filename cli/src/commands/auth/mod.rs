@@ -102,7 +102,7 @@ async fn connected<T>(
     let config = match &auth.authority {
         None => connect::config(global)?,
         Some(authority) => {
-            let root = root_config_with_notes(authority, endpoints(global, authority), &note)?;
+            let root = root_config_with_notes(authority, endpoints(global, authority)?, &note)?;
             connect::with_timeouts(global, root)
         }
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use folkmoot_admin::certificates::{self, NewClient, Owner};
 use folkmoot_admin::servers::Changed;
-use folkmoot_client::{Context, ServerId};
+use folkmoot_client::{ConfigError, Context, ServerId};
 use folkmoot_core::audit::time_text;
 
 use super::admin;
@@ -35,7 +35,7 @@ pub(crate) fn run(global: &Global, options: &Certificate, out: Output) -> Result
             let new = NewClient {
                 name: options.name.clone(),
                 valid_for: options.valid_for.map(Duration::from_secs),
-                endpoints: endpoints(global, &authority),
+                endpoints: endpoints(global, &authority)?,
             };
             certificates::issue_client_with_notes(&authority, &new, directory, &note)?
         }
@@ -68,13 +68,15 @@ fn list(authority: &Path, out: Output) -> Result<(), Failure> {
 
 /// Returns the addresses of the authority's cluster, if they are known. The default context comes
 /// last, because it can belong to another cluster.
-pub(crate) fn endpoints(global: &Global, authority: &Path) -> Vec<String> {
+pub(crate) fn endpoints(global: &Global, authority: &Path) -> Result<Vec<String>, Failure> {
     if !global.endpoints.is_empty() {
-        return global.endpoints.clone();
+        return Ok(global.endpoints.clone());
     }
     let beside = Some(authority.join("context.toml")).filter(|file| file.exists());
-    let context = Context::load(global.context.clone().or(beside).as_deref());
-    context.map(|context| context.endpoints).unwrap_or_default()
+    match Context::load(global.context.clone().or(beside).as_deref()) {
+        Err(ConfigError::NoContext { .. }) => Ok(Vec::new()),
+        context => Ok(context?.endpoints),
+    }
 }
 
 pub(crate) async fn rotate(
