@@ -10,8 +10,8 @@ use clap::{ArgMatches, Args, ValueEnum};
 use folkmoot_client::{ContextChoice, split_endpoints};
 
 pub(crate) use values::{
-    Moment, duration, for_plugin, guard, json_error, plugin_text, seconds, size, top, whole_hours,
-    whole_seconds,
+    Moment, cluster_duration, duration, for_plugin, guard, json_error, plugin_text, seconds, size,
+    top, whole_hours, whole_seconds,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -41,7 +41,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10.0, value_parser = seconds)]
     pub(crate) timeout: f64,
     /// Seconds without a heartbeat after which the cluster can expire the session.
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10.0, value_parser = seconds)]
+    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10.0, value_parser = values::session_seconds)]
     pub(crate) session_timeout: f64,
     /// Log to stderr; repeat for more detail.
     #[arg(long, short, global = true, action = clap::ArgAction::Count)]

@@ -6,13 +6,39 @@ use std::time::Duration;
 use chrono::{DateTime, FixedOffset, Local, NaiveDateTime, SecondsFormat, TimeZone as _, Utc};
 use folkmoot_io::text;
 use folkmoot_io::units::{self, Unit, UnitError};
+use folkmoot_proto::limits::Limits;
 
 /// Parses a duration. A bare number counts seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    duration_expecting(text, "0 to 1000000 seconds")
+}
+
+/// Parses a duration whose range the cluster checks. Only a value that no option takes fails here,
+/// so that scripts get the cluster's error code for the others.
+pub(crate) fn cluster_duration<const MIN_MS: u64, const MAX_MS: u64>(
+    text: &str,
+) -> Result<Duration, String> {
+    duration_expecting(text, &range(MIN_MS, MAX_MS))
+}
+
+/// Does the same for the timeout of a session, in seconds.
+pub(super) fn session_seconds(text: &str) -> Result<f64, String> {
+    let limits = Limits::default();
+    let (min_ms, max_ms) = (limits.session_timeout_min_ms, limits.session_timeout_max_ms);
+    let usual = range(min_ms.into(), max_ms.into());
+    let expected = format!("{usual}, unless the cluster has other limits");
+    duration_expecting(text, &expected).map(|duration| duration.as_secs_f64())
+}
+
+fn range(min_ms: u64, max_ms: u64) -> String {
+    format!("{} to {} seconds", min_ms as f64 / 1e3, max_ms as f64 / 1e3)
+}
+
+fn duration_expecting(text: &str, expected: &str) -> Result<Duration, String> {
     let duration = units::parse_duration(text, Unit::Seconds).map_err(|error| error.to_string())?;
     match duration.as_secs_f64() {
         ..=1e6 => Ok(duration),
-        _ => Err("expected 0 to 1000000 seconds".to_owned()),
+        _ => Err(format!("expected {expected}")),
     }
 }
 

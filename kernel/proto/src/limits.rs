@@ -72,6 +72,8 @@ pub const UPLOAD_CHUNK_BYTES_MIN: usize = 4096;
 /// Milliseconds on the log clock for which an upload is kept after its last chunk. A chunk takes
 /// one round trip, and a disconnected client returns within its session's timeout.
 pub const UPLOAD_IDLE_MS_MAX: u64 = 60_000;
+/// The longest comparison of a plugin with a candidate, in milliseconds.
+pub const SHADOW_MS_MAX: u64 = 600_000;
 
 /// Groups in the cluster.
 pub const GROUPS_MAX: usize = 1024;
@@ -116,6 +118,10 @@ pub const MAP_PARTITIONS_MAX: usize = 128 * 1024;
 /// all of them about 400 MB.
 pub const PARTITIONS_MAX: usize = 512 * 1024;
 pub const MAP_REPLICAS_MAX: usize = 7;
+/// The longest delay or timeout of a map, in milliseconds.
+pub const MAP_DELAY_MS_MAX: u64 = RESTART_DELAY_MS_MAX;
+/// The shortest time for a new replica to catch up, in milliseconds.
+pub const PREPARE_MS_MIN: u64 = 100;
 /// Moves in progress in the cluster.
 pub const MOVES_IN_FLIGHT_MAX: u32 = 4096;
 /// Bytes in the configuration of a policy.

@@ -65,3 +65,39 @@ fn a_syntax_error_in_the_context_is_named() {
         .run(&arguments)
         .failed(2, "configuration", "line 1 (endpoints)");
 }
+
+#[test]
+fn an_option_states_the_range_that_the_cluster_takes() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let run = |line: String| cli.run(&words(&line));
+    cli.run_ok(&words("partition create g --ranges 1"));
+    for (option, min, max) in [
+        ("partition configure g --offline-delay", 0.0, 86_400),
+        ("partition configure g --prepare-timeout", 0.1, 86_400),
+        ("partition configure g --revoke-timeout", 0.0, 86_400),
+        ("partition configure g --min-residence", 0.0, 86_400),
+        ("ls / --session-timeout", 1.0, 300),
+    ] {
+        let stated = format!("expected {min} to {max} seconds");
+        run(format!("{option} 30d")).failed(2, "configuration", &stated);
+        let exits = [max, max + 1].map(|seconds| run(format!("{option} {seconds}")).code);
+        assert_eq!(exits, [Some(0), Some(1)], "{option}");
+    }
+    for (line, stated) in [
+        ("member safe-to-stop g a --for 30d", "0 to 3600 s"),
+        ("plugin shadow /a lock --seconds 30d", "0 to 600 s"),
+        (
+            "member join g --id a --restart-delay 30d -- true",
+            "0 to 86400 s",
+        ),
+    ] {
+        cli.run(&words(line)).failed(2, "configuration", stated);
+    }
+    let join = words("member join h --id a --restart-delay 2d -- true");
+    let notes = cli.run(&join).succeeded().stderr;
+    assert!(
+        notes.contains("maximum of 86400") && !notes.contains("may wait"),
+        "{notes}"
+    );
+}

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use folkmoot_proto::limits::{PERMIT_MS_MAX, RESTART_DELAY_MS_MAX};
 
-use crate::args::duration;
+use crate::args::{cluster_duration, duration};
 use crate::commands::job::args::JOB_HELP;
 
 const PARTITIONS_HELP: &str = "\
@@ -93,7 +94,7 @@ pub(crate) enum Member {
         #[arg(required = true)]
         ids: Vec<String>,
         /// Seconds for which the permit is valid; at most 3600.
-        #[arg(long = "for", value_name = "SECONDS", default_value = "60", value_parser = duration)]
+        #[arg(long = "for", value_name = "SECONDS", default_value = "60", value_parser = cluster_duration::<0, PERMIT_MS_MAX>)]
         ttl: Duration,
     },
 }
@@ -145,7 +146,7 @@ pub(crate) struct Join {
     /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so
     /// that a restart moves nothing; at most 86400. [default: 0 after a clean stop, and otherwise
     /// the offline delay of the map]
-    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<0, RESTART_DELAY_MS_MAX>)]
     pub(crate) restart_delay: Option<Duration>,
     /// Seconds between SIGTERM and SIGKILL when COMMAND has exited or must be stopped.
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = duration)]

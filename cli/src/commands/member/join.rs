@@ -8,6 +8,7 @@ use folkmoot_client::{
     SessionState, WriteError,
 };
 use folkmoot_proto::group::live_path;
+use folkmoot_proto::limits::RESTART_DELAY_MS_MAX;
 use tokio::sync::mpsc;
 
 use super::args::Join;
@@ -29,7 +30,16 @@ const NOTE_EVERY: Duration = Duration::from_secs(5);
 const TERMINATED: u8 = 143;
 
 /// Joins the group, runs the command, and returns its exit code.
-pub(super) async fn run(supervisor: &mut Supervisor, arguments: Join) -> Result<u8, Failure> {
+pub(super) async fn run(supervisor: &mut Supervisor, mut arguments: Join) -> Result<u8, Failure> {
+    // The cluster would refuse a longer delay only after the job has ended.
+    let longest = Duration::from_millis(RESTART_DELAY_MS_MAX);
+    if arguments.restart_delay > Some(longest) {
+        let seconds = longest.as_secs();
+        note(format!(
+            "warning: --restart-delay is cut to its maximum of {seconds} seconds"
+        ));
+        arguments.restart_delay = Some(longest);
+    }
     let session = supervisor.session().clone();
     let member = supervisor.wait(enter(&session, &arguments)).await??;
     let guard = member.guard();

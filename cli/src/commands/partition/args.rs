@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use folkmoot_admin::inspect::ranges::KeyHash;
+use folkmoot_proto::limits::{MAP_DELAY_MS_MAX, PREPARE_MS_MIN};
 
 use super::choice::{Choice, one, several};
-use crate::args::{duration, plugin_text};
+use crate::args::{cluster_duration, plugin_text};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Partition {
@@ -206,21 +207,24 @@ pub(crate) struct Options {
     /// counts as ready, for members that send no reports. [new maps: true]
     #[arg(long, value_name = "BOOL")]
     pub(crate) readiness: Option<bool>,
-    /// Seconds for which the partitions of an absent member wait for its return. [new maps: 30]
-    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    /// Seconds for which the partitions of an absent member wait for its return; 0 to 86400.
+    /// [new maps: 30]
+    #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<0, MAP_DELAY_MS_MAX>)]
     pub(crate) offline_delay: Option<Duration>,
     /// What happens if the member with a partition's newest data does not return in time.
     /// [new maps: continue]
     #[arg(long, value_name = "ACTION")]
     pub(crate) on_loss: Option<LossAction>,
-    /// Seconds for a new replica to catch up; at least 0.1. [new maps: 60]
-    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    /// Seconds for a new replica to catch up; 0.1 to 86400. [new maps: 60]
+    #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<PREPARE_MS_MIN, MAP_DELAY_MS_MAX>)]
     pub(crate) prepare_timeout: Option<Duration>,
-    /// Seconds for an owner to release a partition before it is taken by force. [new maps: 10]
-    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    /// Seconds for an owner to release a partition before it is taken by force; 0 to 86400.
+    /// [new maps: 10]
+    #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<0, MAP_DELAY_MS_MAX>)]
     pub(crate) revoke_timeout: Option<Duration>,
-    /// Seconds that a partition stays with its owner before it can move for balance. [new maps: 0]
-    #[arg(long, value_name = "SECONDS", value_parser = duration, alias = "residence")]
+    /// Seconds that a partition stays with its owner before it can move for balance; 0 to 86400.
+    /// [new maps: 0]
+    #[arg(long, value_name = "SECONDS", value_parser = cluster_duration::<0, MAP_DELAY_MS_MAX>, alias = "residence")]
     pub(crate) min_residence: Option<Duration>,
     /// Maximum number of moves in progress in the map; 1 to 4096. [new maps: 256]
     #[arg(long, value_name = "COUNT", alias = "moves")]

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use folkmoot_proto::access::{ClusterPart, Target};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::detector::group_of_node;
+use folkmoot_proto::limits::SHADOW_MS_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, MountId, RequestId, SessionId, Tick, Ticket, Zxid};
 use serde_json::{Value, json};
@@ -29,8 +30,6 @@ use crate::transaction::tree::{check_count, parse};
 use crate::transaction::{KERNEL_MOUNT, TransactionBuilder};
 use crate::turn::Turn;
 
-/// Maximum duration, in milliseconds.
-const MILLIS_MAX: u32 = 600_000;
 /// Time after the end in which the leader must report, in milliseconds.
 const REPORT_MS: u64 = 2_000;
 /// Share of time that all candidates can use together, in percent. Calls beyond it are not compared.
@@ -94,7 +93,7 @@ impl Shadow {
         check_count(
             "milliseconds of a shadow",
             millis as usize,
-            MILLIS_MAX as usize,
+            SHADOW_MS_MAX as usize,
         )?;
         let shadows = 1 + self.0.iter().filter(|other| other.team == team).count();
         check_count(&format!("shadows of {}", team.name()), shadows, 1)?;

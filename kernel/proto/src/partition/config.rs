@@ -4,8 +4,8 @@ use super::MemberIndex;
 use crate::codec::{Compact, DecodeError, Input};
 use crate::group::check_name;
 use crate::limits::{
-    MAP_PARTITIONS_MAX, MAP_REPLICAS_MAX, MOVES_IN_FLIGHT_MAX, POLICY_CONFIG_BYTES_MAX,
-    RESTART_DELAY_MS_MAX,
+    MAP_DELAY_MS_MAX, MAP_PARTITIONS_MAX, MAP_REPLICAS_MAX, MOVES_IN_FLIGHT_MAX,
+    POLICY_CONFIG_BYTES_MAX, PREPARE_MS_MIN,
 };
 use crate::{Digest, InvalidValue};
 
@@ -123,12 +123,17 @@ impl MapConfig {
                 max,
             }),
         };
-        let day = RESTART_DELAY_MS_MAX;
+        let day = MAP_DELAY_MS_MAX;
         let moves = u64::from(MOVES_IN_FLIGHT_MAX);
         let rate = 1_000_000;
         within("replicas", self.replicas.into(), 1, MAP_REPLICAS_MAX as u64)?;
         within("offline_delay_ms", self.offline_delay_ms, 0, day)?;
-        within("prepare_timeout_ms", self.prepare_timeout_ms, 100, day)?;
+        within(
+            "prepare_timeout_ms",
+            self.prepare_timeout_ms,
+            PREPARE_MS_MIN,
+            day,
+        )?;
         within("revoke_timeout_ms", self.revoke_timeout_ms, 0, day)?;
         within("min_residence_ms", self.min_residence_ms, 0, day)?;
         let in_flight = u64::from(self.moves_in_flight_max);

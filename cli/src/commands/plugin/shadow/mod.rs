@@ -10,9 +10,10 @@ use std::time::Duration;
 use clap::Args;
 use folkmoot_client::{Digest, Refusal, Session, WriteError};
 use folkmoot_core::policy::PolicyWorld;
+use folkmoot_proto::limits::SHADOW_MS_MAX;
 use serde_json::Value;
 
-use crate::args::duration;
+use crate::args::cluster_duration;
 use crate::components;
 use crate::connect::interrupt;
 use crate::failure::{Code, Failure};
@@ -33,7 +34,7 @@ pub(crate) struct Shadow {
     /// plugin: NAME, NAME@VERSION, or the first digits of its digest.
     plugin: String,
     /// Duration in seconds, at most 600.
-    #[arg(long, default_value = "10", value_parser = duration)]
+    #[arg(long, default_value = "10", value_parser = cluster_duration::<0, SHADOW_MS_MAX>)]
     seconds: Duration,
 }
 
