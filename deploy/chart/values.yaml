@@ -9,6 +9,7 @@ image:
   # The default is the version of the chart's program.
   tag: ""
   pullPolicy: IfNotPresent
+  # Secrets for the registry, each as NAME or {name: NAME}.
   pullSecrets: []
 
 # A server refuses writes before its state exceeds the limit of memory. A limit of processor time

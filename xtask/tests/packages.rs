@@ -114,6 +114,23 @@ fn the_packaged_chart_installs_the_given_image() {
 }
 
 #[test]
+fn the_chart_takes_pull_secrets_as_names_and_as_objects() {
+    if !available(Need::Helm) {
+        return;
+    }
+    let objects = output(Command::new("helm").args([
+        "template",
+        "--kube-version=1.30.0",
+        "--set=image.pullSecrets[0]=a,image.pullSecrets[1].name=b",
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/chart"),
+    ]));
+    let lines = objects.lines().map(str::trim);
+    let mut lists = Vec::from_iter(lines.filter_map(|it| it.strip_prefix("imagePullSecrets: ")));
+    lists.dedup();
+    assert_eq!(lists, [r#"[{"name":"a"},{"name":"b"}]"#]);
+}
+
+#[test]
 fn the_chart_has_the_present_version() {
     let (_, chart) = files("deploy/chart/", "Chart.yaml").pop().unwrap();
     let expected = format!("\nversion: {VERSION}\nappVersion: {VERSION}\n");

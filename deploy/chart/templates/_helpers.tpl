@@ -97,7 +97,11 @@ automountServiceAccountToken: false
 # A Service called folkmoot would set variables that the program reads.
 enableServiceLinks: false
 securityContext: {{ toJson .Values.podSecurityContext }}
-imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+{{- $secrets := list }}
+{{- range .Values.image.pullSecrets }}
+{{- $secrets = append $secrets (ternary . (dict "name" (toString .)) (kindIs "map" .)) }}
+{{- end }}
+imagePullSecrets: {{ toJson $secrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
 {{- end }}
