@@ -102,7 +102,12 @@ async fn connected<T>(
     let config = match &auth.authority {
         None => connect::config(global)?,
         Some(authority) => {
-            let root = root_config_with_notes(authority, endpoints(global, authority)?, &note)?;
+            let endpoints = match endpoints(global, authority) {
+                // The authority's own context serves instead, or gives its own error.
+                Err(_) if authority.join("context.toml").exists() => Vec::new(),
+                endpoints => endpoints?,
+            };
+            let root = root_config_with_notes(authority, endpoints, &note)?;
             connect::with_timeouts(global, root)
         }
     };

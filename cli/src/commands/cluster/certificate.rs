@@ -35,7 +35,13 @@ pub(crate) fn run(global: &Global, options: &Certificate, out: Output) -> Result
             let new = NewClient {
                 name: options.name.clone(),
                 valid_for: options.valid_for.map(Duration::from_secs),
-                endpoints: endpoints(global, &authority)?,
+                endpoints: match endpoints(global, &authority) {
+                    Err(failure) if options.name.is_none() => {
+                        note(format!("warning: no context file is written: {failure}"));
+                        Vec::new()
+                    }
+                    endpoints => endpoints?,
+                },
             };
             certificates::issue_client_with_notes(&authority, &new, directory, &note)?
         }
