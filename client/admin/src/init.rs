@@ -182,7 +182,8 @@ fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
     // The list accompanies the key. So the new one is complete, even if the former one is read-only.
     let former = plan.authority.as_ref().map(|at| at.join(issued::FILE));
     if let Some(file) = former.filter(|file| file.exists()) {
-        let list = folkmoot_io::input::read(&file).map_err(|error| Failure::file(&file, &error))?;
+        // The list grows with each certificate, so no size is a mistake.
+        let list = fs::read(&file).map_err(|error| Failure::file(&file, &error))?;
         write(&directory.join(issued::FILE), list, PUBLIC)?;
     }
     authority.register.directories.push(directory.to_owned());
@@ -325,6 +326,19 @@ mod tests {
         fs::create_dir(out.join(PARTIAL)).unwrap();
         let error = existing(&same, out).unwrap_err();
         assert!(error.message.contains("unfinished"), "{error:?}");
+    }
+
+    #[test]
+    fn an_authority_with_a_long_list_of_certificates_continues() {
+        let parent = tempfile::tempdir().unwrap();
+        let [former, new] = ["former", "new"].map(|name| parent.path().join(name));
+        let mut plan = Plan::new(&["1=127.0.0.1:1/2".parse().unwrap()], SEGMENT_BYTES_MIN);
+        create(&plan, &former, |_| Ok(())).unwrap();
+        let size = folkmoot_io::input::FILE_BYTES_MAX + 1;
+        fs::write(former.join(issued::FILE), vec![b'\n'; size as usize]).unwrap();
+        plan.authority = Some(former);
+        create(&plan, &new, |_| Ok(())).unwrap();
+        assert!(fs::metadata(new.join(issued::FILE)).unwrap().len() > size);
     }
 
     #[test]
