@@ -6,6 +6,7 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use folkmoot_io::input::{FILE_BYTES_MAX, load};
+use folkmoot_server::free_memory;
 
 use crate::failure::{Code, Failure};
 
@@ -23,16 +24,18 @@ pub(crate) enum Bound {
 }
 
 impl Bound {
-    fn bytes_max(self, head: &[u8]) -> u64 {
-        let memory = || folkmoot_server::free_memory().unwrap_or(u64::MAX);
+    fn bytes_max(self, head: &[u8], free_memory: impl Fn() -> Option<u64>) -> u64 {
         let first = head.iter().copied().find(u8::is_ascii_graphic);
-        match self {
-            Self::Bytes(bytes) => bytes,
-            Self::Export if first == Some(b'{') => memory() / TEXT_COPIES,
-            Self::RecordedCalls if head.starts_with(b"folkmoot recording") => memory(),
-            Self::RecordedHeartbeats if first.is_some() => memory() / TEXT_COPIES,
-            _ => FILE_BYTES_MAX,
-        }
+        let copies = match self {
+            Self::Bytes(bytes) => return bytes,
+            Self::Export if first == Some(b'{') => TEXT_COPIES,
+            Self::RecordedCalls if head.starts_with(b"folkmoot recording") => 1,
+            // A comment, or `length-ms`.
+            Self::RecordedHeartbeats if matches!(first, Some(b'#' | b'l')) => TEXT_COPIES,
+            _ => return FILE_BYTES_MAX,
+        };
+        // A process can work without free memory: with swap, or above a cgroup's `memory.high`.
+        (free_memory().unwrap_or(u64::MAX) / copies).max(FILE_BYTES_MAX)
     }
 
     pub(crate) fn read(self, path: &Path) -> Result<Vec<u8>, Failure> {
@@ -45,7 +48,7 @@ impl Bound {
     }
 
     fn read_opened(self, name: &Path, file: io::Result<File>) -> Result<Vec<u8>, Failure> {
-        let loaded = file.and_then(|file| load(&file, |head| self.bytes_max(head)));
+        let loaded = file.and_then(|file| load(&file, |head| self.bytes_max(head, free_memory)));
         loaded.map_err(|error| {
             let failure = Failure::file(name, &error);
             match (error.kind(), self) {
@@ -69,12 +72,17 @@ mod tests {
             (Bound::Export, "\u{feff}\n {"),
             (Bound::RecordedCalls, "folkmoot recording\n"),
             (Bound::RecordedHeartbeats, "# a comment"),
+            (Bound::RecordedHeartbeats, "length-ms 1"),
         ] {
+            let max = |head: &str, free: u64| bound.bytes_max(head.as_bytes(), || Some(free));
             assert!(
-                bound.bytes_max(head.as_bytes()) > FILE_BYTES_MAX,
+                (1 << 30..=3 << 30).contains(&max(head, 3 << 30)),
                 "{bound:?}"
             );
-            assert_eq!(bound.bytes_max(&[0; 64]), FILE_BYTES_MAX, "{bound:?}");
+            assert_eq!(max(head, 0), FILE_BYTES_MAX, "{bound:?}");
+            for other in ["\0\0\0\0", "\x7fELF"] {
+                assert_eq!(max(other, 3 << 30), FILE_BYTES_MAX, "{bound:?}");
+            }
         }
     }
 }
