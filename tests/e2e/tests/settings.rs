@@ -10,7 +10,7 @@ use crate::support::words;
 fn a_server_starts_with_settings_that_cannot_be_meant_and_reports_them() {
     let mut cluster = Cluster::init(1);
     let set = words("--set=backups.directory=~/b --set=audit.directory= --set=zookeeper.dump=true");
-    cluster.start_server_with(1, &set);
+    cluster.start_server_with(1, &[&set[..], &["--never-started", "1"]].concat());
     let problem = cluster.wait_for_problem(1, "setting", true);
     let config = format!("--config={}", cluster.config(1).display());
     let mut check = vec![
@@ -55,8 +55,15 @@ fn a_huge_input_is_refused_for_its_size() {
 
 #[test]
 fn a_syntax_error_in_the_context_is_named() {
-    let cluster = Cluster::init(1);
+    let cluster = Cluster::start(1);
     let folder = cluster.folder();
+    let other = folder.join("other.toml");
+    fs::write(&other, "endpoints = oops").unwrap();
+    let cli = cluster.cli().with("FOLKMOOT_CONTEXT", other);
+    let whoami = cli.run(&["auth", "whoami", "--authority", folder.to_str().unwrap()]);
+    let notes = whoami.succeeded().stderr;
+    assert!(notes.contains("line 1 (endpoints)"), "{notes}");
+
     fs::write(folder.join("context.toml"), "endpoints = oops").unwrap();
     let mut arguments = words("certificate client --name app --out app --authority");
     arguments.push(folder.to_str().unwrap());

@@ -104,7 +104,10 @@ async fn connected<T>(
         Some(authority) => {
             let endpoints = match endpoints(global, authority) {
                 // The authority's own context serves instead, or gives its own error.
-                Err(_) if authority.join("context.toml").exists() => Vec::new(),
+                Err(failure) if authority.join("context.toml").exists() => {
+                    note(format!("warning: the context is ignored: {failure}"));
+                    Vec::new()
+                }
                 endpoints => endpoints?,
             };
             let root = root_config_with_notes(authority, endpoints, &note)?;
