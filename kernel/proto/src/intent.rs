@@ -8,6 +8,8 @@ use crate::{ServerId, SessionId};
 pub const TARGETS_MAX: usize = 16;
 /// The size at which a text of an intent is cut.
 pub const TEXT_BYTES_MAX: usize = 1024;
+/// The identity in the announcement of a failed login. No client can have it.
+pub const UNPROVED: &str = "";
 
 /// A request that the effects of its transaction do not show.
 #[derive(

@@ -64,6 +64,7 @@ pub use metrics::{Check, Metrics};
 pub use options::{CheckpointPolicy, ConfigSource, ServerOptions};
 pub use problems::{ProblemKind, Problems};
 pub use server::Server;
+pub use services::Login;
 pub use shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
 pub use store::{Progress, Store, StoreError};
 pub use tls::http::HttpCertificates;

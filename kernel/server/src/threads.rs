@@ -292,6 +292,7 @@ fn create_execution(
         problems,
         pending: crate::problems::Problems::default(),
         expiring: crate::services::Expiring::default(),
+        logins: crate::services::FailedLogins::new(parts.config.audit.is_some()),
         metrics: parts.options.metrics.clone(),
         fatal: parts.fatal.clone(),
     };

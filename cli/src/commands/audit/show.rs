@@ -6,6 +6,7 @@ use folkmoot_core::audit::{Change, Line, time_text};
 use folkmoot_io::escape;
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{Difference, Patterns};
+use folkmoot_proto::intent::UNPROVED;
 use folkmoot_server::Progress;
 
 use super::about::About;
@@ -131,7 +132,11 @@ pub(super) async fn run(
 
 /// Returns a line for people: the time, the zxid, the client, the request and its result.
 fn describe(line: &Line) -> String {
-    let identity = line.identity.as_deref().unwrap_or("(kernel)");
+    let identity = match line.identity.as_deref() {
+        None => "(kernel)",
+        Some(UNPROVED) => "(unknown)",
+        Some(identity) => identity,
+    };
     let mut text = format!("{} {} {identity}", line.time, line.zxid);
     // Writing to a string cannot fail.
     let mut add = |part: std::fmt::Arguments<'_>| _ = text.write_fmt(part);
@@ -167,7 +172,7 @@ fn describe(line: &Line) -> String {
     }
     if line.unlogged > 0 {
         add(format_args!(
-            "; {} earlier refusals of this team were omitted",
+            "; {} earlier refusals of this kind were omitted",
             line.unlogged
         ));
     }

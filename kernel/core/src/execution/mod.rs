@@ -162,8 +162,8 @@ impl Execution {
         number
     }
 
-    /// Logs a refused control request, within the rate of its team (rule R57). Does nothing without an
-    /// access document, or below feature level 3.
+    /// Logs a refused control request, within the rate of its team (rule R57). Does nothing below
+    /// feature level 3. Without an access document, it takes only failed logins.
     pub fn announce_refusal(
         &mut self,
         now: Now,

@@ -17,7 +17,7 @@ use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::ErrorKind;
 use folkmoot_proto::access::{BearerToken, Team};
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
-use folkmoot_server::{BeyondShare, NotAdmitted, PoolPermit, Presented};
+use folkmoot_server::{BeyondShare, Login, NotAdmitted, PoolPermit, Presented};
 use futures_util::StreamExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
@@ -225,7 +225,11 @@ fn authenticate(callers: &Callers, parts: &Parts) -> Result<Caller, ApiError> {
     let Some(peer) = parts.extensions.get::<Peer>() else {
         panic!("the listener adds the peer to each request");
     };
-    let token = text(parts, "authorization").map(bearer).transpose()?;
+    let token = text(parts, "authorization").map(bearer).transpose();
+    let token = token.inspect_err(|_| {
+        let reason = "the header Authorization has no well-formed token";
+        (callers.entrance).audit_login(Login::Token, peer.address, &reason);
+    })?;
     let proof = match (&token, &peer.certificate, &callers.section.anonymous) {
         (Some(token), _, _) => Presented::Token(token),
         (None, Some(certificate), _) => Presented::Certificate(certificate),

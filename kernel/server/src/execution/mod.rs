@@ -119,6 +119,12 @@ impl ExecutionStage {
                             refused,
                         );
                     }
+                    ToExecution::FailedLogins => {
+                        let now = clock::now();
+                        for (credential, intent, refused) in self.services.logins.take() {
+                            (self.execution).announce_refusal(now, credential, intent, refused);
+                        }
+                    }
                     ToExecution::Stop => return,
                 }
             }

@@ -303,7 +303,7 @@ pub(crate) async fn accept(endpoint: folkmoot_quic::Endpoint, context: PeersCont
         fatal.spawn(async move {
             let began = Instant::now();
             let (from, accepted) = (incoming.remote_address(), incoming.accept());
-            if let Some(connection) = transport::handshake(from, accepted, "peer").await {
+            if let Some(connection) = transport::handshake(from, accepted, "peer", |_| {}).await {
                 serve(connection, began, context).await;
             }
         });

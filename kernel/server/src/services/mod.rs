@@ -2,6 +2,7 @@
 //! failures.
 
 mod expiring;
+mod logins;
 mod queue;
 pub(crate) mod state_access;
 
@@ -14,6 +15,8 @@ use folkmoot_storage::LogService;
 use tokio::sync::watch;
 
 pub(crate) use self::expiring::Expiring;
+pub(crate) use self::logins::FailedLogins;
+pub use self::logins::Login;
 pub(crate) use self::queue::{
     Announce, ExecutionInbox, ExecutionQueue, Permit, QueueShare, ToExecution,
 };
@@ -56,6 +59,7 @@ pub(crate) struct Services {
     /// The conditions that become problems unless they pass soon.
     pub(crate) pending: Problems,
     pub(crate) expiring: Expiring,
+    pub(crate) logins: FailedLogins,
     pub(crate) metrics: Option<Metrics>,
     pub(crate) fatal: Fatal,
 }
@@ -149,6 +153,7 @@ pub(crate) mod tests {
                 problems: Problems::default(),
                 pending: Problems::default(),
                 expiring: Expiring::default(),
+                logins: FailedLogins::new(false),
                 metrics: None,
                 fatal: Fatal::default(),
             };

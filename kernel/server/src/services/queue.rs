@@ -52,6 +52,8 @@ pub(crate) enum ToExecution {
     Announce(Box<Announce>),
     /// A refused control request, for the audit log.
     Refused(Box<(Credential, Intent, Refused)>),
+    /// Failed logins wait in the services.
+    FailedLogins,
     Stop,
 }
 

@@ -133,11 +133,13 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Completes the handshake of a peer or a client, or logs why it has failed.
+/// Completes the handshake of a peer or a client, or logs why it has failed. Calls `refused` if one
+/// side has refused the other.
 pub(crate) async fn handshake(
     from: SocketAddr,
     accepted: Result<folkmoot_quic::Connecting, folkmoot_quic::ConnectionError>,
     who: &str,
+    refused: impl FnOnce(&folkmoot_quic::ConnectionError),
 ) -> Option<folkmoot_quic::Connection> {
     let from = canonical(from);
     match async { accepted?.await }.await {
@@ -147,7 +149,12 @@ pub(crate) async fn handshake(
         Err(error) if is_abandoned(&error) => {
             tracing::debug!(%from, %error, "a {who} has given up a connection");
         }
-        Err(error) => tracing::warn!(%from, %error, "a {who} failed to connect"),
+        Err(error) => {
+            tracing::warn!(%from, %error, "a {who} failed to connect");
+            if !matches!(error, folkmoot_quic::ConnectionError::LocallyClosed) {
+                refused(&error);
+            }
+        }
     }
     None
 }

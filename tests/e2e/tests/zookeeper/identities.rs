@@ -164,6 +164,75 @@ fn r54_a_certificate_has_one_identity_on_all_ports() {
     }
 }
 
+/// Starts a server with an audit log, and no document. Its gateway trusts the CAs in `gateway.pem`.
+/// Returns the addresses of the gateway and of HTTP, both with TLS.
+fn start_secure() -> (Cluster, [String; 2]) {
+    let ((cluster, _), ports) = (configured(USERS, ""), free_ports(2));
+    let [gateway, http] = [0, 1].map(|index| format!("127.0.0.1:{}", ports[index]));
+    let (own, audit) = (cluster.server_folder(1), cluster.folder().join("audit"));
+    std::fs::copy(own.join("ca.pem"), own.join("gateway.pem")).unwrap();
+    let table = |text: String| toml::Value::Table(toml::from_str(&text).unwrap());
+    cluster.configure(1, |config| {
+        let files = "certificate = 'server.pem'\nkey = 'server.key'\nca = 'gateway.pem'";
+        let tls = table(format!("listen = '{gateway}'\n{files}"));
+        let section = config["zookeeper"].as_table_mut().unwrap();
+        section.insert("tls".to_owned(), tls);
+        let audit = format!("directory = '{}'\nevery_ms = 20", audit.display());
+        config.insert("audit".to_owned(), table(audit));
+        config.insert("http".to_owned(), table(format!("tls.listen = '{http}'")));
+    });
+    (cluster.start_all(), [gateway, http])
+}
+
+#[test]
+fn r57_each_port_audits_its_failed_logins() {
+    let ((cluster, [gateway, http]), foreign) = (start_secure(), Cluster::init(1));
+    let [own, other] = [&cluster, &foreign].map(|it| it.folder().join("client"));
+    let cli = cluster.cli();
+    cli.run_ok(&["create", "/a"]);
+    let shown = || cli.run(&words("audit show cluster/audit --refused")).stdout;
+    let wait_for = |operation: &str, count: usize| {
+        let logged = || (shown().matches(operation).count() >= count).then_some(());
+        wait_until(operation, logged, shown);
+    };
+    let request = |certificate: &Path, token: &str| {
+        let mut stream = secure(&cluster, &http, certificate);
+        let head = format!("Host: localhost\r\nAuthorization: Bearer {token}");
+        write!(stream, "GET /v1/nodes/a HTTP/1.1\r\n{head}\r\n\r\n")?;
+        stream.read_exact(&mut [0; 12])
+    };
+
+    assert!(Connection::open(secure(&cluster, &gateway, &other), NEW).is_none());
+    assert!(request(&other, "").is_err());
+    wait_for("login-tls", 2);
+    let stranger = cli
+        .clone()
+        .with("FOLKMOOT_CERTIFICATE", other.with_extension("pem"))
+        .with("FOLKMOOT_KEY", other.with_extension("key"));
+    assert_ne!(stranger.run(&words("ls / --timeout 2")).code, Some(0));
+    wait_for("login-tls", 3);
+
+    let token = format!("folkmoot_{}", "7".repeat(64));
+    request(&own, &token).unwrap();
+    request(&own, "guessed").unwrap();
+    wait_for("login-token", 2);
+    std::fs::write(cluster.folder().join("token"), &token).unwrap();
+    assert_ne!(cli.run(&words("--key cluster/token ls /")).code, Some(0));
+    wait_for("login-token", 3);
+
+    let mut client = Connection::open(secure(&cluster, &gateway, &own), NEW).unwrap();
+    assert_eq!(
+        authenticate(&mut client, "kafka", "guessed"),
+        Err(AUTH_FAILED)
+    );
+    wait_for("login-sasl", 1);
+    let lines = shown();
+    assert!(
+        !lines.contains("guessed") && !lines.contains(&token),
+        "{lines}"
+    );
+}
+
 #[test]
 fn r54_a_sasl_user_has_its_own_identity() {
     let (cluster, gateway) = configured(USERS, "");

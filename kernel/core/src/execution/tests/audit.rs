@@ -411,6 +411,22 @@ fn r55_refusals_beyond_the_rate_of_a_team_are_counted_and_hide_no_others() {
 }
 
 #[test]
+fn r57_failed_logins_need_no_document_and_hide_no_other_refusal() {
+    let (mut cluster, mut client) = cluster();
+    for _ in 0..500 {
+        refuse(
+            &mut cluster,
+            folkmoot_proto::intent::UNPROVED,
+            "login-token",
+        );
+    }
+    apply_teams(&mut cluster, &mut client);
+    refuse(&mut cluster, "client", "connect");
+    cluster.pass_ms(30_000);
+    assert_eq!(refusals(&cluster)[9..], [" +0", "client +0", " +489"]);
+}
+
+#[test]
 fn r57_a_refusal_that_a_full_queue_has_dropped_is_sent_again() {
     let (mut cluster, mut client) = cluster();
     apply_teams(&mut cluster, &mut client);

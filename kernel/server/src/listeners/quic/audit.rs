@@ -1,6 +1,7 @@
 //! Logs control requests before they begin or when they are refused, once the cluster has an access
 //! document (rule R57).
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use folkmoot_core::access::control::{Control, OperatorRequest};
@@ -12,7 +13,7 @@ use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 use tokio::sync::oneshot;
 
 use crate::listeners::admission::Rejection;
-use crate::services::{Announce, Services, ToExecution};
+use crate::services::{Announce, Login, Services, ToExecution};
 
 /// The time after which a request is refused, because it was not logged.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -75,6 +76,16 @@ pub(super) fn log_rejection(reason: &Rejection, credential: &Credential, service
         let mut intent = Intent::default();
         intent.set("connect", "", []);
         log_refusal(Some(intent), Refused::denied(reason), credential, services);
+    }
+}
+
+/// Logs that a client has proved no identity.
+pub(super) fn log_unproved(reason: &Rejection, from: SocketAddr, services: &Services) {
+    match reason {
+        // The document can be outdated, and the client tries again.
+        Rejection::UnknownToken if !services.view.status().has_caught_up => {}
+        Rejection::UnknownToken => services.audit_login(Login::Token, from, reason),
+        _ => services.audit_login(Login::Tls, from, reason),
     }
 }
 

@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use super::{ClientsContext, Handle, audit, serve};
 use crate::listeners::admission::{Authenticated, Rejection, until_denied};
 use crate::listeners::handshakes::Handshakes;
+use crate::services::Login;
 use crate::services::state_access::StateRequest;
 use crate::shares::{BeyondShare, ConnectionPermits};
 use crate::transport::close::Close;
@@ -145,6 +146,9 @@ impl Entrance {
             Presented::Token(token) => Authenticated::by_token(&gate, token, from),
             Presented::Nothing(identity) => Ok(Authenticated::anonymous(identity, from)),
         };
+        if let Err(reason) = &authenticated {
+            audit::log_unproved(reason, from, &self.context.services);
+        }
         let checked = authenticated.and_then(|client| {
             let services = &self.context.services;
             let log = |reason: &_| audit::log_rejection(reason, &client.credential, services);
@@ -160,6 +164,11 @@ impl Entrance {
             expires,
             from,
         })
+    }
+
+    /// Audits a login that has failed before [`Entrance::admit`]. The reason must contain no secret.
+    pub fn audit_login(&self, login: Login, from: SocketAddr, reason: &impl ToString) {
+        self.context.services.audit_login(login, from, reason);
     }
 
     /// Waits until the server no longer admits a client.

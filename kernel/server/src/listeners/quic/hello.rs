@@ -45,7 +45,9 @@ pub(super) async fn greet(
         }
         _ => return Err(Close::NoHello),
     };
-    let authenticated = authenticated.map_err(denied)?;
+    let authenticated = authenticated
+        .inspect_err(|reason| audit::log_unproved(reason, from, &context.services))
+        .map_err(denied)?;
     *identity = Some(authenticated.credential.identity.clone());
     let ours = context.greeting.cluster;
     if let Some(theirs) = cluster.filter(|theirs| *theirs != ours) {

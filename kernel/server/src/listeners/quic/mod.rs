@@ -36,7 +36,7 @@ use crate::listeners::Ids;
 use crate::listeners::admission::{Authenticated, until_denied};
 use crate::listeners::handshakes::Handshakes;
 use crate::lock::lock;
-use crate::services::{Permit, QueueShare, Services};
+use crate::services::{Login, Permit, QueueShare, Services};
 use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
 use crate::transport;
 use crate::transport::close::Close;
@@ -247,7 +247,9 @@ async fn accept(endpoint: folkmoot_quic::Endpoint, context: ClientsContext) {
                 return incoming.refuse();
             };
             let (from, accepted) = (incoming.remote_address(), turn.answer(|| incoming.accept()));
-            let connecting = transport::handshake(from, accepted, "client");
+            let connecting = transport::handshake(from, accepted, "client", |error| {
+                context.services.audit_login(Login::Tls, from, error);
+            });
             let connected = tokio::time::timeout(HELLO_TIMEOUT, connecting).await;
             drop(handshake);
             if let Ok(Some(connection)) = connected {

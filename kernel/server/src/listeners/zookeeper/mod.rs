@@ -44,7 +44,7 @@ use crate::listeners::admission::{Rejection, denied_read, has_passed, until_deni
 use crate::listeners::handshakes::Handshakes;
 use crate::listeners::{Ids, mailbox};
 use crate::lock::lock;
-use crate::services::{Services, ToExecution};
+use crate::services::{Login, Services, ToExecution};
 use crate::shares::ConnectionPermits;
 use crate::transport::stream::Outgoing;
 use crate::views::Service;
@@ -96,6 +96,7 @@ struct Shared {
 
 struct State {
     gateway: Gateway,
+    services: Services,
     connections: HashMap<StreamId, Connection>,
     /// The time until which the thread sleeps.
     sleeps_until: Option<Tick>,
@@ -162,6 +163,7 @@ impl State {
                 Action::NotAuthenticated { address, failure } => {
                     let reason = format!("it is not authenticated, because {failure}");
                     self.refused(address, "sasl", &reason);
+                    self.services.audit_login(Login::Sasl, address, &failure);
                 }
                 Action::Denied { credential, reason } => {
                     let mut intent = Intent::default();
@@ -225,6 +227,7 @@ impl ZooKeeperThread {
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
                 gateway: Gateway::new(settings, clock::now().tick),
+                services: services.clone(),
                 connections: HashMap::new(),
                 sleeps_until: None,
                 slots: Slots::new(&config),
@@ -377,6 +380,7 @@ impl Shared {
                 let own = session.peer_certificates().and_then(<[_]>::first);
                 if own.is_some_and(crate::tls::clients::is_join_token) {
                     let reason = "a join token serves only for `folkmoot join`";
+                    self.services.audit_login(Login::Tls, address, &reason);
                     return self.state().refused(address, "join token", reason);
                 }
                 let certificate = session
@@ -403,6 +407,10 @@ impl Shared {
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {}
             Ok(Err(error)) => {
                 tracing::warn!(from = %address, %error, "a ZooKeeper client failed to connect");
+                // Probes of load balancers just leave.
+                if error.kind() == std::io::ErrorKind::InvalidData {
+                    self.services.audit_login(Login::Tls, address, &error);
+                }
             }
             Err(_) => {}
         }

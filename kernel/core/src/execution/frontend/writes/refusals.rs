@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::access::Team;
-use folkmoot_proto::intent::{Announcement, Refused};
+use folkmoot_proto::intent::{Announcement, Refused, UNPROVED};
 use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{ServerId, Tick};
 
@@ -38,7 +38,7 @@ struct Recent {
 }
 
 impl Refusals {
-    /// Logs a refusal, or counts it. Does nothing without an access document.
+    /// Logs a refusal, or counts it. Without an access document, it takes only failed logins.
     pub(in crate::execution::frontend) fn add(
         &mut self,
         cx: &mut Context,
@@ -46,17 +46,18 @@ impl Refusals {
         request: Announcement,
         mut refused: Refused,
     ) {
-        let is_supported = cx.state().feature_level() >= LEVEL_OF_AUDITED_RIGHTS;
-        let Some(access) = cx.state().access().filter(|_| is_supported) else {
+        let (access, identity) = (cx.state().access(), &request.credential.identity);
+        let is_wanted = access.is_some() || identity == UNPROVED;
+        if !is_wanted || cx.state().feature_level() < LEVEL_OF_AUDITED_RIGHTS {
             return;
-        };
-        let team = access.identity_team(&request.credential.identity);
+        }
+        let team = access.and_then(|access| access.identity_team(identity));
         let team = team.filter(|_| !mutation::is_on(Mutation::RefusalsShareRate));
         let recent = self
             .0
             .entry((team, request.intent.operation.clone()))
             .or_default();
-        refused.unlogged = recent.held.take().map_or(0, |held| held.1.unlogged + 1);
+        refused.unlogged += recent.held.take().map_or(0, |held| held.1.unlogged + 1);
         recent.held = Some(Box::new((request, refused)));
         recent.send_due(cx, leader);
     }

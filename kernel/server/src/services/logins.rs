@@ -1,0 +1,102 @@
+//! Failed logins, on their way to execution, which limits the rate of their lines (rule R57).
+//!
+//! Anybody can cause them. So they wait here within a limit, and take one place in execution's queue.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use folkmoot_proto::access::Credential;
+use folkmoot_proto::intent::{Intent, Refused, UNPROVED};
+
+use super::{Services, ToExecution};
+use crate::lock::lock;
+
+/// The failures of one kind that wait. The last one counts those that it has replaced.
+const WAITING_MAX: usize = 16;
+
+/// A way to prove an identity. Each is an operation of its own, and so has its own rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Login {
+    Tls,
+    Token,
+    Sasl,
+}
+
+impl Login {
+    const fn operation(self) -> &'static str {
+        match self {
+            Self::Tls => "login-tls",
+            Self::Token => "login-token",
+            Self::Sasl => "login-sasl",
+        }
+    }
+}
+
+type Refusal = (Credential, Intent, Refused);
+
+/// The failed logins that execution has not taken yet. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedLogins {
+    has_audit_log: bool,
+    waiting: Arc<Mutex<BTreeMap<Login, Vec<Refusal>>>>,
+}
+
+impl FailedLogins {
+    pub(crate) fn new(has_audit_log: bool) -> Self {
+        Self {
+            has_audit_log,
+            waiting: Arc::default(),
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<Refusal> {
+        let waiting = std::mem::take(&mut *lock(&self.waiting));
+        waiting.into_values().flatten().collect()
+    }
+}
+
+impl Services {
+    /// Audits that a client has failed to prove an identity. The reason must contain no secret.
+    pub(crate) fn audit_login(&self, login: Login, from: SocketAddr, reason: &impl ToString) {
+        // With a document, each server announces its refusals for the audit logs of the others.
+        if !self.logins.has_audit_log && self.view.gate().access().is_none() {
+            return;
+        }
+        let mut credential = Credential::named(UNPROVED);
+        credential.address = Some(crate::transport::canonical(from).to_string());
+        let (mut intent, mut refused) = (Intent::default(), Refused::denied(reason));
+        intent.set(login.operation(), "", []);
+        let mut all = lock(&self.logins.waiting);
+        let is_first = all.is_empty();
+        let waiting = all.entry(login).or_default();
+        if waiting.len() == WAITING_MAX {
+            refused.unlogged = waiting.pop().map_or(0, |(_, _, last)| last.unlogged + 1);
+        }
+        waiting.push((credential, intent, refused));
+        drop(all);
+        if is_first {
+            self.queue.send(vec![ToExecution::FailedLogins]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn r57_a_flood_of_failed_logins_is_counted_while_execution_stalls() {
+        let (services, _inbox) = Services::idle();
+        let fail = |login| services.audit_login(login, ([127, 0, 0, 1], 1).into(), &"no");
+        fail(Login::Token);
+        assert!(services.logins.take().is_empty());
+        services.publish_document("{}");
+        (0..1000).for_each(|_| fail(Login::Token));
+        fail(Login::Sasl);
+        let taken = services.logins.take();
+        let counted: u64 = taken.iter().map(|(_, _, it)| it.unlogged + 1).sum();
+        assert_eq!((taken.len(), counted), (WAITING_MAX + 1, 1001));
+    }
+}
