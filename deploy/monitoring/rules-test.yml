@@ -207,6 +207,8 @@ tests:
       - {series: 'folkmoot_backup_interval_seconds{cluster_id="near", server_id="2"}', values: 3600x40}
       - {series: 'folkmoot_certificate_expiry_timestamp_seconds{cluster_id="bad", server_id="1"}', values: 518400x40}
       - {series: 'folkmoot_certificate_expiry_timestamp_seconds{cluster_id="near", server_id="1"}', values: 691200x40}
+      - {series: 'folkmoot_certificate_expiry_timestamp_seconds{cluster_id="near", server_id="2"}', values: 86400x40}
+      - {series: 'folkmoot_problem_present{cluster_id="near", server_id="2", code="certificate"}', values: 0x40}
     promql_expr_test:
       - eval_time: 40m
         expr: *ever

@@ -78,7 +78,9 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemoryfull
 
       - alert: FolkmootCertificateExpires
-        expr: folkmoot_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+        expr: |
+          folkmoot_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+          unless ignoring (code) folkmoot_problem_present{code="certificate"} == 0
         for: 10m
         labels: {severity: critical}
         annotations:

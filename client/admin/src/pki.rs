@@ -34,6 +34,9 @@ use crate::issued::Register;
 
 /// The length of a common name (RFC 5280, appendix A.1).
 const COMMON_NAME_MAX: usize = 64;
+/// The time before its issue at which a client's certificate begins, if it has an expiry. Servers derive
+/// its lifetime from that, and their clocks can be set in a wrong time zone.
+const BACKDATED: Duration = Duration::from_secs(14 * 3600);
 
 /// Returns the time since 1970.
 pub(crate) fn since_epoch() -> Duration {
@@ -171,7 +174,10 @@ impl Authority {
         expires: Option<Duration>,
     ) -> Result<Credentials, Failure> {
         if let Some(expires) = expires {
-            params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expires.as_secs());
+            let at =
+                |time: Duration| date_time_ymd(1970, 1, 1) + Duration::from_secs(time.as_secs());
+            params.not_before = at(since_epoch().min(expires).saturating_sub(BACKDATED));
+            params.not_after = at(expires);
         }
         self.issue(params, &[ExtendedKeyUsagePurpose::ClientAuth])
     }

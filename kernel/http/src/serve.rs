@@ -51,8 +51,8 @@ const STRANGERS_RESPONSES_MAX: usize = 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    /// The client's certificate, which the handshake has verified.
-    pub(crate) certificate: Option<Arc<CertificateDer<'static>>>,
+    /// The client's certificate and its issuers, which the handshake has verified.
+    pub(crate) certificate: Option<Arc<[CertificateDer<'static>]>>,
     state: Arc<PeerState>,
 }
 
@@ -272,7 +272,7 @@ async fn connect(
         }
     })?;
     let chain = stream.get_ref().1.peer_certificates();
-    peer.certificate = chain.and_then(<[_]>::first).cloned().map(Arc::new);
+    peer.certificate = chain.filter(|chain| !chain.is_empty()).map(Arc::from);
     tokio::select! {
         biased;
         () = peer.expired() => {

@@ -3,8 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
 
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, free_ports, wait_until};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 use serde_json::Value;
 
 use crate::support::{cli_without, rebuild_files, start_dev, wait_until_ready, words};
@@ -280,6 +282,24 @@ fn with_a_document_control_requests_are_logged_before_they_begin() {
     assert!(removal["operation"] == "remove-server" && removal["name"] == "9");
 }
 
+/// Gives `shop/web` a certificate for 90 days, from a new intermediate CA that lasts for two.
+fn issue_below_expiring_ca(cluster: &Cluster) {
+    let read = |file: &str| fs::read_to_string(cluster.folder().join(file)).unwrap();
+    let (root, key) = (read("ca.pem"), KeyPair::from_pem(&read("ca.key")).unwrap());
+    let issuer = Issuer::from_ca_cert_pem(&root, key).unwrap();
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_before = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap();
+    params.not_after = params.not_before + Duration::from_secs(2 * 24 * 3600);
+    let own = params.signed_by(&key, &issuer).unwrap().pem();
+    let folder = cluster.folder().with_file_name("middle");
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("ca.pem"), own + &root).unwrap();
+    fs::write(folder.join("ca.key"), key.serialize_pem()).unwrap();
+    let issue = "certificate client --name shop/web --valid-for 90d --authority middle --out web";
+    cluster.cli().run_ok(&words(issue));
+}
+
 #[test]
 fn an_auditor_finds_grants_refusals_and_former_documents() {
     let cluster = audited(1).start_all();
@@ -311,7 +331,16 @@ fn an_auditor_finds_grants_refusals_and_former_documents() {
     let _ = web.run(&words("auth token shop/web --valid-for 1h"));
     let _ = cli.run(&words("cluster remove 1"));
 
-    let warning = "\"shop/web\" uses a certificate that expires within 3 days";
+    // New credentials cause no warning, however short they are.
+    let token = cli.text(&words("auth token shop/job --valid-for 3d"));
+    fs::write(folder.join("token"), token).unwrap();
+    cli.run_ok(&words("--key cluster/token auth whoami"));
+    let status = cli.ask(&["cluster", "status"]).to_string();
+    assert!(!status.contains("expires within"), "{status}");
+    issue_below_expiring_ca(&cluster);
+    web.run_ok(&["auth", "whoami"]);
+    let warning =
+        "\"shop/web\" uses a certificate from an intermediate CA that expires within 2 days";
     for (reader, sees) in [(&cli, true), (&web, true), (&old, false)] {
         let status = Process::start(&mut reader.command(&["cluster", "status"]));
         let status = status.end().succeeded().stderr;

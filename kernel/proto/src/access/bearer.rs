@@ -3,15 +3,37 @@
 use core::fmt;
 use core::str::FromStr;
 
-use crate::Digest;
+use crate::{Digest, WallTime};
 
-/// 256 random bits that stand for an identity. `Debug` does not show them.
+/// The bytes before the minute of issue, which ends a token.
+const DATED: [u8; 4] = *b"date";
+const MINUTE_MS: u64 = 60_000;
+
+/// 256 bits that stand for an identity, at least 192 of them random. `Debug` does not show them.
 #[derive(Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BearerToken(pub [u8; 32]);
 
 impl BearerToken {
     /// The beginning of its text, by which programs and scanners for secrets recognise it.
     pub const PREFIX: &'static str = "folkmoot_";
+
+    /// Replaces the last eight bytes by the time of issue. The hash covers them, so the owner cannot
+    /// change that time.
+    #[must_use]
+    pub fn dated(mut self, issued: WallTime) -> Self {
+        let minute = u32::try_from(issued.0 / MINUTE_MS).unwrap_or(u32::MAX);
+        let (_, end) = self.0.split_at_mut(24);
+        end.copy_from_slice([DATED, minute.to_be_bytes()].as_flattened());
+        self
+    }
+
+    /// Returns the time of issue, rounded down to a minute, if the token has one.
+    #[must_use]
+    pub fn issued(&self) -> Option<WallTime> {
+        let (rest, minute) = self.0.split_last_chunk::<4>()?;
+        let time = WallTime(u64::from(u32::from_be_bytes(*minute)) * MINUTE_MS);
+        rest.ends_with(&DATED).then_some(time)
+    }
 
     /// Returns its text, which must appear in no log.
     #[must_use]

@@ -9,6 +9,7 @@
 //! DATA/starts                    the number of starts, by which peers recognise a copy
 //! DATA/reset-keys                the keys with which a restarted server resets old connections
 //! DATA/revoked-keys              the keys that this server refuses from other servers
+//! DATA/shared-authorities        the authorities that the gateway has shared with the other ports
 //! DATA/refused                   the reason why this directory must not be used again
 //! BOOTSTRAP.begun-by-SERVER      next to the bootstrap file: this server has started before
 //! BOOTSTRAP.servers              next to the bootstrap file: the servers, once they have changed

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use folkmoot_core::access::control::Gate;
 use folkmoot_io::certificate::key_hash;
+use folkmoot_proto::WallTime;
 use folkmoot_proto::access::{BearerToken, CLIENT, Credential, Denial, Proof, Team};
 use folkmoot_proto::client::{ServerFrame, WatchEnd};
 use rustls::pki_types::CertificateDer;
@@ -13,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::services::Expiring;
 use crate::tls::clients::{Claim, ClaimError};
+use crate::tls::expiry::Expiry;
 
 /// The longest wait for an expiry without a look at the wall clock, which can jump.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -45,19 +47,21 @@ pub(crate) struct Authenticated {
     pub(crate) credential: Arc<Credential>,
     /// The document has the expiry of a token instead.
     certificate_expires: Option<SystemTime>,
-    certificate_begins: Option<SystemTime>,
+    /// Those of the token, or of each certificate in the chain.
+    expiries: Vec<Expiry>,
 }
 
 impl Authenticated {
-    /// Reads a certificate that the handshake has verified.
+    /// Reads a chain that the handshake has verified.
     pub(crate) fn by_certificate(
-        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
         from: SocketAddr,
     ) -> Result<Self, Rejection> {
+        let certificate = chain.first().ok_or(Rejection::NoProof)?;
         let claim = Claim::read(certificate, SystemTime::now())?;
         let key = key_hash(certificate).ok_or(Rejection::UnreadableKey)?;
         Ok(Self {
-            certificate_begins: crate::tls::not_before(certificate),
+            expiries: Expiry::read_chain(chain),
             ..Self::new(claim.identity, Proof::Key(key), from, claim.expires)
         })
     }
@@ -72,7 +76,12 @@ impl Authenticated {
         let known = access.and_then(|access| access.document().token.get(&hash));
         let known = known.ok_or(Rejection::UnknownToken)?;
         let identity = known.identity.clone();
-        Ok(Self::new(identity, Proof::Token(hash), from, None))
+        let begins = token.issued().and_then(system_time);
+        let expiry = system_time(known.expires).map(|at| Expiry::new(begins, at));
+        Ok(Self {
+            expiries: Vec::from_iter(expiry),
+            ..Self::new(identity, Proof::Token(hash), from, None)
+        })
     }
 
     /// Returns the credential of clients that the configuration admits without a proof.
@@ -89,7 +98,7 @@ impl Authenticated {
         Self {
             credential: Arc::new(credential),
             certificate_expires: end,
-            certificate_begins: None,
+            expiries: Vec::new(),
         }
     }
 
@@ -100,11 +109,12 @@ impl Authenticated {
     /// Does the same as [`Authenticated::check`], and records that the credential is in use.
     pub(crate) fn check_use(&self, gate: &Gate, expiring: &Expiring) -> Verdict {
         let expires = self.check(gate)?;
-        let valid = (
-            self.certificate_begins,
-            expires.or(self.certificate_expires),
+        expiring.observe(
+            gate.access(),
+            &self.credential,
+            &self.expiries,
+            SystemTime::now(),
         );
-        expiring.observe(gate.access(), &self.credential, valid, SystemTime::now());
         Ok(expires)
     }
 
@@ -114,8 +124,10 @@ impl Authenticated {
         let (kind, expires) = match (self.credential.proof, gate.access()) {
             (Proof::Token(hash), Some(access)) => {
                 let token = access.document().token.get(&hash);
-                let since = Duration::from_millis(token.map_or(0, |token| token.expires.0));
-                ("token", SystemTime::UNIX_EPOCH.checked_add(since))
+                (
+                    "token",
+                    system_time(token.map_or(WallTime(0), |it| it.expires)),
+                )
             }
             // Released clients cannot load a renewed certificate, and their connections outlast it.
             (_, None) if rights.identity() == CLIENT => return Ok(None),
@@ -127,6 +139,10 @@ impl Authenticated {
         }
         Ok(expires)
     }
+}
+
+fn system_time(time: WallTime) -> Option<SystemTime> {
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(time.0))
 }
 
 pub(crate) fn has_passed(time: Option<SystemTime>) -> bool {

@@ -1,27 +1,24 @@
 //! New certificates without a restart.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, Version};
 
+use super::further_files::FurtherFiles;
 use crate::config::Tls;
 use crate::error::StartError;
 use crate::lock::lock;
 use crate::metrics::Metrics;
 use crate::problems::{ProblemKind, Problems};
-use crate::tls::{self, Identity, LOOK_EVERY, Modified};
+use crate::tls::{self, Expiries, Identity, LOOK_EVERY, Modified};
 use crate::transport::{self, DialConfig};
 use crate::views::ServerKeys;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The number of days before a certificate expires from which the server warns, once a day.
-const WARN_DAYS: u64 = 30;
-
-/// The file of the certificate that expires first, and that time.
-pub(super) type Expiry = Option<(PathBuf, SystemTime)>;
+/// The longest time before a certificate expires from which the server warns, once a day.
+const NOTICE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// The files with this server's certificate, and the parts that use them.
 pub(super) struct Certificates {
@@ -29,7 +26,8 @@ pub(super) struct Certificates {
     pub(super) server: ServerId,
     pub(super) protocol: Version,
     pub(super) used: Modified,
-    pub(super) expiry: Expiry,
+    pub(super) expiry: Expiries,
+    pub(super) further: FurtherFiles,
     pub(super) keys: ServerKeys,
     pub(super) problems: Problems,
     pub(super) metrics: Option<Metrics>,
@@ -47,14 +45,16 @@ impl Certificates {
         let certificates = Arc::new(self);
         let problems = &certificates.problems;
         loop {
-            days_left = warn_of(problems, &expiry, days_left);
+            let all = [expiry.clone(), certificates.further.expiries()].concat();
+            days_left = warn_of(problems, &all, days_left);
             if let Some(metrics) = &certificates.metrics {
-                metrics.figures().certificate_expires = expiry.as_ref().map(|(_, at)| *at);
+                metrics.figures().certificate_expires = expiry.iter().map(|(_, it)| it.at).min();
             }
             let _ = tokio::time::timeout(LOOK_EVERY, certificates.keys.until_replaced()).await;
             let (files, known) = (certificates.clone(), used.clone());
             // The files can be on a disk that does not answer.
             let look = tokio::task::spawn_blocking(move || {
+                files.further.look(&files.problems);
                 let modified = tls::modified(&files.files);
                 let read = (modified != known).then(|| files.read());
                 (modified, read)
@@ -83,7 +83,7 @@ impl Certificates {
         }
     }
 
-    fn read(&self) -> Result<Expiry, StartError> {
+    fn read(&self) -> Result<Expiries, StartError> {
         let identity = Identity::load(&self.files, self.server, self.protocol)?;
         let key = identity.unrevoked_key(|key| self.keys.is_revoked(key))?;
         let peers = transport::serving(identity.peer_server()?, Protocol::Peer)?;
@@ -94,17 +94,21 @@ impl Certificates {
         self.clients.set_server_config(Some(clients));
         *lock(&self.dial_config) = dial_config;
         self.keys.set_own(key, identity.issuers());
-        Ok(identity.expiry())
+        Ok(identity.expiries)
     }
 }
 
 /// Warns of a certificate that expires soon, unless the last warning had the same number of days.
 /// Returns that number.
-fn warn_of(problems: &Problems, expiry: &Expiry, warned: Option<u64>) -> Option<u64> {
-    let soon = expiry.as_ref().and_then(|(file, at)| {
-        let left = at.duration_since(SystemTime::now()).ok();
-        let days = left.map_or(0, |left| left.as_secs() / DAY.as_secs() + 1);
-        (days <= WARN_DAYS).then_some((file, days))
+fn warn_of(problems: &Problems, all: &Expiries, warned: Option<u64>) -> Option<u64> {
+    let now = SystemTime::now();
+    let near = all.iter().filter(|(_, it)| it.is_near(now, NOTICE));
+    let soon = near.min_by_key(|(_, it)| it.at).map(|(file, it)| {
+        let left = it.at.duration_since(now).ok();
+        (
+            file,
+            left.map_or(0, |left| left.as_secs() / DAY.as_secs() + 1),
+        )
     });
     let Some((file, days)) = soon else {
         problems.end(ProblemKind::Certificate, "expiry");
@@ -117,8 +121,8 @@ fn warn_of(problems: &Problems, expiry: &Expiry, warned: Option<u64>) -> Option<
             _ => format!("expires within {days} days"),
         };
         let message = format!(
-            "the certificate {} {when}, and new connections need it: replace it, for example \
-                 with `folkmoot cluster rotate-certificates`",
+            "the certificate {} {when}, and new connections need it: replace it. For a \
+             server's own, run `folkmoot cluster rotate-certificates`",
             file.display()
         );
         tracing::warn!("{message}");
@@ -130,11 +134,15 @@ fn warn_of(problems: &Problems, expiry: &Expiry, warned: Option<u64>) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tls::expiry::Expiry;
 
     #[test]
     fn a_certificate_is_reported_once_a_day_for_its_last_30_days() {
         let problems = Problems::default();
-        let after = |days| Some(("ca.pem".into(), SystemTime::now() + DAY * days));
+        let after = |days: u32| -> Expiries {
+            let end = SystemTime::now() + DAY * days;
+            vec![("ca.pem".into(), Expiry::new(None, end))]
+        };
         assert_eq!(warn_of(&problems, &after(31), None), None);
         assert!(problems.list().is_empty());
         assert_eq!(warn_of(&problems, &after(30), None), Some(30));
@@ -144,5 +152,20 @@ mod tests {
         assert_eq!((problem.count, problem.is_present), (1, true));
         warn_of(&problems, &after(400), Some(30));
         assert!(!problems.list()[0].is_present);
+    }
+
+    #[test]
+    fn a_short_certificate_is_reported_in_its_last_quarter_and_hides_no_authority() {
+        let now = SystemTime::now() - DAY / 2;
+        let warned = |chain: &[(u32, u32)]| {
+            let all = chain
+                .iter()
+                .map(|&(age, left)| Expiry::new(Some(now - DAY * age), now + DAY * left));
+            let all: Expiries = all.map(|it| ("a.pem".into(), it)).collect();
+            warn_of(&Problems::default(), &all, None)
+        };
+        assert_eq!(warned(&[(5, 3)]), None);
+        assert_eq!(warned(&[(6, 2)]), Some(2));
+        assert_eq!(warned(&[(5, 3), (900, 20)]), Some(20));
     }
 }

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod ensemble;
+mod further_files;
 mod health_monitor;
 mod metrics;
 mod operator;

@@ -16,6 +16,7 @@ use crate::data::servers_file::ServersFile;
 use crate::error::StartError;
 use crate::listeners::quic::ClientsLink;
 use crate::network::certificates::Certificates;
+use crate::network::further_files::FurtherFiles;
 use crate::network::revocations::Revocations;
 use crate::parts::Parts;
 use crate::peers::snapshots::Snapshots;
@@ -149,7 +150,8 @@ fn open_endpoint(
         server: parts.config.id,
         protocol: identity.protocol,
         used: identity.modified.clone(),
-        expiry: identity.expiry(),
+        expiry: identity.expiries.clone(),
+        further: FurtherFiles::new(&parts.config, parts.data.directory.path()),
         keys: services.keys.clone(),
         problems: parts.options.problems.clone(),
         metrics: parts.options.metrics.clone(),

@@ -8,10 +8,11 @@ use folkmoot_proto::access::{Access, Credential, Proof, ROOT, Rights, Team, is_j
 
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
+use crate::tls::expiry::Expiry;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// The time before an expiry from which the status warns.
+/// The longest time before an expiry from which the status warns.
 const NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 /// The time for which a credential counts as in use, so that it does between two daily jobs.
 const IN_USE: Duration = Duration::from_secs(25 * 3600);
@@ -31,20 +32,29 @@ struct Used {
     team: Option<Team>,
     proof: Proof,
     expires: SystemTime,
+    /// Whether that is the expiry of an intermediate authority.
+    is_issuer: bool,
     last: SystemTime,
     is_replaced: bool,
 }
 
 impl Expiring {
-    /// Records a use of a credential. Only certificates have the time at which they `begin`.
+    /// Records a use of a credential, with the expiry of its token or of each certificate in its chain.
     pub(crate) fn observe(
         &self,
         access: Option<&Access>,
         credential: &Credential,
-        (begins, expires): (Option<SystemTime>, Option<SystemTime>),
+        chain: &[Expiry],
         now: SystemTime,
     ) {
-        let Some(expires) = expires else { return };
+        // A program renews shorter ones, and a connection keeps the former one until that expires.
+        let is_near = |it: &Expiry| it.lifetime >= 2 * DAY && it.is_near(now, NOTICE);
+        // A client can send an expired certificate that its chain does not need.
+        let valid = chain.iter().enumerate().filter(|(_, it)| now < it.at);
+        let Some((position, first)) = valid.min_by_key(|&(_, it)| (!is_near(it), it.at)) else {
+            return;
+        };
+        let expires = first.at;
         let (identity, mut all) = (&credential.identity, lock(&self.0));
         let known = all.get_mut(identity);
         if let Some(earlier) = known.filter(|known| known.expires < expires) {
@@ -54,7 +64,7 @@ impl Expiring {
         let left = expires.duration_since(now).unwrap_or_default();
         // Commands create these for their own use.
         let is_temporary = is_join_identity(identity) || identity == ROOT && left <= HOUR;
-        if is_temporary || left >= notice(begins, expires) {
+        if is_temporary || !is_near(first) {
             return;
         }
         let team = access.and_then(|access| access.identity_team(identity));
@@ -62,6 +72,7 @@ impl Expiring {
             team: team.clone(),
             proof: credential.proof,
             expires,
+            is_issuer: position > 0,
             last: now,
             is_replaced: false,
         };
@@ -113,6 +124,7 @@ impl Used {
     fn describe(&self, identity: &str, now: SystemTime) -> String {
         let kind = match self.proof {
             Proof::Token(_) => "token",
+            _ if self.is_issuer => "certificate from an intermediate CA",
             Proof::Key(_) | Proof::None => "certificate",
         };
         let left = self.expires.duration_since(now).unwrap_or_default();
@@ -121,17 +133,6 @@ impl Used {
             days => format!("{} days", days + 1),
         };
         format!("{identity:?} uses a {kind} that expires within {time}: replace it")
-    }
-}
-
-/// Returns the time before its expiry from which a credential needs attention.
-fn notice(begins: Option<SystemTime>, expires: SystemTime) -> Duration {
-    match begins.and_then(|begins| expires.duration_since(begins).ok()) {
-        // A program renews these, and a connection keeps the former one until that expires.
-        Some(lifetime) if lifetime < 2 * DAY => Duration::ZERO,
-        // SPIRE renews with half of the lifetime left, and cert-manager with a third.
-        Some(lifetime) => NOTICE.min(lifetime / 4),
-        None => NOTICE,
     }
 }
 
@@ -162,7 +163,7 @@ mod tests {
             all.observe(
                 None,
                 &Credential::named(identity),
-                (Some(at(0)), Some(at(lifetime))),
+                &[Expiry::new(Some(at(0)), at(lifetime))],
                 now,
             );
             assert_eq!(all.warning(None, now).is_some(), warns, "{identity} {left}");
@@ -176,8 +177,14 @@ mod tests {
             proof: Proof::Token(hash),
             ..Credential::named("pay")
         };
-        let observe =
-            |expires, now| all.observe(None, &credential, (None, Some(at(expires))), at(now));
+        let observe = |expires, now| {
+            all.observe(
+                None,
+                &credential,
+                &[Expiry::new(None, at(expires))],
+                at(now),
+            )
+        };
         let warns = |now| all.warning(None, at(now)).is_some();
         observe(100, 0);
         assert_eq!([warns(24), warns(25)], [true, false]);
@@ -191,7 +198,7 @@ mod tests {
             proof: Proof::Key(hash),
             ..Credential::named("pay")
         };
-        all.observe(None, &key, (None, Some(at(100))), at(40));
+        all.observe(None, &key, &[Expiry::new(None, at(100))], at(40));
         assert!(all.warning(without_token.as_ref(), at(40)).is_some());
         let access = Access::from_stored(1, format!(r#"{{"revoked":["{hash}"]}}"#));
         assert_eq!(all.warning(access.as_ref(), at(40)), None);
@@ -207,7 +214,7 @@ mod tests {
             all.observe(
                 access.as_ref(),
                 &credential,
-                (None, Some(at(number))),
+                &[Expiry::new(None, at(number))],
                 at(0),
             );
         }

@@ -7,6 +7,7 @@
 //! have `member` in place of `server`, which is accepted too.
 
 pub(crate) mod clients;
+pub(crate) mod expiry;
 pub(crate) mod http;
 pub(crate) mod revoked;
 
@@ -33,6 +34,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
 use self::clients::ClientVerifier;
+use self::expiry::Expiry;
 use crate::config;
 pub use crate::error::CertificateError;
 use crate::private_file::sync_parent;
@@ -50,7 +52,8 @@ pub struct Identity {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     key_path: PathBuf,
-    expiry: Option<(PathBuf, SystemTime)>,
+    /// Those of this server's certificates and of the authority which has issued them.
+    pub(crate) expiries: Expiries,
     /// The newest version of the protocols to offer.
     pub(crate) protocol: Version,
     /// The times at which the files had changed before they were read.
@@ -59,6 +62,9 @@ pub struct Identity {
 
 /// The times of the last changes of the authorities' certificates, this server's, and its key.
 pub(crate) type Modified = Vec<Option<SystemTime>>;
+
+/// The ends of certificates, each with its file.
+pub(crate) type Expiries = Vec<(PathBuf, Expiry)>;
 
 pub(crate) fn modified(tls: &config::Tls) -> Modified {
     let time = |file: &PathBuf| file.metadata().and_then(|meta| meta.modified()).ok();
@@ -174,7 +180,7 @@ impl Identity {
         let outside = tls.client_authority.iter().map(read_outside);
         let identity = Self {
             outside: outside.collect::<Result<_, _>>()?,
-            expiry: earliest_expiry(tls, &authorities, &chain, &provider),
+            expiries: expiries(tls, &authorities, &chain, &provider),
             provider,
             roots: roots(&tls.ca, &authorities)?,
             chain,
@@ -185,13 +191,6 @@ impl Identity {
         };
         identity.check(tls)?;
         Ok(identity)
-    }
-
-    /// Returns the file that expires first, and when: this server's certificates, or that of the
-    /// authority which has issued them.
-    #[must_use]
-    pub fn expiry(&self) -> Option<(PathBuf, SystemTime)> {
-        self.expiry.clone()
     }
 
     /// Returns the hash of the key, or an error if any key of the chain is revoked.
@@ -357,39 +356,29 @@ fn check_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), rustls
 }
 
 pub(crate) fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let seconds = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
-    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
+    Expiry::read(certificate).map(|expiry| expiry.at)
 }
 
-pub(crate) fn not_before(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let seconds = u64::try_from(parsed.validity().not_before.timestamp()).ok()?;
-    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
-}
-
-fn earliest_expiry(
+fn expiries(
     tls: &config::Tls,
     authorities: &[CertificateDer<'static>],
     chain: &[CertificateDer<'static>],
     provider: &Arc<CryptoProvider>,
-) -> Option<(PathBuf, SystemTime)> {
+) -> Expiries {
     // Names do not suffice, because all authorities of `folkmoot init` have the same one.
     let has_issued = |authority: &&CertificateDer<'static>| {
         let alone = roots(&tls.ca, std::slice::from_ref(authority)).ok();
         let verifier = alone.and_then(|roots| ServerVerifier::new(roots, provider.clone()).ok());
         verifier.is_some_and(|verifier| verifier.check(chain, UnixTime::now()).is_ok())
     };
-    let own = chain.iter().filter_map(not_after).min();
-    let authority = authorities
-        .iter()
-        .filter(has_issued)
-        .filter_map(not_after)
-        .max();
-    let files = [(&tls.certificate, own), (&tls.ca, authority)].into_iter();
-    files
-        .filter_map(|(file, time)| Some((file.clone(), time?)))
-        .min_by_key(|(_, time)| *time)
+    let own = Expiry::read_chain(chain);
+    let issuers = authorities.iter().filter(has_issued);
+    let authority = issuers.filter_map(Expiry::read).max_by_key(|it| it.at);
+    let authority = authority
+        .zip(own.first())
+        .map(|(it, own)| (tls.ca.clone(), it.above(*own)));
+    let own = own.into_iter().map(|it| (tls.certificate.clone(), it));
+    own.chain(authority).collect()
 }
 
 pub(crate) fn roots(

@@ -62,7 +62,11 @@ fn the_expiry_is_that_of_the_certificate_or_of_its_own_authority() {
             directory.path().join(file),
             date_time_ymd(year, 1, 1).into(),
         );
-        assert_eq!(identity.expiry(), Some(expected));
+        let all = identity
+            .expiries
+            .into_iter()
+            .map(|(file, it)| (file, it.at));
+        assert_eq!(all.min_by_key(|(_, at)| *at), Some(expected));
     }
 }
 

@@ -234,6 +234,27 @@ fn r57_each_port_audits_its_failed_logins() {
 }
 
 #[test]
+fn a_removed_authority_that_the_gateway_still_trusts_is_a_problem() {
+    let ((mut cluster, _), former) = (start_secure(), Cluster::init(1));
+    let [own, other] =
+        [&cluster, &former].map(|it| std::fs::read_to_string(it.folder().join("ca.pem")).unwrap());
+    let [ca, gateway] = ["ca.pem", "gateway.pem"].map(|it| cluster.server_folder(1).join(it));
+    for file in [&ca, &gateway] {
+        std::fs::write(file, format!("{own}{other}")).unwrap();
+    }
+    let record = cluster.data(1).join("shared-authorities");
+    let has_both = || std::fs::read_to_string(&record).ok()?.find(',');
+    wait_until("the record", has_both, String::new);
+    let _ = cluster.stop(1);
+    std::fs::write(&ca, &own).unwrap();
+    cluster.start_server(1);
+    let message = cluster.wait_for_problem(1, "certificate", true);
+    assert!(message.contains("gateway.pem"), "{message}");
+    std::fs::write(&gateway, &own).unwrap();
+    cluster.wait_for_problem(1, "certificate", false);
+}
+
+#[test]
 fn r54_a_sasl_user_has_its_own_identity() {
     let (cluster, gateway) = configured(USERS, "");
     let (cluster, identity) = (start_teams(cluster), "zookeeper:sasl:kafka");

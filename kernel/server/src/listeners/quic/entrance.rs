@@ -27,9 +27,9 @@ use crate::views::Election;
 /// The proof that a client has presented.
 #[derive(Clone, Copy, Debug)]
 pub enum Presented<'a> {
-    /// A certificate that a handshake with [`HttpCertificates`](crate::HttpCertificates) has
+    /// A chain that a handshake with [`HttpCertificates`](crate::HttpCertificates) has
     /// verified.
-    Certificate(&'a CertificateDer<'a>),
+    Certificate(&'a [CertificateDer<'a>]),
     Token(&'a BearerToken),
     /// None, and the configuration gives such clients this identity.
     Nothing(&'a str),

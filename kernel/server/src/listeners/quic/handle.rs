@@ -42,15 +42,14 @@ impl Handle {
         }
     }
 
-    /// Returns the client's certificate, which the handshake has verified.
-    pub(super) fn certificate(&self) -> Option<CertificateDer<'static>> {
+    /// Returns the client's certificates, which the handshake has verified.
+    pub(super) fn chain(&self) -> Option<Vec<CertificateDer<'static>>> {
         match self {
             Self::Quic(connection) => {
                 let chain = connection.peer_identity()?;
-                let chain = chain.downcast::<Vec<CertificateDer<'_>>>().ok()?;
-                chain.into_iter().next()
+                Some(*chain.downcast::<Vec<CertificateDer<'_>>>().ok()?)
             }
-            Self::Tcp(connection) => connection.certificate.clone(),
+            Self::Tcp(connection) => connection.chain.clone(),
             Self::Pipes(..) => None,
         }
     }

@@ -95,9 +95,8 @@ pub(super) async fn greet(
 }
 
 fn by_certificate(connection: &Handle) -> Result<Authenticated, Rejection> {
-    let own = connection.certificate();
-    let own = own.ok_or(Rejection::NoProof)?;
-    Authenticated::by_certificate(&own, connection.address())
+    let chain = connection.chain().unwrap_or_default();
+    Authenticated::by_certificate(&chain, connection.address())
 }
 
 #[cfg(test)]

@@ -70,8 +70,8 @@ pub(super) struct Connection {
     pub(super) address: SocketAddr,
     /// `None` if the client supports no version of this server.
     pub(super) version: Option<Version>,
-    /// The client's certificate, which the handshake has verified.
-    pub(super) certificate: Option<CertificateDer<'static>>,
+    /// The client's certificates, which the handshake has verified.
+    pub(super) chain: Option<Vec<CertificateDer<'static>>>,
     pub(super) activity: Arc<Activity>,
     state: watch::Sender<State>,
     frames: Mutex<mpsc::Receiver<(Writer, Reader)>>,
@@ -99,7 +99,7 @@ impl Connection {
         let connection = Self {
             address,
             version: tls.alpn_protocol().and_then(selected),
-            certificate: tls.peer_certificates().and_then(<[_]>::first).cloned(),
+            chain: tls.peer_certificates().map(<[_]>::to_vec),
             activity,
             state,
             frames: Mutex::new(frames.1),

@@ -46,6 +46,7 @@ use crate::listeners::{Ids, mailbox};
 use crate::lock::lock;
 use crate::services::{Login, Services, ToExecution};
 use crate::shares::ConnectionPermits;
+use crate::tls::expiry::Expiry;
 use crate::transport::stream::Outgoing;
 use crate::views::Service;
 
@@ -387,13 +388,13 @@ impl Shared {
                     .peer_certificates()
                     .and_then(|chain| tls.certificate(chain));
                 let expires = own.and_then(crate::tls::not_after);
-                let valid = (own.and_then(crate::tls::not_before), expires);
+                let valid = Expiry::read_chain(session.peer_certificates().unwrap_or_default());
                 let owner = certificate.as_ref().map(|own| own.owner());
                 // Without a document, a connection outlasts its certificate, as in ZooKeeper.
                 let expired = until_denied(self.services.view.gates(), move |gate| {
                     if let Some(owner) = &owner {
                         let now = std::time::SystemTime::now();
-                        (self.services.expiring).observe(gate.access(), owner, valid, now);
+                        (self.services.expiring).observe(gate.access(), owner, &valid, now);
                     }
                     match expires.filter(|_| gate.access().is_some()) {
                         end if has_passed(end) => Err(Rejection::CertificateExpired),
