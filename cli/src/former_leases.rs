@@ -60,7 +60,7 @@ impl LeaseWait {
 /// Returns the longest session timeout of a server's gateway, unless the cluster's limit covers it.
 pub(crate) fn excess_timeout_ms(config: &ServerConfig) -> Option<u32> {
     let timeout_ms = config.zookeeper.as_ref()?.timeout_max_ms;
-    let bytes = std::fs::read(&config.bootstrap).unwrap_or_default();
+    let bytes = config.read_bootstrap().unwrap_or_default();
     let limit_ms =
         Bootstrap::from_bytes(&bytes).map_or(0, |file| file.limits.session_timeout_max_ms);
     (timeout_ms > limit_ms).then_some(timeout_ms)

@@ -10,7 +10,7 @@ use clap::{ArgMatches, Args, ValueEnum};
 use folkmoot_client::{ContextChoice, split_endpoints};
 
 pub(crate) use values::{
-    Moment, cluster_duration, duration, for_plugin, guard, json_error, plugin_text, seconds, size,
+    Lifetime, Moment, cluster_duration, duration, for_plugin, guard, json_error, plugin_text, seconds, size,
     top, whole_hours, whole_seconds,
 };
 

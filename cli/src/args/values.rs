@@ -58,6 +58,30 @@ pub(crate) fn whole_seconds<const MAX: u64>(text: &str) -> Result<u64, String> {
     count::<MAX>(text, Unit::Seconds)
 }
 
+/// The time for which a new certificate or token is valid.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lifetime {
+    pub(crate) time: Duration,
+    has_unit: bool,
+}
+
+impl Lifetime {
+    pub(crate) fn parse<const MAX: u64>(text: &str) -> Result<Self, String> {
+        Ok(Self {
+            time: Duration::from_secs(whole_seconds::<MAX>(text)?),
+            has_unit: text.contains(char::is_alphabetic),
+        })
+    }
+
+    /// Returns a warning for a bare number, because other tools count days.
+    pub(crate) fn warning(self) -> Option<String> {
+        let count = self.time.as_secs();
+        let text =
+            format!("warning: --valid-for {count} means {count} seconds: for days, write {count}d");
+        (!self.has_unit).then_some(text)
+    }
+}
+
 pub(crate) fn whole_hours<const MAX: u64>(text: &str) -> Result<u64, String> {
     count::<MAX>(text, Unit::Hours)
 }

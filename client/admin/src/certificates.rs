@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use folkmoot_client::{ClientConfig, Context, Digest, RenewError, ServerId, renew_certificate};
 use folkmoot_io::{certificate, pem};
+use folkmoot_proto::WallTime;
 use folkmoot_proto::access::{ROOT, check_identity, is_built_in};
 use rustls::crypto::ring::sign;
 use serde::{Deserialize, Serialize};
@@ -65,6 +66,22 @@ pub struct Issued {
     /// The context file, if one was written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<PathBuf>,
+}
+
+impl Issued {
+    /// Reads the time at which the certificate expires, or its intermediate authority if that is earlier.
+    pub fn expires(&self) -> Result<WallTime, Failure> {
+        let (chain, _) = pki::read(&self.certificate, pem::certificates)?;
+        let ends = chain.iter().filter_map(|certificate| {
+            let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+            u64::try_from(parsed.validity().not_after.timestamp()).ok()
+        });
+        let seconds = ends.min().ok_or_else(|| {
+            let file = self.certificate.display();
+            Failure::configuration(format!("{file} has no valid certificate: issue it again"))
+        })?;
+        Ok(WallTime(seconds * 1000))
+    }
 }
 
 /// The certificate of a new client.

@@ -171,3 +171,18 @@ fn r54_the_status_shows_only_the_mounts_that_an_identity_reads() {
     let both = wait_until("the figures of both mounts", both, String::new);
     assert_eq!(mounts("pay/api"), both[..1]);
 }
+
+#[test]
+fn a_new_certificate_shows_its_expiry_and_a_bare_number_causes_a_warning() {
+    let cluster = Cluster::init(1);
+    let cli = cluster.cli();
+    for (time, warns) in [("90", true), ("90s", false), ("90d", false)] {
+        let issue = format!("certificate client --name a --valid-for {time} --out a");
+        let ran = cli.run(&words(&issue)).succeeded();
+        assert_eq!(ran.stderr.contains("means 90 seconds"), warns, "{ran}");
+        let listed = cli.ask(&["certificate", "list"]);
+        let last = listed.as_array().unwrap().last().unwrap();
+        assert_eq!(ran.json()["expires_ms"], last["expires_ms"]);
+        assert!(cli.text(&words(&issue)).contains("expires at 2"));
+    }
+}

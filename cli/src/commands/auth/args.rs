@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use folkmoot_proto::access::{BadIdentity, BadTarget, Right, Target, check_identity};
 
-use crate::args::whole_seconds;
+use crate::args::Lifetime;
 
 #[derive(Debug, Args)]
 pub(crate) struct Auth {
@@ -65,8 +65,8 @@ pub(super) enum AuthCommand {
         #[arg(value_parser = identity)]
         identity: String,
         /// Time after which the token expires, such as 30d.
-        #[arg(long, value_name = "DURATION", value_parser = whole_seconds::<315_576_000>)]
-        valid_for: u64,
+        #[arg(long, value_name = "DURATION", value_parser = Lifetime::parse::<315_576_000>)]
+        valid_for: Lifetime,
     },
 }
 

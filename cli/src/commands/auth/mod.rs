@@ -3,7 +3,6 @@
 pub(crate) mod args;
 
 use std::path::Path;
-use std::time::Duration;
 
 use folkmoot_admin::access::{Report, Revocable, files, in_use, items_of_role};
 use folkmoot_admin::certificates::root_config_with_notes;
@@ -60,9 +59,9 @@ pub(crate) async fn run(global: &Global, auth: &Auth, out: Output) -> Result<u8,
             identity,
             valid_for,
         } => {
-            let valid_for = Duration::from_secs(*valid_for);
+            valid_for.warning().into_iter().for_each(note);
             let issue = async |admin: &Admin<'_>, session: &Session| {
-                admin.issue_token(session, identity, valid_for).await
+                admin.issue_token(session, identity, valid_for.time).await
             };
             let new = connected(global, auth, issue).await?;
             out.print(&new.token, &new)?;

@@ -10,7 +10,7 @@ use folkmoot_admin::certificates::Owner;
 use folkmoot_admin::init::SEGMENT_BYTES;
 use folkmoot_proto::expected::Service;
 
-use crate::args::{size, whole_seconds};
+use crate::args::{Lifetime, size, whole_seconds};
 
 /// The servers of a new cluster, and the directory for their files.
 #[derive(Debug, Args)]
@@ -66,8 +66,8 @@ pub(crate) struct Certificate {
     #[arg(long, value_name = "IDENTITY")]
     pub(crate) name: Option<String>,
     /// Time after which the client's certificate expires, such as 90d. [default: a century]
-    #[arg(long, value_name = "DURATION", value_parser = whole_seconds::<3_155_760_000>)]
-    pub(crate) valid_for: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = Lifetime::parse::<3_155_760_000>)]
+    pub(crate) valid_for: Option<Lifetime>,
     /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,

@@ -1,19 +1,26 @@
 //! `folkmoot certificate` and `folkmoot cluster rotate-certificates`: new certificates.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use folkmoot_admin::certificates::{self, NewClient, Owner};
+use folkmoot_admin::certificates::{self, Issued, NewClient, Owner};
 use folkmoot_admin::servers::Changed;
 use folkmoot_client::{ConfigError, Context, ServerId};
 use folkmoot_core::audit::time_text;
+use folkmoot_proto::WallTime;
 
 use super::admin;
 use super::args::{Certificate, CertificateCommand};
-use crate::args::Global;
+use crate::args::{Global, Lifetime};
 use crate::connect;
 use crate::failure::Failure;
 use crate::ui::{Output, note};
+
+#[derive(serde::Serialize)]
+struct Written {
+    #[serde(flatten)]
+    issued: Issued,
+    expires_ms: WallTime,
+}
 
 pub(crate) fn run(global: &Global, options: &Certificate, out: Output) -> Result<(), Failure> {
     let authority = authority_directory(global, options.authority.clone())?;
@@ -34,7 +41,7 @@ pub(crate) fn run(global: &Global, options: &Certificate, out: Output) -> Result
         Owner::Client => {
             let new = NewClient {
                 name: options.name.clone(),
-                valid_for: options.valid_for.map(Duration::from_secs),
+                valid_for: options.valid_for.map(|lifetime| lifetime.time),
                 endpoints: match endpoints(global, &authority) {
                     Err(failure) if options.name.is_none() => {
                         note(format!("warning: no context file is written: {failure}"));
@@ -55,9 +62,13 @@ pub(crate) fn run(global: &Global, options: &Certificate, out: Output) -> Result
     };
     let (certificate, key) = (issued.certificate.display(), issued.key.display());
     let mut lines = vec![format!("Wrote {certificate} and {key}")];
+    let expires_ms = issued.expires()?;
+    lines.push(format!("It expires at {}", time_text(expires_ms)));
     let connect = |file: &PathBuf| format!("Connect with --context {}", file.display());
     lines.extend(issued.context.as_ref().map(connect));
-    out.print_lines(lines, &issued)
+    let warning = options.valid_for.and_then(Lifetime::warning);
+    warning.into_iter().for_each(note);
+    out.print_lines(lines, &Written { issued, expires_ms })
 }
 
 fn list(authority: &Path, out: Output) -> Result<(), Failure> {
