@@ -28,6 +28,8 @@ struct Owners {
     /// The keys and tokens of open sessions, and the issued keys of clients.
     clients: BTreeSet<Digest>,
     servers: BTreeSet<Digest>,
+    /// The keys and tokens of all open sessions and issued certificates.
+    seen: BTreeSet<Digest>,
     /// Whether the cluster is below the feature level of revoked servers' keys.
     is_former_level: bool,
 }
@@ -44,6 +46,7 @@ impl Admin<'_> {
         let secrets = &self.with_whole_hashes(session, secrets, issued).await?;
         let mut owners = self.owners(session, secrets).await?;
         for Listed { identity, key, .. } in issued {
+            owners.seen.insert(*key);
             // No client's name in a certificate has a space.
             if !identity.contains(' ') {
                 owners.names.insert(identity.clone());
@@ -60,6 +63,9 @@ impl Admin<'_> {
         }
         let edit = |former: &Exported| {
             let mut next = (existing(former)?, former.revocations.clone());
+            for secret in secrets {
+                owners.check_spelling(secret, &next.0)?;
+            }
             for secret in secrets {
                 owners.revoke(secret, &mut next)?;
             }
@@ -124,6 +130,7 @@ impl Admin<'_> {
                 check_owner(hash, open.identity.as_deref().unwrap_or_default())?;
                 owners.clients.insert(hash);
             }
+            owners.seen.extend(open.proof.hash());
             owners.names.extend(open.identity);
         }
         if has_name {
@@ -219,6 +226,34 @@ fn with_whole_hash(secret: &Revocable, known: &BTreeSet<Digest>) -> Result<Revoc
 }
 
 impl Owners {
+    /// Refuses a hash that shares a run of digits with a known one, which chance does not explain.
+    /// Any other unknown hash can belong to a former server, or come from another tool.
+    fn check_spelling(&self, secret: &Revocable, document: &Document) -> Result<(), Failure> {
+        let Revocable::Hash(hash) = secret else {
+            return Ok(());
+        };
+        let known = || {
+            self.seen
+                .iter()
+                .chain(&self.servers)
+                .chain(document.token.keys())
+        };
+        if known().any(|key| key == hash) {
+            return Ok(());
+        }
+        let typed = hash.to_string();
+        let runs = BTreeSet::from_iter(typed.as_bytes().windows(SHORT_KEY_DIGITS));
+        for key in known().map(Digest::to_string) {
+            let mut own = key.as_bytes().windows(SHORT_KEY_DIGITS);
+            if own.any(|run| runs.contains(run)) {
+                return Err(Failure::configuration(format!(
+                    "nothing was revoked, because {hash} is mistyped: the known hash is {key}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a warning for a hash whose revocation may have no effect.
     fn doubt(&self, secret: &Revocable, former: &Document, next: &Revocations) -> Option<String> {
         let Revocable::Hash(hash) = secret else {
@@ -236,8 +271,8 @@ impl Owners {
             ))
         } else {
             Some(format!(
-                "no open session and no server has the hash {hash}: it must be that of a key or \
-                 token, and not the fingerprint of a certificate"
+                "no open session and no server has the hash {hash}: check it for typing errors. It \
+                 must be that of a key or token, and not the fingerprint of a certificate"
             ))
         }
     }

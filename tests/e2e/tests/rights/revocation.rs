@@ -197,3 +197,24 @@ fn r54_servers_refuse_a_revoked_key_until_it_is_replaced() {
     cluster.start_server(others[0]);
     assert_revoked(cluster.run_server(lost).end());
 }
+
+#[test]
+fn r54_a_mistyped_hash_revokes_nothing() {
+    let cluster = cluster_with(&[]);
+    apply(&cluster, ROLE);
+    let cli = cluster.cli();
+    let token = cli.ask(&words("auth token app --valid-for 1h"));
+    let (listed, before) = (
+        cli.ask(&["certificate", "list"]),
+        cli.text(&["auth", "export"]),
+    );
+    for hash in [&token["hash"], &listed[0]["key"], &listed[1]["key"]] {
+        let hash = hash.as_str().unwrap();
+        let (first, rest) = hash.split_at(1);
+        let other = if first == "0" { "1" } else { "0" };
+        for typed in [format!("{other}{rest}"), format!("{rest}{other}")] {
+            run(&cli, &format!("auth revoke {typed}")).failed(2, "configuration", hash);
+        }
+    }
+    assert_eq!(cli.text(&["auth", "export"]), before);
+}
