@@ -31,6 +31,9 @@ const SEARCH_EVERY: Duration = Duration::from_millis(500);
 
 /// Returns the client configuration given by options, environment and context file.
 pub(crate) fn config(global: &Global) -> Result<ClientConfig, Failure> {
+    if let Some(root) = &global.root {
+        return Ok(with_timeouts(global, root.clone()));
+    }
     let endpoints_alone = !global.endpoints.is_empty()
         && global.context.is_none()
         && [&global.ca, &global.certificate, &global.key] == [&None, &None, &None];

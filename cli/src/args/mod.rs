@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, ValueEnum};
-use folkmoot_client::{ContextChoice, split_endpoints};
+use folkmoot_client::{ClientConfig, ContextChoice, split_endpoints};
 
 pub(crate) use values::{
     Lifetime, Moment, cluster_duration, duration, for_plugin, guard, json_error, plugin_text, seconds, size,
@@ -52,6 +52,9 @@ pub(crate) struct Global {
     /// `--timeout`, if it is on the command line.
     #[arg(skip)]
     pub(crate) typed_timeout: Option<Duration>,
+    /// The credential of `--authority`, which replaces that of the options.
+    #[arg(skip)]
+    pub(crate) root: Option<ClientConfig>,
 }
 
 impl Global {

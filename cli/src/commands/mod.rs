@@ -30,7 +30,7 @@ use crate::args::Global;
 use crate::failure::Failure;
 use crate::ui::Output;
 use backup::{Backup, restore};
-use cluster::args::{Certificate, Cluster, Init};
+use cluster::args::{Certificate, ClusterOptions, Init};
 use cluster::{certificate, init, servers};
 use server::{dev, join};
 use usage::overview::with_overview;
@@ -93,6 +93,9 @@ pub(crate) enum Command {
         /// Do not start the server, for example because systemd does.
         #[arg(long)]
         only_files: bool,
+        /// Directory with ca.pem and ca.key: act as `root`, which has all permissions under any document.
+        #[arg(long, value_name = "DIR")]
+        authority: Option<PathBuf>,
     },
     /// Run a cluster of one server for development.
     Dev(dev::Dev),
@@ -131,8 +134,7 @@ pub(crate) enum Command {
     /// Issue a key and a certificate from the cluster's certificate authority.
     Certificate(Certificate),
     /// Inspect the cluster, and change its servers.
-    #[command(subcommand)]
-    Cluster(Cluster),
+    Cluster(ClusterOptions),
     /// Manage partition maps: which member of a group owns which partition.
     #[command(subcommand)]
     Partition(partition::args::Partition),
@@ -173,8 +175,13 @@ impl Command {
                 never_started,
             } => server::run(&config, never_started).await?,
             Self::Join(options) => join::run(global, options).await?,
-            Self::Rebuild { config, only_files } => {
-                servers::rebuild(global, &config, only_files).await?;
+            Self::Rebuild {
+                config,
+                only_files,
+                authority,
+            } => {
+                let global = certificate::as_root(global, authority.as_deref())?;
+                servers::rebuild(&global, &config, only_files).await?;
             }
             Self::Dev(arguments) => dev::run(arguments).await?,
             Self::Node(command) => node::run(global, command, out).await?,

@@ -5,7 +5,6 @@ pub(crate) mod args;
 use std::path::Path;
 
 use folkmoot_admin::access::{Report, Revocable, files, in_use, items_of_role};
-use folkmoot_admin::certificates::root_config_with_notes;
 use folkmoot_admin::inspect::sessions::read_failure;
 use folkmoot_admin::{Admin, issued};
 use folkmoot_client::Session;
@@ -14,7 +13,7 @@ use folkmoot_proto::access::{ROOT, Right, Rights, Target};
 
 use crate::args::{Format, Global};
 use crate::commands::audit::print_document;
-use crate::commands::cluster::certificate::{authority_directory, endpoints};
+use crate::commands::cluster::certificate::{as_root, authority_directory};
 use crate::commands::session::{shortened, time};
 use crate::connect::{self, Interrupts};
 use crate::failure::{Failure, REFUSED};
@@ -98,21 +97,7 @@ async fn connected<T>(
     auth: &Auth,
     body: impl AsyncFnOnce(&Admin<'_>, &Session) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let config = match &auth.authority {
-        None => connect::config(global)?,
-        Some(authority) => {
-            let endpoints = match endpoints(global, authority) {
-                // The authority's own context serves instead, or gives its own error.
-                Err(failure) if authority.join("context.toml").exists() => {
-                    note(format!("warning: the context is ignored: {failure}"));
-                    Vec::new()
-                }
-                endpoints => endpoints?,
-            };
-            let root = root_config_with_notes(authority, endpoints, &note)?;
-            connect::with_timeouts(global, root)
-        }
-    };
+    let config = connect::config(&as_root(global, auth.authority.as_deref())?)?;
     let admin = Admin {
         config: config.clone(),
         context: None,

@@ -82,6 +82,15 @@ pub(crate) enum CertificateCommand {
     List,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct ClusterOptions {
+    /// Directory with ca.pem and ca.key: act as `root`, which has all permissions under any document.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub(crate) authority: Option<PathBuf>,
+    #[command(subcommand)]
+    pub(crate) command: Cluster,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
     /// Show the status of each server. Works without a leader.

@@ -12,7 +12,7 @@ use super::admin;
 use super::args::{Certificate, CertificateCommand};
 use crate::args::{Global, Lifetime};
 use crate::connect;
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 #[derive(serde::Serialize)]
@@ -85,7 +85,7 @@ fn list(authority: &Path, out: Output) -> Result<(), Failure> {
 
 /// Returns the addresses of the authority's cluster, if they are known. The default context comes
 /// last, because it can belong to another cluster.
-pub(crate) fn endpoints(global: &Global, authority: &Path) -> Result<Vec<String>, Failure> {
+fn endpoints(global: &Global, authority: &Path) -> Result<Vec<String>, Failure> {
     if !global.endpoints.is_empty() {
         return Ok(global.endpoints.clone());
     }
@@ -93,6 +93,33 @@ pub(crate) fn endpoints(global: &Global, authority: &Path) -> Result<Vec<String>
     match Context::load(global.context.clone().or(beside).as_deref()) {
         Err(ConfigError::NoContext { .. }) => Ok(Vec::new()),
         context => Ok(context?.endpoints),
+    }
+}
+
+/// Returns the options with which a command acts as `root`, if the operator has named an authority.
+pub(crate) fn as_root(global: &Global, authority: Option<&Path>) -> Result<Global, Failure> {
+    let mut chosen = global.clone();
+    if let Some(authority) = authority {
+        let endpoints = endpoints(global, authority);
+        chosen.root = Some(certificates::root_config_with_notes(
+            authority, endpoints, &note,
+        )?);
+        // Changes of the servers rewrite the context, and the default one can be another cluster's.
+        let beside = Some(authority.join("context.toml")).filter(|file| file.exists());
+        chosen.context = chosen.context.or(beside);
+    }
+    Ok(chosen)
+}
+
+/// Adds the remedy if the identity of an operator's command lacks a permission.
+pub(crate) fn explain_denial(failure: Failure, can_be_root: bool) -> Failure {
+    let remedy = match can_be_root {
+        true => "Pass an administrator's --context, or the directory with ca.key as --authority",
+        false => "Pass an administrator's --context: here, --authority only signs certificates",
+    };
+    match failure.code == Code::AccessDenied {
+        true => failure.and(remedy),
+        false => failure,
     }
 }
 

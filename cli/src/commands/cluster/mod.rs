@@ -26,14 +26,29 @@ use crate::commands::server::config::ConfigFile;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 use crate::{auto, connect};
-use args::Cluster;
+use args::{Cluster, ClusterOptions};
 
 const HEADINGS: [&str; 15] = [
     "ENDPOINT", "SERVER", "ROLE", "TERM", "LEADER", "COMMIT", "BEHIND", "ZXID", "HASH", "SESSIONS",
     "NODES", "WATCHES", "VERSION", "BUILD", "KEY",
 ];
 
-pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Result<(), Failure> {
+pub(crate) async fn run(
+    global: &Global,
+    options: ClusterOptions,
+    out: Output,
+) -> Result<(), Failure> {
+    // Their authority can be a new one, whose `root` would not trust the servers yet.
+    let signs = matches!(
+        options.command,
+        Cluster::Add(_) | Cluster::Replace { .. } | Cluster::RotateCertificates { .. }
+    );
+    let global = certificate::as_root(global, options.authority.as_deref().filter(|_| !signs))?;
+    let result = run_command(&global, options.command, out).await;
+    result.map_err(|failure| certificate::explain_denial(failure, !signs))
+}
+
+async fn run_command(global: &Global, command: Cluster, out: Output) -> Result<(), Failure> {
     match command {
         Cluster::Status { require_healthy } => status(global, require_healthy, out).await,
         Cluster::UpgradeCheck {

@@ -9,7 +9,7 @@ use folkmoot_proto::cluster::Amendment;
 use folkmoot_proto::expected::Service;
 use folkmoot_server::set_data_aside;
 
-use super::certificate::authority_directory;
+use super::certificate::{authority_directory, explain_denial};
 use super::{admin, args};
 use crate::args::Global;
 use crate::commands::server;
@@ -86,7 +86,8 @@ pub(crate) async fn rebuild(
         .map_err(|error| Failure::file(&config.bootstrap, &error))?;
     let bootstrap = Bootstrap::from_bytes(&bytes);
     let own = bootstrap.map_err(Failure::configuration)?.cluster;
-    admin(global)?.check_rebuild(own, config.id).await?;
+    let checked = admin(global)?.check_rebuild(own, config.id).await;
+    checked.map_err(|failure| explain_denial(failure, true))?;
     let aside = set_data_aside(&config.data)
         .map_err(|error| not_started(error).with_exit(CONFIGURATION))?;
     note(format!(

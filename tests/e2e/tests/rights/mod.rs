@@ -2,6 +2,7 @@
 
 mod document;
 mod revocation;
+mod runbooks;
 mod teams;
 
 use folkmoot_e2e::{Cli, Cluster, Ran};
