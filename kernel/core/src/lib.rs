@@ -46,5 +46,7 @@ mod turn;
 pub use folkmoot_mutation as mutation;
 
 pub use transaction::import::can_import;
-pub use transaction::import::{ledger::Ledger as ImportLedger, plan as import_plan};
+pub use transaction::import::{
+    ledger::Ledger as ImportLedger, plan as import_plan, sides as import_sides,
+};
 pub use transaction::zookeeper::children_ever;

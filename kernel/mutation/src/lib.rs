@@ -100,6 +100,10 @@ mutations! {
     ImportLowersNumbers = "R65",
     /// Two imports write to one subtree at the same time.
     ImportIgnoresRival = "R65",
+    /// Clients can write to a subtree that an export has closed.
+    ClosedSubtreeWritable = "R75",
+    /// An export takes any subtree of ZooKeeper for the one that was imported.
+    ExportIgnoresHash = "R75",
     /// A merged range keeps the token of one of its parts.
     MergeKeepsToken = "R66",
     /// The leader merges ranges without a move, even if their owners differ.

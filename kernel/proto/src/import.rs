@@ -257,6 +257,112 @@ pub struct Apply {
     pub steps: Vec<Step>,
 }
 
+/// The side on which clients write to a subtree (rule R75).
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Side {
+    Cluster,
+    /// The cluster refuses the writes of clients.
+    ZooKeeper,
+}
+
+/// ZooKeeper's subtree as an import has read it.
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+#[non_exhaustive]
+pub struct Original {
+    /// ZooKeeper's path of the top.
+    pub path: String,
+    /// At most [`MARKS_MAX`] hashes, of the whole and of its parts.
+    pub hashes: Vec<u64>,
+}
+
+impl Original {
+    #[must_use]
+    pub fn new(path: &str, hashes: Vec<u64>) -> Self {
+        Self {
+            path: path.to_owned(),
+            hashes,
+        }
+    }
+}
+
+/// A change of the side that owns a subtree (rule R75).
+#[derive(
+    Clone,
+    Default,
+    Debug,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Transfer {
+    pub root: String,
+    /// The subtrees below the root that stay with their sides.
+    pub except: Vec<String>,
+    /// `None` only checks the feature level and the permissions.
+    pub to: Option<Side>,
+    /// `None` keeps the recorded one.
+    pub original: Option<Original>,
+}
+
+impl Transfer {
+    #[must_use]
+    pub fn new(root: &str, to: Option<Side>) -> Self {
+        Self {
+            root: root.to_owned(),
+            to,
+            ..Self::default()
+        }
+    }
+}
+
+impl Apply {
+    /// Returns the path on which a step needs `write`. The right to the copy covers the creation of
+    /// its empty parents.
+    #[must_use]
+    pub fn guarded_path<'a>(&'a self, step: &'a Step) -> &'a str {
+        if let (Some(record), Step::Create { node, .. }) = (&self.record, step)
+            && record
+                .root
+                .strip_prefix(&node.path)
+                .is_some_and(|rest| rest.starts_with('/'))
+            && node.data.as_ref().is_none_or(Vec::is_empty)
+            && (node.history, node.life) == (History::default(), None)
+        {
+            return &record.root;
+        }
+        step.path()
+    }
+}
+
 /// Decodes the items of a call or of its reply.
 ///
 /// # Errors

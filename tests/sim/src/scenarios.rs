@@ -44,6 +44,7 @@ mod stops;
 mod successions;
 mod team_policies;
 mod team_sessions;
+mod transfers;
 mod transitions;
 mod watches;
 
@@ -116,6 +117,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R65" => import_conflicts::only_a_clients_child_is_a_conflict_for_its_parent,
     "R65" => import_conflicts::an_import_leaves_an_expired_node_deleted,
     "R65" => import_conflicts::an_import_remembers_the_lives_that_its_source_hides,
+    "R75" => transfers::an_export_reports_exactly_the_changes_in_zookeeper,
+    "R75" => transfers::a_closed_subtree_refuses_clients_until_it_returns,
     "R3" => execution::a_refused_batch_discards_the_overlay,
     "R6" => execution::a_deletion_shows_in_the_parent,
     "R3" => execution::an_applied_transaction_leaves_the_overlay,

@@ -365,7 +365,11 @@ impl<V: View> Writer<'_, V> {
                 manage(Target::Cluster(ClusterPart::Servers))?;
                 call.steps
                     .iter()
-                    .try_for_each(|step| on(Right::Write, step.path()))
+                    .try_for_each(|step| on(Right::Write, call.guarded_path(step)))
+            }
+            KernelOperation::TransferSubtree(call) => {
+                manage(Target::Cluster(ClusterPart::Servers))?;
+                on(Right::Write, &call.root)
             }
             KernelOperation::ImportCopy(nodes) => nodes
                 .iter()

@@ -155,6 +155,10 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         KernelOperation::ConfigureGroup(configure) => {
             set(call, "", Some(&group_target(&configure.group)))
         }
+        KernelOperation::TransferSubtree(it) => {
+            let side = it.to.map(|side| format!("{side:?}").to_lowercase());
+            set(call, &side.unwrap_or_default(), Some(&it.root));
+        }
         KernelOperation::ImportAdvance(_)
         | KernelOperation::ImportCopy(_)
         | KernelOperation::ImportApply(_)

@@ -203,6 +203,7 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
         | KernelOperation::DeclinePartitions(_)
         | KernelOperation::CordonMember(_)
         | KernelOperation::ImportAdvance(_)
+        | KernelOperation::TransferSubtree(_)
         | KernelOperation::ImportRemove(_)
         | KernelOperation::ImportCompare(_)
         | KernelOperation::Unknown { .. }

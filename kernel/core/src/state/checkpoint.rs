@@ -50,6 +50,8 @@ pub(crate) const LEVEL_OF_RANGES: u32 = 3;
 pub(crate) const LEVEL_OF_HIDDEN_MAPS: u32 = 3;
 /// The level from which imports leave records, and can put their own zxid into a stat.
 pub(crate) const LEVEL_OF_IMPORT_RECORDS: u32 = 3;
+/// The level from which the cluster records which side owns a subtree of ZooKeeper.
+pub(crate) const LEVEL_OF_TRANSFERS: u32 = 4;
 /// The level that adds the states of replicas, vacancies, and the record of lost data.
 pub(crate) const LEVEL_OF_REPLICA_STATES: u32 = 4;
 /// The level that adds the nodes of previous plugins, and of later installations.

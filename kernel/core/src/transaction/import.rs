@@ -6,6 +6,7 @@
 mod apply;
 pub(crate) mod ledger;
 pub mod plan;
+pub mod sides;
 
 use folkmoot_proto::client::{KernelOperation, Operation, Request, Stat};
 use folkmoot_proto::codec::Compact;

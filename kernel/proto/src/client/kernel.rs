@@ -7,7 +7,7 @@ use crate::group_call::{
     AcceptLoss, AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions,
     LimitRanges, MergeRanges, RemoveGroup, SetOnLoss, SplitRange,
 };
-use crate::import::{Apply, CopiedNode, ITEMS_MAX};
+use crate::import::{Apply, CopiedNode, ITEMS_MAX, Transfer};
 use crate::partition::{EnsureMap, Layout};
 use crate::replacement::ReplacePlugin;
 use crate::reply::Refusal;
@@ -75,6 +75,8 @@ pub enum KernelOperation {
     EnsureMap(Box<EnsureMap>),
     /// Replies with `null`. Since feature level 4 and protocol 5.
     AmendCluster(Box<Amendment>),
+    /// Since feature level 4 and protocol 5.
+    TransferSubtree(Box<Transfer>),
 }
 
 impl KernelOperation {
@@ -88,6 +90,7 @@ impl KernelOperation {
             Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => nodes.len(),
             Self::ImportRemove(paths) => paths.len(),
             Self::ImportApply(call) => call.steps.len(),
+            Self::TransferSubtree(call) => call.except.len(),
             _ => 0,
         };
         match items <= ITEMS_MAX {
@@ -129,6 +132,13 @@ impl KernelOperation {
             Self::SplitRange(split) => call() + size_of_val(&*split.points),
             Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),
             Self::DropPartitions(drop) => call() + text * drop.names.len(),
+            Self::TransferSubtree(it) => {
+                let hashes = it
+                    .original
+                    .as_ref()
+                    .map_or(0, |it| size_of_val(&*it.hashes));
+                node + call() + text * it.except.len() + hashes
+            }
             Self::ImportRemove(paths) => paths.iter().map(|path| text + path.len()).sum(),
             Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => {
                 nodes.iter().map(copied_bytes).sum()

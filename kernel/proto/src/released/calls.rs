@@ -76,6 +76,7 @@ impl KernelOperation {
         match self {
             Self::SetOnLoss(_) | Self::AcceptLoss(_) => Version::V5,
             Self::ReplacePlugin(_) | Self::EnsureMap(_) | Self::AmendCluster(_) => Version::V5,
+            Self::TransferSubtree(_) => Version::V5,
             _ => Version::V4,
         }
     }
@@ -108,6 +109,7 @@ impl KernelOperation {
             Self::ImportRemove(_) => "import-remove",
             Self::ImportCompare(_) => "import-compare",
             Self::ImportApply(_) => "import-apply",
+            Self::TransferSubtree(_) => "transfer-subtree",
             Self::Unknown { operation, .. } | Self::Malformed { operation, .. } => operation,
         }
     }
@@ -136,6 +138,7 @@ impl KernelOperation {
             Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => items(nodes),
             Self::ImportRemove(paths) => items(paths),
             Self::ImportApply(call) => call.to_compact(),
+            Self::TransferSubtree(arguments) => json(arguments),
             Self::SetAccess { json: payload }
             | Self::Unknown { payload, .. }
             | Self::Malformed { payload, .. } => payload.clone(),
@@ -180,6 +183,7 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "import-apply" => {
             Decoded::ImportApply(Compact::from_compact(payload).map_err(bad_arguments)?)
         }
+        "transfer-subtree" => Decoded::TransferSubtree(arguments(payload)?),
         "import-copy" => Decoded::ImportCopy(decode_items(payload).map_err(bad_arguments)?),
         "import-remove" => Decoded::ImportRemove(decode_items(payload).map_err(bad_arguments)?),
         "import-compare" => Decoded::ImportCompare(decode_items(payload).map_err(bad_arguments)?),

@@ -92,6 +92,7 @@ kinds!(KernelKind of KernelOperation {
     ImportCopy = KernelOperation::ImportCopy { .. },
     ImportRemove = KernelOperation::ImportRemove { .. },
     ImportCompare = KernelOperation::ImportCompare { .. },
+    TransferSubtree = KernelOperation::TransferSubtree { .. },
     Unknown = KernelOperation::Unknown { .. },
     Malformed = KernelOperation::Malformed { .. },
 });

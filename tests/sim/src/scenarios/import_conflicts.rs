@@ -24,14 +24,14 @@ use super::leader::{Client, Leader, create};
 
 /// A ZooKeeper.
 #[derive(Clone)]
-struct Source {
-    zxid: u64,
+pub(super) struct Source {
+    pub(super) zxid: u64,
     time: WallTime,
-    nodes: BTreeMap<String, CopiedNode>,
+    pub(super) nodes: BTreeMap<String, CopiedNode>,
 }
 
 impl Source {
-    fn new(zxid: u64, time: u64) -> Self {
+    pub(super) fn new(zxid: u64, time: u64) -> Self {
         let mut source = Self {
             zxid,
             time: WallTime(time),
@@ -44,7 +44,7 @@ impl Source {
         source
     }
 
-    fn node(&mut self, path: &str) -> &mut CopiedNode {
+    pub(super) fn node(&mut self, path: &str) -> &mut CopiedNode {
         self.nodes.entry(path.to_owned()).or_insert(CopiedNode {
             path: path.to_owned(),
             data: Some(Vec::new()),
@@ -64,7 +64,7 @@ impl Source {
         zxid
     }
 
-    fn create(&mut self, path: &str) {
+    pub(super) fn create(&mut self, path: &str) {
         let (zxid, ctime) = (self.count_child(path, 1), self.time);
         let node = self.node(path);
         node.data = Some(ctime.0.to_le_bytes().to_vec());
@@ -77,7 +77,7 @@ impl Source {
         };
     }
 
-    fn set(&mut self, path: &str) {
+    pub(super) fn set(&mut self, path: &str) {
         self.zxid += 1;
         let zxid = self.zxid;
         let node = self.node(path);
@@ -85,12 +85,12 @@ impl Source {
         node.history.version += 1;
     }
 
-    fn delete(&mut self, path: &str) {
+    pub(super) fn delete(&mut self, path: &str) {
         self.count_child(path, 0);
         self.nodes.remove(path);
     }
 
-    fn below(&self, root: &str) -> Vec<CopiedNode> {
+    pub(super) fn below(&self, root: &str) -> Vec<CopiedNode> {
         let nodes = self
             .nodes
             .values()
@@ -99,26 +99,26 @@ impl Source {
     }
 }
 
-struct Cluster {
+pub(super) struct Cluster {
     leader: Leader,
     client: Client,
 }
 
 impl Cluster {
-    fn new() -> Result<Self, String> {
+    pub(super) fn new() -> Result<Self, String> {
         let mut leader = Leader::new()?;
         leader.raise_feature_level()?;
         let client = leader.open(1)?;
         Ok(Self { leader, client })
     }
 
-    fn with_copy() -> Result<(Self, Source), String> {
+    pub(super) fn with_copy() -> Result<(Self, Source), String> {
         let (mut cluster, source) = (Self::new()?, Source::new(100, 1));
         cluster.import(&source, ROOT, &[])?;
         Ok((cluster, source))
     }
 
-    fn call(&mut self, operation: impl Into<Operation>) -> Result<(), String> {
+    pub(super) fn call(&mut self, operation: impl Into<Operation>) -> Result<(), String> {
         self.leader.call_ok(&mut self.client, operation.into())
     }
 
@@ -237,7 +237,7 @@ impl Cluster {
     }
 
     /// Checks the paths of one finding in the export of `top`.
-    fn export(
+    pub(super) fn export(
         &self,
         top: &str,
         merged: Option<Tree>,
@@ -257,7 +257,7 @@ impl Cluster {
     }
 
     /// Imports with `--delete --overwrite`, and expects these conflicts. A repetition has nothing to do.
-    fn import(
+    pub(super) fn import(
         &mut self,
         source: &Source,
         root: &str,
@@ -293,11 +293,11 @@ fn numbers(node: &Present) -> impl Iterator<Item = u64> {
         .chain(counters.map(u64::from))
 }
 
-fn set(path: &str) -> Operation {
+pub(super) fn set(path: &str) -> Operation {
     TreeOperation::set(path, "client", None).into()
 }
 
-fn delete(path: &str) -> Operation {
+pub(super) fn delete(path: &str) -> Operation {
     TreeOperation::Delete {
         path: path.to_owned(),
         expected: None,
@@ -305,7 +305,7 @@ fn delete(path: &str) -> Operation {
     .into()
 }
 
-fn set_acl(path: &str) -> Operation {
+pub(super) fn set_acl(path: &str) -> Operation {
     let operations = vec![WriteOperation::SetAcl {
         path: path.to_owned(),
         acl: Vec::new(),

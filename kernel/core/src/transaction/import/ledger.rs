@@ -118,6 +118,11 @@ impl Ledger {
         ledger
     }
 
+    /// Returns the records, the latest one first.
+    pub fn records(&self) -> impl Iterator<Item = &Record> {
+        self.entries.iter().map(|entry| &entry.record)
+    }
+
     /// Returns the tops of the parts of a subtree whose last import has not ended.
     #[must_use]
     pub fn unfinished<'a>(&'a self, top: &'a str) -> Vec<&'a str> {

@@ -75,6 +75,8 @@ pub struct Plan {
     pub conflicts: BTreeMap<String, Conflict>,
     /// The nodes that have expired in the cluster, and return without their time to live.
     pub lost_lives: Vec<String>,
+    /// The unchanged copies that stay, although the source has deleted their originals.
+    pub outdated: Vec<String>,
     /// The record during the steps.
     pub record: Record,
     /// The marks to store with the first steps, and after all steps have succeeded.
@@ -224,6 +226,12 @@ impl<'a> Planner<'a> {
             }
             if *fate == Fate::Kept {
                 self.kept_parents.insert(parent(path));
+                if conflict.is_none()
+                    && here.life == Life::Unlimited
+                    && here.history.czxid > Zxid::ZERO
+                {
+                    self.plan.outdated.push(path.clone());
+                }
             }
             let is_needed = needed.contains(path.as_str());
             if *fate != Fate::Kept || is_newer {

@@ -1,16 +1,16 @@
 //! Turns nodes of the cluster into a snapshot of ZooKeeper.
 //!
 //! An export replaces a subtree of ZooKeeper's tree, which is that of a new ZooKeeper by default.
-//! `newer` finds the changes that this would undo, `settings` lists what ZooKeeper needs for the
+//! `recorded` finds the changes that this would undo, `settings` lists what ZooKeeper needs for the
 //! result, and `encode` produces the bytes.
 
 mod encode;
-mod newer;
+mod recorded;
 mod settings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 use folkmoot_core::state::{View, is_within};
@@ -83,6 +83,8 @@ pub enum Finding {
     Removed,
     /// ZooKeeper keeps the original of the subtree at this other path.
     OtherPath,
+    /// The import of this subtree has recorded no hashes.
+    Unhashed,
 }
 
 /// The top of a subtree in the cluster, and its path in ZooKeeper.
@@ -109,6 +111,14 @@ impl<'a> Route<'a> {
     #[must_use]
     pub fn to(&self) -> &'a str {
         self.to
+    }
+
+    /// Returns the cluster's path for one within ZooKeeper's subtree.
+    fn source(&self, path: &str) -> String {
+        let below = path
+            .strip_prefix(self.to.trim_end_matches('/'))
+            .unwrap_or_default();
+        [self.from, below.trim_end_matches('/')].concat()
     }
 
     /// Returns ZooKeeper's path. Nodes above the subtree get that of its top.
@@ -164,8 +174,8 @@ impl Export {
             .extract_if(.., |path, _| is_within(path, route.to));
         let replaced: Stored = replaced.collect();
         if is_merge {
-            let imports = newer::imports(cluster, route);
-            export.supersede(&replaced, &mut subtree, route.to, &imports);
+            let newer = export.changes(cluster, route, &replaced, &subtree);
+            export.supersede(&replaced, &mut subtree, &newer);
         }
         if replaced.is_empty() {
             // The list of a parent decides who can delete the subtree.
@@ -280,21 +290,15 @@ impl Export {
     }
 
     /// Reports what `subtree` undoes in `replaced`, and raises its counters so that none goes back.
-    fn supersede(
-        &mut self,
-        replaced: &Stored,
-        subtree: &mut Stored,
-        top: &str,
-        imports: &[newer::Import],
-    ) {
-        let newer = newer::find(replaced, subtree, top, imports);
+    fn supersede(&mut self, replaced: &Stored, subtree: &mut Stored, newer: &BTreeSet<String>) {
+        for path in newer {
+            self.report(Finding::Newer, path);
+        }
         for (path, old) in replaced {
             let is_newer = newer.contains(path.as_str());
             if old.ephemeral_owner != 0 {
                 self.report(Finding::InUse, path);
-            } else if is_newer {
-                self.report(Finding::Newer, path);
-            } else if !subtree.contains_key(path) {
+            } else if !is_newer && !subtree.contains_key(path) {
                 self.report(Finding::Removed, path);
             }
             let Some(node) = subtree.get_mut(path).filter(|_| is_newer) else {

@@ -1,5 +1,3 @@
-use std::collections::BTreeSet;
-
 use fastrand::Rng;
 use folkmoot_proto::zookeeper::Identity;
 
@@ -99,27 +97,19 @@ fn after(nodes: &Stored, writes: &str, first_zxid: i64, time: i64) -> Stored {
 }
 
 #[test]
-fn changes_in_zookeeper_show_although_their_zxids_are_lower() {
+fn overwritten_changes_lower_no_number() {
     let imported = after(&Stored::new(), "+a +b", 1, 1);
-    for (in_zookeeper, time, in_cluster, expected) in [
-        ("", 10, "", ""),
-        ("", 10, "=a !a -b +b +c -c +d", ""),
-        ("=a", 10, "", "/app/a"),
-        ("=a", 10, "=a", "/app/a"),
-        ("=a", 30, "=a =a", "/app/a"),
-        ("=a", 30, "-a =b", "/app/a"),
-        ("!a", 10, "!a", "/app/a"),
-        ("+c", 10, "", "/app /app/c"),
-        ("+c", 10, "+d +e", "/app"),
-        ("-a", 10, "+d", "/app"),
-        ("+c -c", 10, "", "/app"),
+    for (in_zookeeper, in_cluster) in [
+        ("=a", ""),
+        ("=a =a", "=a"),
+        ("!a", "!a"),
+        ("+c", "+d +e"),
+        ("-a", "+d"),
+        ("+c -c", ""),
     ] {
-        let old = after(&imported, in_zookeeper, 100, time);
+        let old = after(&imported, in_zookeeper, 100, 10);
         let mut new = after(&imported, in_cluster, 1000, 20);
-        let mut export = export(Stored::new());
-        export.supersede(&old, &mut new, "/app", &[]);
-        let found = export.findings.remove(&Finding::Newer).unwrap_or_default();
-        assert_eq!(found.join(" "), expected, "{in_zookeeper} and {in_cluster}");
+        export(Stored::new()).supersede(&old, &mut new, &old.keys().cloned().collect());
         for (old, new) in old
             .iter()
             .filter_map(|(path, old)| Some((old, new.get(path)?)))
@@ -128,36 +118,6 @@ fn changes_in_zookeeper_show_although_their_zxids_are_lower() {
             assert!(new.mzxid >= old.mzxid && new.pzxid >= old.pzxid);
         }
     }
-}
-
-#[test]
-fn the_record_of_an_import_shows_a_change_that_the_cluster_has_covered() {
-    let imported = after(&Stored::new(), "+a +b", 1, 1);
-    let (old, new) = (
-        after(&imported, "=a", 3, 10),
-        after(&imported, "=a =a =b", 1000, 20),
-    );
-    assert_eq!(
-        newer::find(&old, &new, "/app", &[("/app".to_owned(), 3..1000)]),
-        BTreeSet::from(["/app/a"])
-    );
-}
-
-#[test]
-fn each_node_is_judged_by_its_own_import() {
-    let first = after(&Stored::new(), "+a +b", 1, 1);
-    let second = after(&first, "=b", 4, 30);
-    let new = after(&after(&second, "=a =a", 1000, 20), "=b", 1002, 40);
-    let imports = [
-        ("/app/a".to_owned(), 3..1000),
-        ("/app/b".to_owned(), 5..1000),
-    ];
-    assert!(newer::find(&second, &new, "/app", &imports).is_empty());
-    let between = after(&second, "=a", 3, 10);
-    assert_eq!(
-        newer::find(&between, &new, "/app", &imports),
-        BTreeSet::from(["/app/a"])
-    );
 }
 
 #[test]

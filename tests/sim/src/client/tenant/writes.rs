@@ -213,6 +213,8 @@ fn call(
 fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
     let group = groups::group(dice);
     let kind = KernelKind::draw_by(dice, |kind| match kind {
+        // It shares the draws of `Unknown`.
+        KernelKind::TransferSubtree => 0,
         KernelKind::ImportCopy => 8,
         // It shares the draws of `ImportCompare`, so that recorded seeds keep their worlds.
         KernelKind::AmendCluster => 0,
@@ -372,7 +374,13 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
                 _ => ("amend-cluster", br#"{"retire":"backups"}"#.to_vec()),
             }
         }
-        KernelKind::Unknown => ("evict", b"{}".to_vec()),
+        KernelKind::Unknown | KernelKind::TransferSubtree => match oracle.zxid.0 % 2 {
+            0 => ("evict", b"{}".to_vec()),
+            _ => (
+                "transfer-subtree",
+                br#"{"root":"/zk/yard","to":"cluster"}"#.to_vec(),
+            ),
+        },
         KernelKind::Malformed => (
             dice.one_of(&["revoke", "drop-partitions", "import-copy"]),
             b"{".to_vec(),

@@ -240,6 +240,9 @@ fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Op
             KernelOperation::ReplacePlugin(call) => has(Right::Manage, &call.mount),
             KernelOperation::SkipEvent(skip) => has(Right::Manage, &skip.mount),
             KernelOperation::ImportAdvance(_) => has(Right::Manage, "cluster:servers"),
+            KernelOperation::TransferSubtree(call) => {
+                has(Right::Manage, "cluster:servers") && has(Right::Write, &call.root)
+            }
             KernelOperation::ImportApply(call) => {
                 has(Right::Manage, "cluster:servers")
                     && call.steps.iter().all(|step| has(Right::Write, step.path()))

@@ -131,6 +131,7 @@ fn kernel_operation(
         }),
         KernelOperation::ImportAdvance(floor) => import::advance(draft, floor),
         KernelOperation::ImportApply(call) => import::apply(draft, *call),
+        KernelOperation::TransferSubtree(call) => import::sides::transfer(draft, *call),
         KernelOperation::ImportCopy(nodes) => import::copy_nodes(draft, nodes),
         KernelOperation::ImportRemove(paths) => import::remove_nodes(draft, &paths),
         KernelOperation::ImportCompare(nodes) => import::compare(draft, &nodes),
@@ -186,6 +187,7 @@ fn write(
 ) -> Result<Outcome, Refusal> {
     let receipts = below_mounts::receipts(draft.view(), guards);
     let reply = Ok(body(draft)?);
+    import::sides::check_open(draft)?;
     below_mounts::notify(draft, &receipts)?;
     draft.check_results(&reply).and(reply)
 }

@@ -1,0 +1,207 @@
+//! Records which side owns a subtree, and what ZooKeeper had at its import (rule R75).
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+
+use folkmoot_proto::access::Denial;
+use folkmoot_proto::effect::Effect;
+use folkmoot_proto::import::{CopiedNode, IMPORTS, MARKS_MAX, Original, Side, Transfer};
+use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::split_last;
+use folkmoot_proto::zookeeper::{Life, ROOT};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::bad_arguments;
+use super::ledger::upwards;
+use crate::mutation::{self, Mutation};
+use crate::state::{LEVEL_OF_TRANSFERS, View, is_within};
+use crate::transaction::revocations::check_level;
+use crate::transaction::{TransactionBuilder, groups, tree};
+
+/// The tops of the subtrees that have another side than their parents. The node exists only while
+/// one is closed, because each write below [`ROOT`] decodes it.
+const SIDES: &str = "/folkmoot/imports/sides";
+/// The parent of a node for each imported top, with that path and its [`Original`].
+const ORIGINALS: &str = "/folkmoot/imports/originals";
+/// The nodes of ZooKeeper and of the gateway themselves, which never move.
+const OWN: &str = "/zk/zookeeper";
+
+type Sides = BTreeMap<String, Side>;
+
+fn sides(view: &impl View) -> Sides {
+    let sides = view
+        .node(SIDES)
+        .and_then(|node| serde_json::from_slice(node.data).ok());
+    sides.unwrap_or_default()
+}
+
+fn side_at(sides: &Sides, path: &str) -> Side {
+    let nearest = upwards(path).find_map(|path| sides.get(path).copied());
+    nearest.unwrap_or(Side::Cluster)
+}
+
+/// Returns the originals by the tops of their copies.
+#[must_use]
+pub fn originals(view: &impl View) -> BTreeMap<String, Original> {
+    let read = |name: String| {
+        let node = view.node(&format!("{ORIGINALS}/{name}"))?;
+        serde_json::from_slice::<(String, Original)>(node.data).ok()
+    };
+    view.children(ORIGINALS, None, usize::MAX)
+        .into_iter()
+        .filter_map(read)
+        .collect()
+}
+
+pub(crate) fn transfer(draft: &mut TransactionBuilder, call: Transfer) -> Result<Outcome, Refusal> {
+    check_level(draft.view(), LEVEL_OF_TRANSFERS)?;
+    let root = call.root.as_str();
+    for (path, top) in call
+        .except
+        .iter()
+        .map(|path| (path.as_str(), root))
+        .chain([(root, ROOT)])
+    {
+        if !is_within(tree::parse(path)?.as_str(), tree::parse(top)?.as_str()) {
+            return Err(bad_arguments(format!("{path} is outside {top}")));
+        }
+    }
+    let Some(to) = call.to else {
+        return Ok(Outcome::Invoked(Vec::new()));
+    };
+    let before = sides(draft.view());
+    let mut wanted = before.clone();
+    wanted
+        .retain(|top, _| !is_within(top, root) || call.except.iter().any(|it| is_within(top, it)));
+    wanted.insert(root.to_owned(), to);
+    wanted.extend(
+        call.except
+            .iter()
+            .map(|top| (top.clone(), side_at(&before, top))),
+    );
+    let mut after = Sides::new();
+    for (top, side) in wanted {
+        if side_at(&after, &top) != side {
+            after.insert(top, side);
+        }
+    }
+    if !after.is_empty() {
+        put(draft, SIDES, groups::json(&after))?;
+    } else if !before.is_empty() {
+        tree::delete_unchecked(draft, SIDES)?;
+    }
+    if let Some(original) = &call.original {
+        tree::check_count("hashes of an import", original.hashes.len(), MARKS_MAX)?;
+        let path = format!("{ORIGINALS}/{:x}", path_hash(root));
+        put(draft, &path, groups::json(&(root, original)))?;
+    }
+    Ok(Outcome::Invoked(Vec::new()))
+}
+
+fn put(draft: &mut TransactionBuilder, path: &str, data: Vec<u8>) -> Result<(), Refusal> {
+    for above in [IMPORTS, ORIGINALS] {
+        if is_within(path, above) && draft.view().node(above).is_none() {
+            tree::put(draft, above, Vec::new(), None)?;
+        }
+    }
+    tree::put(draft, path, data, None)
+}
+
+/// Refuses a client's transaction that has written to a subtree of ZooKeeper's side.
+pub(crate) fn check_open(draft: &TransactionBuilder) -> Result<(), Refusal> {
+    let mut decoded = None;
+    for effect in draft.written().0 {
+        if let Effect::CreateNode { path, .. }
+        | Effect::SetNode { path, .. }
+        | Effect::DeleteNode { path, .. }
+        | Effect::SetAttributes { path, .. } = effect
+            && is_within(path, ROOT)
+            && !is_within(path, OWN)
+            && side_at(decoded.get_or_insert_with(|| sides(draft.view())), path) == Side::ZooKeeper
+            && !mutation::is_on(Mutation::ClosedSubtreeWritable)
+        {
+            let text = format!(
+                "{path} has moved to ZooKeeper: write there, or open its subtree with `folkmoot export --reopen`"
+            );
+            return Err(Denial::new(text).into());
+        }
+    }
+    Ok(())
+}
+
+/// The hashes of a node of ZooKeeper. Records store them, so they must never change.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Hashes {
+    /// Covers the node, and the names of its children.
+    pub node: u64,
+    pub subtree: u64,
+    /// Whether only its children keep the node alive.
+    is_mortal: bool,
+}
+
+/// Returns the hash that records that a container or a TTL node has had lasting children.
+#[must_use]
+pub fn path_hash(path: &str) -> u64 {
+    xxh3_64(path.as_bytes())
+}
+
+/// Hashes nodes that are in the order of their paths. It leaves out all that changes without a client:
+/// nodes that can end by themselves, and the `pzxid` and `cversion` of their parents.
+#[must_use]
+pub fn hashes<N: Borrow<CopiedNode>>(
+    nodes: impl DoubleEndedIterator<Item = N>,
+) -> BTreeMap<String, Hashes> {
+    let (mut all, mut sums) = (BTreeMap::new(), BTreeMap::<String, (u64, u64)>::new());
+    for node in nodes.rev() {
+        let node: &CopiedNode = node.borrow();
+        let is_mortal = node.life.is_some_and(|life| life != Life::Unlimited);
+        let children = sums.remove(&node.path);
+        if is_within(&node.path, OWN) || (is_mortal && children.is_none()) {
+            continue;
+        }
+        let (names, below) = children.unwrap_or_default();
+        // A running ZooKeeper can hide parts of an access control list, but not its version.
+        let numbers: [u64; 7] = [
+            node.history.czxid.0,
+            node.history.ctime.0,
+            node.history.mzxid.0,
+            node.acl_version.into(),
+            node.next_child.unwrap_or_default().into(),
+            xxh3_64(node.data.as_deref().unwrap_or_default()),
+            names,
+        ];
+        let name = path_hash(&node.path);
+        let own = xxh3_64_with_seed(numbers.map(u64::to_le_bytes).as_flattened(), name);
+        let subtree = own.wrapping_add(below);
+        if let Some((parent, _)) = split_last(&node.path) {
+            let sum = sums.entry(parent.to_owned()).or_default();
+            *sum = (sum.0.wrapping_add(name), sum.1.wrapping_add(subtree));
+        }
+        all.insert(
+            node.path.clone(),
+            Hashes {
+                node: own,
+                subtree,
+                is_mortal,
+            },
+        );
+    }
+    all
+}
+
+/// Describes the nodes that were copied from `path`. The hash of the top shows every change. The others
+/// locate it, and serve the export of a part.
+#[must_use]
+pub fn original(path: &str, nodes: &[CopiedNode]) -> Original {
+    let mut all = Vec::from_iter(hashes(nodes.iter()));
+    all.sort_by_cached_key(|(path, it)| (it.node == it.subtree, path.matches('/').count()));
+    let numbers = all.iter().flat_map(|(path, it)| {
+        let node = (it.node != it.subtree).then_some(it.node);
+        [
+            Some(it.subtree),
+            node,
+            it.is_mortal.then(|| path_hash(path)),
+        ]
+    });
+    Original::new(path, numbers.flatten().take(MARKS_MAX).collect())
+}

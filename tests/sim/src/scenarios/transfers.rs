@@ -1,0 +1,132 @@
+//! Scenarios of subtrees that change sides (rule R75).
+
+use folkmoot_core::import_sides::original;
+use folkmoot_proto::client::{KernelOperation, Operation};
+use folkmoot_proto::import::{CopiedNode, Original, Side, Transfer};
+use folkmoot_proto::zookeeper::{Life, ROOT};
+use folkmoot_zookeeper::saved::export::Finding;
+use folkmoot_zookeeper::saved::{Node, Tree};
+
+use super::import_conflicts::{Cluster, Source, delete, set, set_acl};
+use super::leader::create;
+
+fn transfer(root: &str, to: Side, except: &[&str], original: Option<Original>) -> Operation {
+    let mut call = Transfer::new(root, Some(to));
+    call.except = except.iter().map(|path| (*path).to_owned()).collect();
+    call.original = original;
+    KernelOperation::TransferSubtree(Box::new(call)).into()
+}
+
+fn files(source: &Source) -> Option<Tree> {
+    let saved = |node: &CopiedNode| {
+        let (path, stat) = (
+            node.path.replace("/zk/", "/").replace(ROOT, "/"),
+            node.history,
+        );
+        let node = Node {
+            data: node.data.clone(),
+            life: node.life.unwrap_or_default(),
+            czxid: stat.czxid.0.cast_signed(),
+            mzxid: stat.mzxid.0.cast_signed(),
+            pzxid: stat.pzxid.0.cast_signed(),
+            ctime: stat.ctime.0.cast_signed(),
+            version: stat.version.cast_signed(),
+            cversion: stat.cversion.cast_signed(),
+            aversion: node.acl_version.cast_signed(),
+            ..Node::default()
+        };
+        (path, node)
+    };
+    Some(Tree {
+        zxid: source.zxid.cast_signed(),
+        nodes: source.nodes.values().map(saved).collect(),
+        ..Tree::default()
+    })
+}
+
+/// Applies writes: `+` creates, `-` deletes, `=` sets, and `!` sets the list.
+fn after(source: &Source, writes: &str) -> Source {
+    let mut source = source.clone();
+    for (kind, name) in writes.split_whitespace().map(|write| write.split_at(1)) {
+        let path = format!("{ROOT}/{name}");
+        match kind {
+            "+" => source.create(&path),
+            "-" => source.delete(&path),
+            "=" => source.set(&path),
+            _ => source.node(&path).acl_version += 1,
+        }
+    }
+    source
+}
+
+/// The cluster's own writes neither hide a change, nor count as one.
+pub(super) fn an_export_reports_exactly_the_changes_in_zookeeper() -> Result<(), String> {
+    let (mut cluster, mut source) = (Cluster::new()?, after(&Source::new(100, 1), "+a/box"));
+    source.node("/zk/a/box").life = Some(Life::Container);
+    cluster.import(&source, ROOT, &[])?;
+    for write in [
+        set("/zk/a/x"),
+        set_acl("/zk/a/x"),
+        create("/zk/a/z", false),
+        delete("/zk/a/z"),
+        delete("/zk/b/y"),
+        delete("/zk/b"),
+        create("/zk/b", false),
+    ] {
+        cluster.call(write)?;
+    }
+    // So far, the record is that of feature level 3.
+    cluster.export("/zk/a", files(&source), Finding::Unhashed, ROOT)?;
+    cluster.export("/zk/a", files(&source), Finding::Newer, "")?;
+    cluster.export(
+        "/zk/a",
+        files(&after(&source, "-a/x")),
+        Finding::Newer,
+        "/a",
+    )?;
+
+    let hashed = original("/", &source.below(ROOT));
+    cluster.call(transfer(ROOT, Side::Cluster, &[], Some(hashed)))?;
+    cluster.export("/zk/a", files(&source), Finding::Unhashed, "")?;
+    for (writes, top, changed) in [
+        ("", ROOT, ""),
+        ("=a/x", "/zk/b", ""),
+        ("-a/box", ROOT, ""),
+        ("=a/box", ROOT, "/a/box"),
+        ("=a/x", ROOT, "/a/x"),
+        ("!a/x", "/zk/a", "/a/x"),
+        ("-a/x", "/zk/a", "/a"),
+        ("+a/c", "/zk/a", "/a /a/c"),
+        ("+a/c -a/c", "/zk/a", "/a"),
+        ("=b/y", "/zk/b", "/b/y"),
+        ("-a/x -a/box -a", "/zk/a", "/a"),
+    ] {
+        cluster.export(top, files(&after(&source, writes)), Finding::Newer, changed)?;
+    }
+    Ok(())
+}
+
+pub(super) fn a_closed_subtree_refuses_clients_until_it_returns() -> Result<(), String> {
+    let (mut cluster, _) = Cluster::with_copy()?;
+    let writes = [
+        set("/zk/a"),
+        set_acl("/zk/a/x"),
+        create("/zk/a/z", true),
+        delete("/zk/a/x"),
+    ];
+    for (call, open) in [
+        (transfer(ROOT, Side::ZooKeeper, &[], None), "/zk/zookeeper"),
+        (transfer("/zk/b", Side::Cluster, &[], None), "/zk/b/z"),
+        (transfer(ROOT, Side::Cluster, &["/zk/a"], None), "/zk/a2"),
+    ] {
+        cluster.call(call)?;
+        cluster.call(create(open, false))?;
+        for write in &writes {
+            if cluster.call(write.clone()).is_ok() {
+                return Err(format!("a closed subtree has accepted {write:?}"));
+            }
+        }
+    }
+    cluster.call(transfer("/zk/a", Side::Cluster, &[], None))?;
+    writes.into_iter().try_for_each(|write| cluster.call(write))
+}
