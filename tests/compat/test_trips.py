@@ -29,6 +29,17 @@ class Folkmoot(NamedTuple):
         print("folkmoot", *arguments, flush=True)
         subprocess.run(servers.folkmoot(*arguments), env=environment, check=True)
 
+    def export(self, top: str, directory: Path, *options: str | Path) -> None:
+        # The session stays open, so that the export has ephemeral nodes to leave out.
+        arguments = [
+            top,
+            "--to-snapshot",
+            str(directory),
+            "--accept-loss=still-running",
+        ]
+        self.run("export", *arguments, *options, "--dry-run")
+        self.run("export", *arguments, *options)
+
     def copy(self, *source: str | Path, options: tuple[str, ...] = ()) -> None:
         self.run("import", *source, *options)
         self.run("import", *source, "--verify")
@@ -64,7 +75,7 @@ def test_whole_tree(seed: int, tmp_path: Path) -> None:
         folkmoot.copy("--from-snapshot", old)
         tree.move(folkmoot.address, "")
         tree.change()
-        folkmoot.run("export", "/zk", "--to-snapshot", back[0])
+        folkmoot.export("/zk", back[0])
         tree.check_same()
 
     for directory in back[1:]:
@@ -102,11 +113,11 @@ def test_subtree(seed: int, tmp_path: Path) -> None:
             tree.change()
             staying.change()
 
-        folkmoot.run("export", f"/zk{top}", "--to-snapshot", alone, "--to", "/other/path")
+        folkmoot.export(f"/zk{top}", alone, "--to", "/other/path")
         with ensemble(first, alone) as [address]:
             tree.check_copy(address, "/other/path")
 
-        folkmoot.run("export", f"/zk{top}", "--to-snapshot", merged, "--to", "/app", "--merge", old)
+        folkmoot.export(f"/zk{top}", merged, "--to", "/app", "--merge", old / "zoo.cfg", "--close")
         left = tree.client
         with ensemble(second, merged) as [address]:
             staying.check_same(address)

@@ -19,17 +19,17 @@ const COMMANDS: &str = "usage manual audit bench group quota server cluster back
 const MIGRATION: [(&str, &str); 4] = [
     (
         "commands/migration",
-        "finding_kind files import to_snapshot",
+        "finding_kind findings files import to_snapshot",
     ),
     (
         "commands/migration/files",
-        "reader config settings servers tests server_tests",
+        "reader config roles settings servers tests server_tests",
     ),
     (
         "commands/migration/import",
-        "paths scope tree findings connection live source target check changes writer verify",
+        "paths scope tree connection live source target check changes writer verify",
     ),
-    ("commands/migration/to_snapshot", "args directory report"),
+    ("commands/migration/to_snapshot", "args directory"),
 ];
 
 fn is_name(c: char) -> bool {

@@ -1,8 +1,10 @@
-//! The kinds of findings about ZooKeeper's files and nodes, with the losses first.
+//! The kinds of findings of both directions: first the losses, then the conflicts, then the warnings.
 
+use clap::ValueEnum;
+use folkmoot_zookeeper::saved::export::Finding;
 use serde::Serialize;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
     Unreadable,
@@ -22,8 +24,18 @@ pub(crate) enum Kind {
     CutLog,
     Changed,
     StillRunning,
+    ZookeeperRuns,
+    StaleFiles,
+    OldFiles,
+    UnfinishedImport,
+    DeletedThere,
+    BadLife,
+    BadAcl,
+    MixedDigests,
     LostLife,
     Memory,
+    Newer,
+    InUse,
     Ephemeral,
     ReplacedFile,
     OtherServers,
@@ -36,7 +48,32 @@ pub(crate) enum Kind {
     HiddenLife,
     AssumedContainer,
     ClosedAncestor,
+    OpenAncestor,
+    LargeRequest,
     OnlyHere,
+    Removed,
+    OtherPath,
+    Unhashed,
+}
+
+impl From<Finding> for Kind {
+    fn from(finding: Finding) -> Self {
+        match finding {
+            Finding::Unfinished => Self::UnfinishedImport,
+            Finding::OldFiles => Self::OldFiles,
+            Finding::Newer => Self::Newer,
+            Finding::InUse => Self::InUse,
+            Finding::Mounted => Self::Mounted,
+            Finding::BadPath => Self::BadPath,
+            Finding::BadLife => Self::BadLife,
+            Finding::BadAcl => Self::BadAcl,
+            Finding::MixedDigests => Self::MixedDigests,
+            Finding::Ephemeral => Self::Ephemeral,
+            Finding::Removed => Self::Removed,
+            Finding::OtherPath => Self::OtherPath,
+            Finding::Unhashed => Self::Unhashed,
+        }
+    }
 }
 
 impl Kind {
@@ -45,9 +82,21 @@ impl Kind {
         self <= Self::EphemeralHere
     }
 
-    /// Returns whether the import needs `--accept-loss`.
+    /// Returns whether the command needs `--accept-loss`.
     pub(crate) fn is_loss(self) -> bool {
         self <= Self::Memory
+    }
+
+    /// Returns whether an export needs `--overwrite`.
+    pub(super) fn is_conflict(self) -> bool {
+        matches!(self, Self::Newer | Self::InUse)
+    }
+
+    /// Returns the name in JSON, and for `--accept-loss`.
+    pub(super) fn name(self) -> String {
+        self.to_possible_value()
+            .map(|it| it.get_name().to_owned())
+            .unwrap_or_default()
     }
 
     pub(super) fn message(self) -> &'static str {
@@ -56,7 +105,7 @@ impl Kind {
                 "ZooKeeper does not permit reading the node: pass --auth with its superuser, or use \
                  --from-snapshot"
             }
-            Self::BadPath => "the path is too long, or has characters that the cluster refuses",
+            Self::BadPath => "the path is too long, or has characters that the other side refuses",
             Self::LargeValue => {
                 "the node exceeds the cluster's value_bytes_max or txn_bytes_max: see `folkmoot \
                  cluster raise-limit`"
@@ -114,8 +163,8 @@ impl Kind {
                  so that it would become permanent: use --from-snapshot"
             }
             Self::StillRunning => {
-                "the subtree has ephemeral nodes, so its application can still write to ZooKeeper: \
-                 stop it, and wait until its sessions have ended"
+                "the subtree has ephemeral nodes, so its application can still write: stop it, \
+                 and wait until its sessions have ended"
             }
             Self::ClosedAncestor => {
                 "a new parent of the subtree admits fewer clients than its original, whose access \
@@ -124,6 +173,60 @@ impl Kind {
             Self::AssumedContainer => {
                 "only the cluster has these empty nodes, which are taken for removed containers: \
                  --from-snapshot shows whether they are"
+            }
+            Self::ZookeeperRuns => {
+                "ZooKeeper is running, so its later writes are lost: stop all its servers"
+            }
+            Self::StaleFiles => {
+                "the files can lack acknowledged writes: pass those of a majority, or the zoo.cfg \
+                 of the running leader"
+            }
+            Self::OldFiles => {
+                "the files of --merge are older than the import of these subtrees: pass those of \
+                 a majority"
+            }
+            Self::UnfinishedImport => {
+                "the import of these subtrees has not finished, so nodes can be missing: finish \
+                 it, or keep ZooKeeper's own data"
+            }
+            Self::DeletedThere => "ZooKeeper has deleted these copied nodes: pass --delete",
+            Self::BadLife => {
+                "ZooKeeper cannot have this container or time to live, so the node becomes \
+                 permanent"
+            }
+            Self::BadAcl => {
+                "clients can lose access: the list has an IPv6 address, or a character beyond \
+                 U+FFFF"
+            }
+            Self::MixedDigests => {
+                "ZooKeeper matches passwords with one algorithm, and these lists use a second one"
+            }
+            Self::Newer => {
+                "ZooKeeper has a state of these nodes or their children that no import has \
+                 recorded"
+            }
+            Self::InUse => {
+                "sessions of ZooKeeper have ephemeral nodes here: check that their clients have \
+                 stopped"
+            }
+            Self::OpenAncestor => {
+                "an existing parent of the subtree keeps its access control list, which can admit \
+                 more clients than that of its original: set the list"
+            }
+            Self::LargeRequest => {
+                "clients cannot write such large values by default: raise request_bytes_max in \
+                 [zookeeper]"
+            }
+            Self::Removed => {
+                "these nodes of ZooKeeper are left out, because the cluster does not have them"
+            }
+            Self::OtherPath => {
+                "ZooKeeper keeps the old original at this path: to replace it, export again with \
+                 --to"
+            }
+            Self::Unhashed => {
+                "an import below feature level 4 records no hash, so the way back can miss \
+                 ZooKeeper's changes of access control lists"
             }
             Self::OnlyHere => "nodes exist only here: pass --delete to delete them",
         }

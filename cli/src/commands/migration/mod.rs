@@ -5,5 +5,6 @@
 
 pub(super) mod files;
 mod finding_kind;
+mod findings;
 pub(super) mod import;
 pub(super) mod to_snapshot;

@@ -95,6 +95,9 @@ pub(crate) enum Node {
         file: Option<PathBuf>,
         #[command(flatten)]
         options: ToSnapshot,
+        /// Export nothing, and let clients write to a subtree again after --close.
+        #[arg(long, conflicts_with_all = ["file", "ToSnapshot"])]
+        reopen: bool,
     },
     /// Create the nodes of an exported file, or copy those of a ZooKeeper.
     ///

@@ -84,7 +84,9 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
             path,
             file,
             options,
+            reopen,
         } => match &options.to_snapshot {
+            None if reopen => to_snapshot::reopen(session, &path, out).await,
             Some(to) => to_snapshot::run(global, session, &path, to, &options, out).await,
             None => export::run(session, &path, file.as_deref(), out).await,
         },

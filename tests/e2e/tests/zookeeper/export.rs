@@ -86,3 +86,44 @@ fn an_export_keeps_everything_or_reports_it() {
     let next = copy.ask(wire::CREATE, body().node("/queue/n-", 2));
     assert_eq!(next, Ok(body().text("/queue/n-0000000002")));
 }
+
+#[test]
+fn an_export_is_rehearsed_and_closes_its_subtree() {
+    let (cluster, gateways) = start(1, "");
+    let (mut client, cli) = (session(&gateways[0]), cluster.cli());
+    for (path, flags) in [("/app", 0), ("/app/up", 1)] {
+        client.ask(wire::CREATE, body().node(path, flags)).unwrap();
+    }
+    let export = ["export", "/zk/app", "--to-snapshot", "back", "--close"];
+    let rehearsal = [&export[..], &["--dry-run"]].concat();
+    for command in [&export[..], &rehearsal[..]] {
+        cli.run(command).failed(1, "import-loses", "=still-running");
+    }
+    cli.run_ok(&["delete", "/zk/app/up"]);
+    cli.run_ok(&rehearsal);
+    let mut write = || {
+        client
+            .ask(wire::SET_DATA, body().text("/app").text("1").int(-1))
+            .map(drop)
+    };
+    assert_eq!(write(), Ok(()));
+    assert!(cli.text(&export).contains("a new ensemble"));
+    assert_eq!(write(), Err(-102));
+    cli.run_ok(&["import", "--from-snapshot", "back", "--subtree", "/app"]);
+    assert_eq!(write(), Ok(()));
+
+    let merged = cli.ask(&[
+        "export",
+        "/zk/app",
+        "--to-snapshot",
+        "again",
+        "--merge",
+        "back",
+        "--close",
+    ]);
+    assert_eq!(merged["findings"], json!([]));
+    cli.run(&["set", "/zk/app", "2"])
+        .failed(1, "access-denied", "--reopen");
+    cli.run_ok(&["export", "/zk/app", "--reopen"]);
+    assert_eq!(write(), Ok(()));
+}

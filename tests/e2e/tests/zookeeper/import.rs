@@ -233,6 +233,7 @@ fn an_import_copies_nodes_and_follows_changes() {
             "import",
             "--delete",
             "--overwrite",
+            "--accept-loss=still-running",
             "--from-zookeeper",
             &gateways[0],
         ]);

@@ -46,6 +46,16 @@ fn subtrees_move_one_by_one_and_disturb_nobody() {
         let sibling = import(&["/t/app2", "--once", "--delete"]);
         cli.run(&sibling)
             .failed(1, "import-loses", "can still write");
+        let chroot = format!("{}/t/app2", gateways[0]);
+        cli.run(&[
+            "import",
+            "--once",
+            "--from-zookeeper",
+            &chroot,
+            "--to",
+            "/zk/t/app2",
+        ])
+        .failed(1, "import-loses", "can still write");
         source.delete("/t/app2/up", None).await.unwrap();
         cli.run_ok(&sibling);
         assert_eq!(cli.children("/zk/t"), ["app", "app2"]);
@@ -81,7 +91,13 @@ fn files_move_to_other_paths() {
             to,
         ];
         // The files have ephemeral nodes.
-        cli.run_ok(&[&import[..], &["--dry-run"]].concat());
+        for option in ["--dry-run", "--accept-loss=lost-setting,cut-log"] {
+            cli.run(&[&import[..], &[option]].concat()).failed(
+                1,
+                "import-loses",
+                "--accept-loss=still-running",
+            );
+        }
         cli.run(&import)
             .failed(1, "import-loses", "can still write");
         cli.run_ok(&[&import[..], &["--delete", "--accept-loss"]].concat());
@@ -94,6 +110,68 @@ fn files_move_to_other_paths() {
             .iter()
             .any(|name| name == "zookeeper")
     );
+}
+
+#[test]
+fn several_subtrees_move_and_then_the_rest() {
+    let ((source, sources), (cluster, copies)) = (start(1, ""), start(1, ""));
+    let (mut client, cli) = (session(&sources[0]), cluster.cli());
+    for path in ["/a", "/b", "/b/job", "/c"] {
+        client.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    client
+        .ask(
+            wire::SET_ACL,
+            body().text("/").acl("ip", "127.0.0.0/8").int(-1),
+        )
+        .unwrap();
+    drop(session(&copies[0]));
+    let import = |more: &str| {
+        let line = format!("import --once --from-zookeeper {} {more}", sources[0]);
+        cli.run(&Vec::from_iter(line.split(' ')))
+    };
+    let ran = import("--subtree /a --subtree /b");
+    assert!(
+        ran.code == Some(0) && ran.stderr.contains("an existing parent"),
+        "{ran}"
+    );
+    source.cli().run_ok(&["delete", "/zk/b/job"]);
+    import("--subtree /b").failed(1, "import-loses", "pass --delete\n  /b/job");
+    cli.run_ok(&["set", "/zk/a", "moved"]);
+    import("--subtree /b --exclude /a").failed(2, "configuration", "--exclude");
+    assert_eq!(
+        import("--exclude /a --delete").succeeded().json()["deleted"],
+        1
+    );
+    assert_eq!(cli.children("/zk"), ["a", "b", "c", "zookeeper"]);
+    assert_eq!(cli.value("/zk/a"), "moved");
+}
+
+#[test]
+fn a_dry_run_predicts_permissions_and_quotas() {
+    let (cluster, _) = start(1, "");
+    let (cli, folder) = (cluster.cli(), tempfile::tempdir().unwrap());
+    let document = r#"
+        [role.mover]
+        members = ["client"]
+        manage = ["cluster:servers", "cluster:access"]
+        read = ["/zk/app", "/zk/full", "/zk/seen"]
+        write = ["/zk/app", "/zk/full"]
+        [quota.full]
+        on = ["/zk/full"]
+        nodes = 1
+    "#;
+    let file = folder.path().join("access.toml");
+    std::fs::write(&file, document).unwrap();
+    cli.run_ok(&["auth", "apply", file.to_str().unwrap()]);
+    for mode in ["--dry-run", "--once"] {
+        let from = ["import", "--from-snapshot", FILES, "--subtree", "/n2", mode];
+        let import =
+            |to: &str| cli.run(&[&from[..], &["--accept-loss=still-running", "--to", to]].concat());
+        import("/zk/seen").failed(1, "access-denied", "/zk/seen");
+        import("/zk/full").failed(1, "quota-exceeded", "full");
+        assert_eq!(import("/zk/app").succeeded().json()["changed"], 0);
+    }
 }
 
 /// Returns a proxy that leads to `server`, and calls `before` with each request.

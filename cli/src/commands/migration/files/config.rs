@@ -101,8 +101,8 @@ impl Config {
         wrong(&self.path, problem)
     }
 
-    /// Returns the number of servers that vote, or 0 if the files do not list them.
-    pub(super) fn voters(&self) -> usize {
+    /// Returns the values of the keys `server.N`.
+    pub(super) fn servers(&self) -> Vec<String> {
         let dynamic = self
             .value("dynamicConfigFile")
             .map(Path::new)
@@ -112,9 +112,36 @@ impl Config {
                     &read_text(&beside).or_else(|_| read_text(path)).ok()?,
                 ))
             });
-        let all = dynamic.as_ref().unwrap_or(&self.properties).iter();
-        all.filter(|(key, value)| key.starts_with("server.") && !value.contains(":observer"))
-            .count()
+        servers(dynamic.as_ref().unwrap_or(&self.properties))
+    }
+
+    /// Returns the addresses for clients, of this server and of the others.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let join = |bound: &str, host: &str, port: &str| {
+            let is_any = bound.chars().all(|c| "0.:[]".contains(c));
+            let host = if is_any { host } else { bound }.trim_matches(['[', ']']);
+            match host.contains(':') {
+                true => format!("[{host}]:{port}"),
+                false => format!("{host}:{port}"),
+            }
+        };
+        let port = self.value("clientPort").or(self.value("secureClientPort"));
+        let bound = self
+            .value("clientPortAddress")
+            .or(self.value("secureClientPortAddress"));
+        let mut all = Vec::from_iter(port.map(|port| join(bound.unwrap_or(""), "127.0.0.1", port)));
+        // Each is HOST:PORT:PORT[:ROLE][;[ADDRESS:]PORT].
+        for server in self.servers() {
+            let host = server
+                .split_once("]:")
+                .filter(|_| server.starts_with('['))
+                .or(server.split_once(':'));
+            if let (Some((host, _)), Some(client)) = (host, server.split(';').nth(1).or(port)) {
+                let (bound, port) = client.rsplit_once(':').unwrap_or(("", client));
+                all.push(join(bound.trim(), host, port.trim()));
+            }
+        }
+        all
     }
 
     /// Returns the flags in the scripts, and then the properties, which override them.
@@ -147,8 +174,19 @@ impl Config {
         for (key, value) in &self.properties {
             add(&self.path, key, value);
         }
+        // A server without the setting has longer sessions than the gateway.
+        if self.value("tickTime").is_none() && !self.addresses().is_empty() {
+            add(&self.path, "tickTime", "3000");
+        }
         Ok(settings)
     }
+}
+
+pub(super) fn servers(properties: &BTreeMap<String, String>) -> Vec<String> {
+    let listed = properties
+        .iter()
+        .filter(|(key, _)| key.starts_with("server."));
+    listed.map(|(_, value)| value.clone()).collect()
 }
 
 pub(super) fn resolved(path: &Path) -> PathBuf {
@@ -172,7 +210,7 @@ fn read_text(path: &Path) -> Result<String, Failure> {
 }
 
 /// Parses the format of `java.util.Properties`, and trims the values as ZooKeeper does.
-fn properties(text: &str) -> BTreeMap<String, String> {
+pub(super) fn properties(text: &str) -> BTreeMap<String, String> {
     let mut properties = BTreeMap::new();
     let mut lines = text.lines().map(str::trim_start);
     let ends_with_escape =
@@ -222,6 +260,25 @@ fn unescaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_file_names_addresses() {
+        for (text, addresses) in [
+            ("server.1=a:1:2", ""),
+            ("clientPort=7\nserver.1=a:1:2", "127.0.0.1:7 a:7"),
+            ("clientPort=7\nclientPortAddress=::1", "[::1]:7"),
+            (
+                "server.1=[::2]:1:2;0.0.0.0:8\nserver.2=a:1:2;b:9",
+                "[::2]:8 b:9",
+            ),
+        ] {
+            let config = Config {
+                path: PathBuf::new(),
+                properties: properties(text),
+            };
+            assert_eq!(config.addresses().join(" "), addresses);
+        }
+    }
 
     #[test]
     fn properties_have_the_syntax_of_java() {

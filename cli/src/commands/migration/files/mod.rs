@@ -2,6 +2,7 @@
 
 mod config;
 mod reader;
+mod roles;
 #[cfg(test)]
 mod server_tests;
 mod servers;

@@ -23,9 +23,9 @@ const SNAPPY_BLOCK_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The first zxid of an ensemble. That of a single server is 1.
 const FIRST_OF_ENSEMBLE: i64 = 0x1_0000_0001;
 /// The reads of files that are incomplete while ZooKeeper changes them.
-const READS_MAX: u32 = 4;
+pub(super) const READS_MAX: u32 = 4;
 /// The time in which a running ZooKeeper usually finishes a write.
-const WRITE_TIME: Duration = Duration::from_millis(100);
+pub(super) const WRITE_TIME: Duration = Duration::from_millis(100);
 pub(super) const OTHER_SERVER: &str = "use the files of another ZooKeeper server";
 const PASS_LOGS: &str =
     "pass ZooKeeper's dataLogDir with --data-log-dir, or its zoo.cfg with --from-config";

@@ -1,6 +1,8 @@
 //! Tests of several servers, and of their configuration.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use super::servers::Ensemble;
@@ -67,7 +69,7 @@ fn a_configuration_finds_the_files_and_names_its_settings() {
     fs::rename(copy("3.9.5", &ALL[3..]).path(), at("data")).unwrap();
     fs::rename(copy("3.9.5", &ALL[..3]).path(), at("l\u{f6}gs")).unwrap();
     let text = b"dataDir = data\r\ndataLogDir:l\xf6gs \r\nskipACL=yes\r\nenforceQuota=false\r\n\
-                 server.1=a:1:2\r\nserver.2=b:1:2\r\nserver.3=c:1:2:observer";
+                 server.1=a:1:2\r\nserver.2=b:1:2\r\nserver.3=c:1:2:observer\r\nserver.4=d:1:2";
     fs::write(at("conf/zoo.txt"), text).unwrap();
     let script = "A=\"-Dzookeeper.DigestAuthenticationProvider.digestAlg=MD5 \\\n \
                   -Dzookeeper.SASLAuthenticationProvider.superPassword=secret\" # -Djute.maxbuffer=1";
@@ -77,7 +79,7 @@ fn a_configuration_finds_the_files_and_names_its_settings() {
         (Kind::LostSetting, "digestAlg=MD5: "),
         (Kind::Setting, "superPassword: "),
         (Kind::LostSetting, "skipACL=yes: "),
-        (Kind::OtherServers, "lists 2 servers"),
+        (Kind::StaleFiles, "1 of 3 servers"),
     ];
     assert_eq!((zxid, findings.len()), (0x91, 4), "{findings:?}");
     for ((kind, text), (wanted, part)) in findings.into_iter().zip(expected) {
@@ -89,4 +91,42 @@ fn a_configuration_finds_the_files_and_names_its_settings() {
     fs::rename(copy("3.9.5", ALL).path(), at("conf/data")).unwrap();
     let failure = chosen(&[&at("conf/zoo.txt")]).unwrap_err();
     assert!(failure.message.contains("make it absolute"), "{failure}");
+}
+
+#[test]
+fn only_a_leader_confirms_the_files_of_a_minority() {
+    let files = copy("3.9.5", ALL);
+    let (runs, stale) = (Kind::ZookeeperRuns, Kind::StaleFiles);
+    for (answer, kinds) in [
+        ("Zxid: 0x91\nMode: leader\n", vec![runs]),
+        ("Zxid: 0x92\nMode: leader\n", vec![stale, runs]),
+        ("Zxid: 0x91\nMode: follower\n", vec![stale, runs]),
+        ("not currently serving requests\n", vec![stale, runs]),
+        ("Zookeeper version: folkmoot\nMode: leader\n", vec![stale]),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.read_exact(&mut [0; 4]).unwrap();
+            stream.write_all(answer.as_bytes()).unwrap();
+        });
+        let servers = [1, 2, 3]
+            .map(|id| format!("server.{id}=127.0.0.1:1:2;{port}\n"))
+            .concat();
+        let config = files.path().join("zoo.cfg");
+        fs::write(
+            &config,
+            format!("{servers}dataDir={}", files.path().display()),
+        )
+        .unwrap();
+        let (_, mut findings) = chosen(&[&config]).unwrap();
+        assert!(findings.remove(0).1.contains("tickTime=3000"));
+        assert_eq!(
+            Vec::from_iter(findings.iter().map(|it| it.0)),
+            kinds,
+            "{answer}"
+        );
+        server.join().unwrap();
+    }
 }

@@ -1,14 +1,17 @@
 //! Chooses the newest among the files of several servers, as ZooKeeper's election does.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use folkmoot_core::state::is_within;
 use folkmoot_proto::WallTime;
 use folkmoot_zookeeper::saved::Tree;
 use serde::Serialize;
 
-use super::config::{Config, is_config, resolved};
-use super::reader::{Report, current_epoch, inner, read, wrong};
+use super::config::{self, Config, is_config, resolved};
+use super::reader::{READS_MAX, Report, WRITE_TIME, current_epoch, inner, read, wrong};
+use super::roles::{self, Role};
 use super::settings;
 use crate::commands::migration::finding_kind::Kind;
 use crate::commands::session::time;
@@ -69,6 +72,16 @@ pub(crate) struct Ensemble {
     /// Each `dataDir`, with the directory of its logs if that was stated.
     directories: Vec<(PathBuf, Option<PathBuf>)>,
     findings: Vec<(Kind, String)>,
+    /// The ports for clients that the configurations name.
+    addresses: BTreeSet<String>,
+    voters: usize,
+}
+
+fn voters(servers: &[String]) -> usize {
+    servers
+        .iter()
+        .filter(|it| !it.contains(":observer"))
+        .count()
 }
 
 impl Ensemble {
@@ -100,6 +113,8 @@ impl Ensemble {
             ensemble.add(directory, logs.next());
         }
         for config in &configs {
+            ensemble.addresses.extend(config.addresses());
+            ensemble.voters = ensemble.voters.max(voters(&config.servers()));
             match config.directories()? {
                 Some((directory, own)) => ensemble.add(&directory, logs.next().or(Some(own))),
                 None if data.is_empty() => return Err(config.lacks_files()),
@@ -114,19 +129,6 @@ impl Ensemble {
             ensemble
                 .findings
                 .extend(settings::findings(&config.settings()?));
-        }
-        let given = ensemble.directories.len();
-        let listed = configs
-            .iter()
-            .map(|config| (config.voters(), &config.path))
-            .max();
-        if let Some((voters, path)) = listed.filter(|(voters, _)| *voters > given) {
-            let text = format!(
-                "{} lists {voters} servers, but the files of only {given} were read: pass those of \
-                 the last leader or of a majority, because a follower can be behind",
-                path.display()
-            );
-            ensemble.findings.push((Kind::OtherServers, text));
         }
         Ok(ensemble)
     }
@@ -152,9 +154,65 @@ impl Ensemble {
         }
     }
 
-    /// Returns the newest tree. Only one is in memory at a time, so it can be read twice.
+    /// Returns the newest tree. Reports the servers that run, and files that can be behind them.
     pub(crate) fn read(
-        self,
+        &self,
+        progress: &mut dyn FnMut(&Path, u64, u64),
+    ) -> Result<(Tree, Report, Vec<Server>), Failure> {
+        let running = Vec::from_iter(self.addresses.iter().filter_map(|it| roles::ask(it)));
+        let mut reads = 1;
+        loop {
+            let (tree, mut report, servers) = self.read_newest(progress)?;
+            // The zxid with which a leader begins is in no log.
+            let epoch = servers
+                .iter()
+                .filter(|it| it.chosen)
+                .find_map(Server::epoch);
+            let reached = tree.zxid.max(epoch.unwrap_or(0) << 32);
+            let ahead = running.iter().find(|role| role.zxid > Some(reached));
+            if ahead.is_some() && reads < READS_MAX {
+                // A server can apply a transaction before its own disk has it.
+                thread::sleep(WRITE_TIME);
+                reads += 1;
+                continue;
+            }
+            let doubt = match ahead {
+                Some(Role { address, .. }) => Some(format!(
+                    "{address} has later transactions than {reached:#x}"
+                )),
+                // An unused export has no log, and is the same on all servers.
+                None if running.iter().any(|role| role.leads) || report.logged.is_none() => None,
+                None => self.minority(&tree),
+            };
+            report
+                .findings
+                .extend(doubt.map(|text| (Kind::StaleFiles, text)));
+            let runs = |role: &Role| (Kind::ZookeeperRuns, format!("{} answers", role.address));
+            report.findings.extend(running.iter().map(runs));
+            return Ok((tree, report, servers));
+        }
+    }
+
+    /// Returns the evidence that a majority can have written without these servers.
+    fn minority(&self, tree: &Tree) -> Option<String> {
+        let saved = tree
+            .nodes
+            .get("/zookeeper/config")
+            .and_then(|node| node.data.as_deref());
+        let saved = config::properties(&String::from_utf8_lossy(saved.unwrap_or_default()));
+        let all = match self.voters {
+            0 if self.addresses.is_empty() => voters(&config::servers(&saved)),
+            listed => listed,
+        };
+        let given = self.directories.len();
+        (2 * given < all).then(|| {
+            format!("the files are those of {given} of {all} servers, and no leader confirms them")
+        })
+    }
+
+    /// Only one tree is in memory at a time, so the newest one can be read twice.
+    fn read_newest(
+        &self,
         progress: &mut dyn FnMut(&Path, u64, u64),
     ) -> Result<(Tree, Report, Vec<Server>), Failure> {
         let mut read_one = |(data, logs): &(PathBuf, Option<PathBuf>)| {

@@ -114,6 +114,8 @@ fn meaning(name: &str, value: &str, schemes: &str) -> Option<(Kind, String)> {
             "the logs can lack acknowledged writes if the machine has crashed: pass the files of all servers",
         ),
         "readonlymode.enabled" if is("true") => set("read_only_mode = true"),
+        "secureClientPort" => set("tls.listen"),
+        "ssl.clientAuth" => noted("the gateway asks for client certificates only with tls.ca"),
         "minSessionTimeout" => set("timeout_min_ms"),
         "maxSessionTimeout" => set("timeout_max_ms"),
         "tickTime" if value != "2000" => {

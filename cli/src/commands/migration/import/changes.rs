@@ -7,11 +7,9 @@ use folkmoot_proto::import::Step;
 use serde::Serialize;
 
 use super::check::Checked;
-use super::findings::Finding;
 use super::paths::{OWN, QUOTA, shown};
 use super::tree::Last;
-use crate::args::Format;
-use crate::failure::{Code, Failure, report_json};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 /// The number of paths of one kind in a report for people. JSON has all of them.
@@ -45,12 +43,9 @@ struct Conflicting {
 #[derive(Serialize)]
 struct Refused<'a> {
     #[serde(flatten)]
-    failure: &'a Failure,
-    #[serde(flatten)]
     last: &'a Last,
     #[serde(flatten)]
     changes: &'a Changes,
-    findings: Vec<Finding<'a>>,
 }
 
 impl Changes {
@@ -146,16 +141,11 @@ impl Changes {
                 .and("with --overwrite, the import")
                 .and_all(self.preview());
         }
-        if matches!(out.format, Format::Json) {
-            report_json(&Refused {
-                failure: &failure,
-                last,
-                changes: self,
-                findings: checked.findings.list(),
-            });
-            failure.message.clear();
-        }
-        Err(failure)
+        let more = Refused {
+            last,
+            changes: self,
+        };
+        Err(checked.findings.refusal(failure, more, out))
     }
 }
 

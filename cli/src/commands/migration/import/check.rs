@@ -13,12 +13,15 @@ use folkmoot_proto::zookeeper::{AclEntry, ROOT, parse_network};
 use folkmoot_proto::{NodePath, Zxid, split_last};
 use folkmoot_zookeeper::DigestAlgorithm;
 
-use super::findings::Findings;
-use super::paths::{CALLS, CONFIG, OWN, QUOTA, is_reserved};
+use super::paths::{CALLS, CONFIG, OWN, QUOTA, is_reserved, shown};
 use super::target::Target;
 use super::tree::Tree;
 use crate::commands::migration::finding_kind::Kind;
+use crate::commands::migration::findings::Findings;
 use crate::failure::Failure;
+
+/// The default of `request_bytes_max`, less the other fields of a `setData`.
+const WRITE_BYTES_MAX: usize = 0xf_ffff - 20;
 
 /// The nodes to copy.
 pub(super) struct Checked {
@@ -181,6 +184,7 @@ fn kinds_of(node: &CopiedNode, target: &Target, floor: Zxid) -> impl Iterator<It
     let path = &node.path;
     let has_entry = |kind| node.acl.iter().any(|entry| kind_of(entry) == Some(kind));
     let is_quota = is_within(path, QUOTA) && path.ends_with("/zookeeper_limits");
+    let write_bytes = shown(path).len() + node.data.as_ref().map_or(0, Vec::len);
     let kinds = [
         (Kind::BadPath, NodePath::check(path).is_err()),
         (Kind::LargeValue, !can_import(node, &target.limits)),
@@ -194,6 +198,7 @@ fn kinds_of(node: &CopiedNode, target: &Target, floor: Zxid) -> impl Iterator<It
         (Kind::OtherDigest, has_entry(Kind::OtherDigest)),
         (Kind::Sasl, has_entry(Kind::Sasl)),
         (Kind::Quota, is_quota),
+        (Kind::LargeRequest, write_bytes > WRITE_BYTES_MAX),
     ];
     let kinds = kinds.into_iter();
     kinds.filter_map(|(kind, applies)| applies.then_some(kind))
@@ -299,6 +304,7 @@ mod tests {
             (Kind::ReservedPath, "/zookeeper/calls"),
             (Kind::Sasl, "/kafka"),
             (Kind::Reserved, "/zookeeper/config"),
+            (Kind::LargeRequest, "/at-limit /large"),
         ];
         let expected = expected.map(|(kind, paths)| (kind, paths.to_owned()));
         assert_eq!(found.collect::<Vec<_>>(), expected);

@@ -7,7 +7,6 @@
 mod changes;
 mod check;
 mod connection;
-mod findings;
 mod live;
 mod paths;
 mod scope;
@@ -22,8 +21,10 @@ use std::pin::{Pin, pin};
 
 use folkmoot_client::{ClientConfig, Session, Watch, WatchOptions};
 use folkmoot_core::import_plan::{Fate, Plan};
+use folkmoot_core::import_sides::original;
 use folkmoot_core::state::is_within;
 use folkmoot_proto::client::ChangeKind;
+use folkmoot_proto::import::{Side, Transfer};
 use folkmoot_proto::split_last;
 use futures_util::FutureExt as _;
 use serde::Serialize;
@@ -31,16 +32,18 @@ use tokio::task::unconstrained;
 
 use self::changes::Changes;
 use self::check::{Checked, LeftOut, add_own_node, check};
-use self::findings::{Finding, Findings};
 use self::live::{Live, Marks};
 use self::paths::{OWN, QUOTA, is_reserved};
+use self::scope::Scope;
 use self::source::RETRY;
 pub(crate) use self::source::{Import, Load};
 use self::target::Target;
+pub(super) use self::target::transfer;
 use self::tree::{Last, Tree};
 use self::verify::Difference;
 use self::writer::{Writer, is_race};
 use super::finding_kind::Kind;
+use super::findings::{Finding, Findings, is_refused, shown};
 use crate::args::Global;
 use crate::connect::{self, interrupt};
 use crate::failure::{Code, Failure};
@@ -57,7 +60,7 @@ struct Copied<'a> {
     ephemeral_nodes: usize,
     #[serde(flatten)]
     changes: Changes,
-    findings: Vec<Finding<'a>>,
+    findings: Vec<&'a Finding>,
 }
 
 #[derive(Serialize)]
@@ -66,7 +69,7 @@ struct Compared<'a> {
     last: Last,
     nodes: usize,
     differences: &'a [Difference],
-    findings: Vec<Finding<'a>>,
+    findings: Vec<&'a Finding>,
 }
 
 pub(crate) async fn run(
@@ -75,7 +78,20 @@ pub(crate) async fn run(
     options: &Import,
     out: Output,
 ) -> Result<(), Failure> {
-    options.scope().check()?;
+    let parts = options.parts()?;
+    parts.iter().try_for_each(|part| part.scope().check())?;
+    for part in &parts {
+        run_part(global, session, part, out).await?;
+    }
+    Ok(())
+}
+
+async fn run_part(
+    global: &Global,
+    session: &Session,
+    options: &Import,
+    out: Output,
+) -> Result<(), Failure> {
     // It is polled from the beginning, so that no signal is lost.
     let mut interrupted = pin!(interrupt());
     let mut copier = Copier {
@@ -86,6 +102,7 @@ pub(crate) async fn run(
         copied: BTreeSet::new(),
         writer: Writer::new(session, options.root()),
         earlier: Tree::default(),
+        records_transfer: false,
     };
     if options.follows() {
         copier.follow(interrupted.as_mut()).await?;
@@ -101,28 +118,31 @@ pub(crate) async fn run(
         if options.verify {
             return copier.verify(tree, last, out).await;
         }
-        let marks = options.checks_again(&tree).then(|| Marks::from(&tree));
-        if options.subtree.is_some() && !tree.ephemeral.is_empty() {
+        let marks = options.can_run(&tree).then(|| Marks::from(&tree));
+        if marks.is_some() && !tree.ephemeral.is_empty() {
             let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
-            // A dry run comes before the application stops.
-            let kind = if options.load.dry_run {
-                Kind::Running
-            } else {
-                Kind::StillRunning
-            };
-            tree.findings.push((kind, count));
+            tree.findings.push((Kind::StillRunning, count));
         }
-        let (Pass { mut checked, .. }, changes) = copier.copy_all(tree, true).await?;
+        let (
+            Pass {
+                mut checked, scope, ..
+            },
+            changes,
+        ) = copier.copy_all(tree, true).await?;
         if let Some(marks) = marks {
             let mut late = Findings::default();
             for path in options.changed(&mut live, &marks).await? {
                 late.add(Kind::Changed, &path);
                 checked.findings.add(Kind::Changed, &path);
             }
-            if !options.accept_loss {
-                checked.findings.refuse_loss(&last, out)?;
-            }
+            copier.refuse_loss(&checked, &last)?;
             late.warn();
+        }
+        if copier.records_transfer && !options.load.dry_run && !checked.nodes.is_empty() {
+            let mut call = Transfer::new(&scope.to, Some(Side::Cluster));
+            call.except = scope.excluded;
+            call.original = Some(original(&scope.from, &checked.nodes));
+            transfer(session, call).await?;
         }
         let document = Copied {
             changes,
@@ -167,10 +187,12 @@ struct Copier<'a> {
     copied: BTreeSet<String>,
     /// The source at the beginning of following, so that later passes read only its changes.
     earlier: Tree,
+    records_transfer: bool,
 }
 
 /// Both trees.
 struct Pass {
+    scope: Scope,
     checked: Checked,
     left_out: LeftOut,
     target: Target,
@@ -181,7 +203,10 @@ impl Pass {
     fn surplus(&self) -> Vec<String> {
         let is_surplus = |path: &&String| {
             let is_own = [OWN, QUOTA].contains(&path.as_str()) || is_reserved(path);
-            !self.checked.has(path) && !is_own && !self.left_out.covers(path)
+            !self.checked.has(path)
+                && !is_own
+                && !self.left_out.covers(path)
+                && !self.scope.excludes(path)
         };
         self.target
             .nodes
@@ -195,13 +220,21 @@ impl Pass {
 impl Copier<'_> {
     async fn examine(&self, mut tree: Tree) -> Result<Pass, Failure> {
         let target = Target::read(self.session, &self.options.root()).await?;
+        let mut existing = tree.ancestors.clone();
         tree.ancestors = scope::missing_ancestors(self.session, tree.ancestors).await?;
+        existing.truncate(existing.len() - tree.ancestors.len());
         let mut left_out = LeftOut::default();
         let mut checked = check(tree, &target, &mut left_out)?;
         if self.options.from_zookeeper.is_some() {
             checked.findings.add_for_all(Kind::HiddenLife);
         }
+        for parent in &existing {
+            if target::is_wider(self.session, parent).await? {
+                checked.findings.add(Kind::OpenAncestor, &parent.path);
+            }
+        }
         Ok(Pass {
+            scope: self.options.scope(),
             checked,
             left_out,
             target,
@@ -225,10 +258,10 @@ impl Copier<'_> {
         .await?;
         let findings = pass.checked.findings.list();
         for Finding { kind, paths, .. } in &findings {
-            if kind.is_loss() && !self.options.accept_loss {
+            if is_refused(*kind, self.options.accept_loss.as_deref()) {
                 let message = match kind.leaves_out() {
                     true => format!("cannot be compared: {}", kind.message()),
-                    false => format!("needs --accept-loss: {}", kind.message()),
+                    false => format!("needs --accept-loss={}: {}", kind.name(), kind.message()),
                 };
                 if paths.is_empty() {
                     differences.push(Difference::in_whole_node("/", &message));
@@ -281,9 +314,15 @@ impl Copier<'_> {
         if target.lacks_room(self.config.clone(), &checked.nodes).await {
             checked.findings.add_for_all(Kind::Memory);
         }
-        if !self.options.accept_loss {
-            checked.findings.refuse_loss(&last, self.out)?;
+        self.records_transfer =
+            target::check_rights(self.session, &self.options.root(), &checked.ancestors).await?;
+        // An import that accepts every loss copies as much as fits.
+        if self.options.load.dry_run || self.options.accept_loss != Some(Vec::new()) {
+            target
+                .check_quotas(self.session, [&checked.ancestors[..], &checked.nodes[..]])
+                .await?;
         }
+        self.refuse_loss(checked, &last)?;
         let changes = self.write_all(&mut pass, &last, is_last).await?;
         pass.checked.findings.warn();
         changes.warn();
@@ -294,6 +333,13 @@ impl Copier<'_> {
             self.writer.confirm(&pass.checked, &removed);
         }
         Ok((pass, changes))
+    }
+
+    fn refuse_loss(&self, Checked { findings, .. }: &Checked, last: &Last) -> Result<(), Failure> {
+        match findings.loss("import", self.options.accept_loss.as_deref()) {
+            Some(failure) => Err(findings.refusal(failure.and(&last.text), last, self.out)),
+            None => Ok(()),
+        }
     }
 
     fn fate(&self, surplus: &str, is_last: bool) -> Fate {
@@ -310,9 +356,7 @@ impl Copier<'_> {
             for path in &plan.lost_lives {
                 checked.findings.add(Kind::LostLife, path);
             }
-            if !self.options.accept_loss {
-                checked.findings.refuse_loss(last, self.out)?;
-            }
+            self.refuse_loss(checked, last)?;
         }
         let changes = Changes::new(plan, checked, self.options.load.dry_run);
         if !self.options.load.overwrite {
@@ -341,6 +385,16 @@ impl Copier<'_> {
             let extra = extra.collect();
             let plan = self.writer.plan(checked, target, extra, true).await?;
             let changes = self.accept(&plan, checked, last)?;
+            let outdated = plan
+                .outdated
+                .iter()
+                .rev()
+                .filter(|path| surplus.binary_search(path).is_ok() && !target.is_needed(path));
+            let outdated = Vec::from_iter(outdated.map(|path| shown(path).to_owned()));
+            if !outdated.is_empty() {
+                checked.findings.add_for_all(Kind::DeletedThere).paths = outdated;
+                self.refuse_loss(checked, last)?;
+            }
             if self.options.load.dry_run || checked.nodes.is_empty() {
                 return Ok(changes);
             }
@@ -405,6 +459,7 @@ impl Copier<'_> {
             checked,
             mut left_out,
             target,
+            ..
         } = self.copy_all(self.earlier.clone(), false).await?.0;
         let nodes = checked.count();
         drop(checked);

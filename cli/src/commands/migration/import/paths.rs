@@ -1,7 +1,8 @@
 //! The cluster's paths of ZooKeeper's nodes.
 
 use folkmoot_core::state::is_within;
-use folkmoot_proto::zookeeper::ROOT;
+
+pub(super) use crate::commands::migration::findings::shown;
 
 /// ZooKeeper's own node. The gateway adds children to it, so its stat does not stay the same.
 pub(super) const OWN: &str = "/zk/zookeeper";
@@ -13,10 +14,4 @@ pub(super) const CALLS: &str = "/zk/zookeeper/calls";
 /// Returns whether only the gateway writes this node.
 pub(super) fn is_reserved(path: &str) -> bool {
     is_within(path, CONFIG) || is_within(path, CALLS)
-}
-
-/// Returns the path that ZooKeeper's clients use.
-pub(super) fn shown(path: &str) -> &str {
-    let below = path.strip_prefix(ROOT).unwrap_or(path);
-    if below.is_empty() { "/" } else { below }
 }

@@ -18,6 +18,8 @@ pub(super) struct Scope {
     pub(super) from: String,
     /// The cluster's path of the top.
     pub(super) to: String,
+    /// The cluster's paths of the subtrees that are left out.
+    pub(super) excluded: Vec<String>,
 }
 
 impl Scope {
@@ -26,11 +28,12 @@ impl Scope {
         Self {
             from: join(chroot, subtree),
             to: to.map_or_else(|| kernel_path(subtree), str::to_owned),
+            excluded: Vec::new(),
         }
     }
 
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let Self { from, to } = self;
+        let Self { from, to, .. } = self;
         let text = if !is_within(to, ROOT) {
             let meant = kernel_path(to);
             format!("ZooKeeper's clients see only the nodes within {ROOT}: pass --to {meant}")
@@ -49,7 +52,12 @@ impl Scope {
         // ZooKeeper's own nodes have a meaning only below the root.
         let is_misplaced = self.to != ROOT && is_within(path, shown(OWN));
         let below = path.strip_prefix(self.from.trim_end_matches('/'))?;
-        (is_within(path, &self.from) && !is_misplaced).then(|| join(&self.to, below))
+        let target = join(&self.to, below);
+        (is_within(path, &self.from) && !is_misplaced && !self.excludes(&target)).then_some(target)
+    }
+
+    pub(super) fn excludes(&self, path: &str) -> bool {
+        self.excluded.iter().any(|top| is_within(path, top))
     }
 
     /// Returns ZooKeeper's path for a node of the copy.
@@ -103,9 +111,14 @@ pub(super) async fn missing_ancestors(
     mut ancestors: Vec<CopiedNode>,
 ) -> Result<Vec<CopiedNode>, Failure> {
     let mut missing = Vec::new();
-    while let Some(nearest) = ancestors.pop()
-        && session.exists(&nearest.path).await?.is_none()
-    {
+    while let Some(nearest) = ancestors.pop() {
+        if let Some(stat) = session.exists(&nearest.path).await? {
+            if stat.ephemeral_owner.is_none() {
+                break;
+            }
+            let text = format!("{} is ephemeral: stop its client", nearest.path);
+            return Err(Code::EphemeralParent.because(text));
+        }
         missing.insert(0, nearest);
     }
     Ok(missing)
@@ -115,7 +128,7 @@ fn parent(path: &str) -> Option<&str> {
     split_last(path).map(|(parent, _)| parent)
 }
 
-fn join(top: &str, below: &str) -> String {
+pub(super) fn join(top: &str, below: &str) -> String {
     match [top.trim_end_matches('/'), below.trim_end_matches('/')] {
         ["", ""] => "/".to_owned(),
         parts => parts.concat(),

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use folkmoot_core::state::is_within;
 use folkmoot_proto::NodePath;
 
 use super::live::{Live, Marks};
-use super::scope::Scope;
+use super::scope::{Scope, join};
 use super::tree::Tree;
 use crate::args::{guard, top};
 use crate::commands::migration::files::Ensemble;
@@ -21,7 +22,7 @@ pub(super) const RETRY: Duration = Duration::from_secs(1);
 /// The attempts to read a running ZooKeeper, unless the command follows its changes.
 const ATTEMPTS_MAX: u32 = 10;
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("source").required(true).multiple(true))]
 pub(crate) struct Import {
     /// File that `folkmoot export` has written; `-` reads it from stdin.
@@ -53,25 +54,29 @@ pub(crate) struct Import {
     /// example ZooKeeper's superuser.
     #[arg(long, value_name = "USER:PASSWORD", conflicts_with = "from_snapshot")]
     auth: Option<String>,
-    /// Copy only this node of ZooKeeper and the nodes below it, such as /app.
+    /// Copy only this node of ZooKeeper and the nodes below it, such as /app. Can be repeated.
     #[arg(long, value_name = "PATH", value_parser = top, conflicts_with = "file")]
-    pub(super) subtree: Option<NodePath>,
+    subtree: Vec<NodePath>,
+    /// Leave out this node of ZooKeeper and the nodes below it. Can be repeated.
+    #[arg(long, value_name = "PATH", value_parser = top, conflicts_with = "file")]
+    exclude: Vec<NodePath>,
     /// Exit after the copy, and do not follow changes.
     #[arg(long)]
     once: bool,
     /// Delete nodes within the copied tree that ZooKeeper does not have.
     #[arg(long)]
     pub(super) delete: bool,
-    /// Copy the rest if some nodes or settings cannot be kept, or if logs are missing or cut off.
-    #[arg(long)]
-    pub(super) accept_loss: bool,
+    /// Continue despite the losses with these names, separated by commas. Without names, accept all.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
+    #[arg(value_delimiter = ',', hide_possible_values = true)]
+    pub(super) accept_loss: Option<Vec<Kind>>,
     /// Change nothing, and list the differences between both trees.
     #[arg(long, conflicts_with_all = ["delete", "overwrite", "dry_run"])]
     pub(super) verify: bool,
 }
 
 /// The options for a file.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct Load {
     /// Import at this path instead of the original one. For ZooKeeper's nodes, it is within /zk.
     #[arg(long, value_name = "PATH", value_parser = top)]
@@ -103,9 +108,50 @@ impl Import {
     }
 
     pub(super) fn scope(&self) -> Scope {
-        let subtree = self.subtree.as_ref().map_or("/", NodePath::as_str);
+        let subtree = self.subtree.first().map_or("/", NodePath::as_str);
         let to = self.load.to.as_ref().map(NodePath::as_str);
-        Scope::new(&self.address().1, subtree, to)
+        let chroot = self.address().1;
+        let mut scope = Scope::new(&chroot, subtree, to);
+        let excluded = self.exclude.iter().map(|path| join(&chroot, path.as_str()));
+        scope.excluded = excluded.filter_map(|path| scope.target(&path)).collect();
+        scope
+    }
+
+    /// Returns the options for each subtree.
+    pub(super) fn parts(&self) -> Result<Vec<Self>, Failure> {
+        let is_below = |path: &NodePath| match &self.subtree[..] {
+            [] => !path.is_root(),
+            tops => {
+                !tops.contains(path)
+                    && tops
+                        .iter()
+                        .any(|top| is_within(path.as_str(), top.as_str()))
+            }
+        };
+        if let Some(path) = self.exclude.iter().find(|path| !is_below(path)) {
+            let text = format!("{path} is not below the top of the copy: correct --exclude");
+            return Err(Failure::configuration(text));
+        }
+        if self.subtree.len() > 1 && (self.follows() || self.load.to.is_some()) {
+            let text = "several subtrees cannot be followed or renamed: pass --once, and no --to";
+            return Err(Failure::configuration(text));
+        }
+        let part = |tops: &[NodePath]| Self {
+            subtree: tops.to_vec(),
+            ..self.clone()
+        };
+        Ok(match self.subtree.is_empty() {
+            true => vec![self.clone()],
+            false => self.subtree.chunks(1).map(part).collect(),
+        })
+    }
+
+    /// Returns whether ZooKeeper can be running, so that the source's sessions can be alive.
+    pub(super) fn can_run(&self, tree: &Tree) -> bool {
+        let runs = |(kind, _): &(Kind, String)| matches!(kind, Kind::Running | Kind::ZookeeperRuns);
+        // A part usually comes from a running ZooKeeper, whose files need not show that.
+        let is_part = !self.subtree.is_empty() || !self.exclude.is_empty();
+        self.from_zookeeper.is_some() || is_part || tree.findings.iter().any(runs)
     }
 
     /// Returns both parts of `HOST:PORT,HOST:PORT/CHROOT`.
@@ -148,14 +194,6 @@ impl Import {
         self.ask(live, read).await
     }
 
-    /// Returns whether the source is checked for changes after the copy of `tree`.
-    pub(super) fn checks_again(&self, tree: &Tree) -> bool {
-        // A subtree usually comes from a running ZooKeeper, whose files need not show that.
-        let can_run =
-            self.subtree.is_some() || tree.findings.iter().any(|(kind, _)| *kind == Kind::Running);
-        self.from_zookeeper.is_some() || (can_run && !self.load.dry_run)
-    }
-
     /// Returns the nodes that have changed in the source since they were read.
     pub(super) async fn changed(
         &self,
@@ -184,15 +222,15 @@ impl Import {
         })?;
         let mut tree = Tree::cut(tree, &self.scope())?;
         (tree.findings, tree.servers) = (report.findings, servers);
-        if report.has_changed {
-            // Other applications keep writing while a subtree moves, and all do during a dry run.
-            let kind = match (self.scope().from == "/", tree.ephemeral.is_empty()) {
-                _ if self.load.dry_run => Kind::Running,
-                (true, _) => Kind::Changed,
-                (false, true) => Kind::Running,
-                (false, false) => Kind::StillRunning,
-            };
-            tree.findings.push((kind, "a log has changed".to_owned()));
+        // Other applications keep writing while a part moves.
+        let is_part = self.scope().from != "/" || !self.exclude.is_empty();
+        if is_part || self.verify {
+            tree.findings
+                .retain(|(kind, _)| !matches!(kind, Kind::Running | Kind::ZookeeperRuns));
+        }
+        if report.has_changed && !is_part {
+            tree.findings
+                .push((Kind::Changed, "a log has changed".to_owned()));
         }
         if let Some((zxid, millis)) = report.logged {
             tree.see_time(zxid, millis.cast_unsigned());
@@ -245,10 +283,10 @@ mod tests {
             let command = Import::augment_args(Command::new("import"));
             let matches = command.try_get_matches_from(line.split_whitespace());
             let options = Import::from_arg_matches(&matches.unwrap()).unwrap();
-            options.checks_again(&Tree::default())
+            options.can_run(&Tree::default())
         };
         assert!(checks_again("--subtree /app"));
-        assert!(!checks_again("--subtree /app --dry-run"));
+        assert!(checks_again("--subtree /app --dry-run"));
         assert!(!checks_again(""));
     }
 }

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use folkmoot_admin::inspect::sessions::upgrade_needed;
+use folkmoot_client::access::{AccessControl, Right};
 use folkmoot_client::{Call, CallError, ClientConfig, Refusal, Session, WatchError, WatchOptions};
 use folkmoot_core::state::{copied_bytes, is_within};
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::KernelOperation::{self, ImportApply, ImportCompare};
-use folkmoot_proto::import::{CopiedNode, Difference, IMPORTS, ITEMS_MAX, Present, decode_items};
+use folkmoot_proto::import::{
+    CopiedNode, Difference, IMPORTS, ITEMS_MAX, Present, Transfer, decode_items,
+};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::zookeeper::GATEWAY_NODES;
 
@@ -29,8 +32,8 @@ pub(super) struct Target {
     pub(super) limits: Limits,
     /// The paths of all mounts.
     pub(super) mounts: Vec<String>,
-    /// The nodes at and below the copy's top, and whether each is ephemeral.
-    pub(super) nodes: BTreeMap<String, bool>,
+    /// The nodes at and below the copy's top: whether each is ephemeral, and the size of its value.
+    pub(super) nodes: BTreeMap<String, (bool, u32)>,
     /// Those of the gateway's nodes that have a value.
     pub(super) filled: Vec<String>,
     /// A zxid from before the nodes were listed.
@@ -43,13 +46,58 @@ pub(super) async fn check_level(session: &Session, only_compares: bool) -> Resul
         true => ImportCompare(Vec::new()),
         false => ImportApply(Box::default()),
     };
+    call_if_known(session, nothing).await
+}
+
+async fn call_if_known(session: &Session, operation: KernelOperation) -> Result<(), Failure> {
     match session
-        .kernel_operation(nothing)
+        .kernel_operation(operation)
         .await
         .map_err(kernel_call_failure)
     {
         Err(failure) if failure.code == Code::UnknownOperation => Err(upgrade_needed()),
         checked => checked.map(drop),
+    }
+}
+
+pub(crate) async fn transfer(session: &Session, call: Transfer) -> Result<(), Failure> {
+    call_if_known(session, KernelOperation::TransferSubtree(Box::new(call))).await
+}
+
+/// Checks the permission to write a copy and its missing parents. Returns whether the cluster records
+/// transfers.
+pub(super) async fn check_rights(
+    session: &Session,
+    root: &str,
+    ancestors: &[CopiedNode],
+) -> Result<bool, Failure> {
+    match transfer(session, Transfer::new(root, None)).await {
+        // A server also denies an operation that it does not have.
+        Err(failure) if [Code::UpgradeNeeded, Code::AccessDenied].contains(&failure.code) => {}
+        checked => return checked.map(|()| true),
+    }
+    let control = AccessControl::new(session);
+    for path in [root]
+        .into_iter()
+        .chain(ancestors.first().map(|node| node.path.as_str()))
+    {
+        let decision = control.explain(None, Right::Write, path).await?;
+        if !decision.permitted {
+            return Err(Code::AccessDenied.because(decision.reason));
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether an existing parent can admit more clients than its original.
+pub(super) async fn is_wider(session: &Session, parent: &CopiedNode) -> Result<bool, Failure> {
+    match compare(session, std::slice::from_ref(parent), |_| {
+        !parent.acl.is_empty()
+    })
+    .await
+    {
+        Err(failure) if failure.code == Code::AccessDenied => Ok(true),
+        found => Ok(found?.iter().flatten().any(|here| !here.has_same_acl)),
     }
 }
 
@@ -88,7 +136,12 @@ impl Target {
             .map(|node| node.path.clone())
             .collect();
         let nodes = snapshot.nodes.into_iter();
-        let nodes = nodes.map(|node| (node.path, node.stat.ephemeral_owner.is_some()));
+        let nodes = nodes.map(|node| {
+            (
+                node.path,
+                (node.stat.ephemeral_owner.is_some(), node.stat.data_length),
+            )
+        });
         Ok(Self {
             limits,
             mounts: mounts.map(|mount| mount.path).collect(),
@@ -108,13 +161,57 @@ impl Target {
     }
 
     pub(super) fn is_ephemeral(&self, path: &str) -> bool {
-        self.nodes.get(path) == Some(&true)
+        matches!(self.nodes.get(path), Some((true, _)))
+    }
+
+    /// Returns the nodes and the bytes that these copies add.
+    fn growth<'a>(&self, nodes: impl Iterator<Item = &'a CopiedNode>) -> (u64, u64) {
+        nodes.fold((0, 0), |(count, bytes), node| {
+            match self.nodes.get(&node.path) {
+                Some(&(_, old)) => {
+                    let new = node.data.as_ref().map_or(0, Vec::len) as u64;
+                    (count, bytes + new.saturating_sub(old.into()))
+                }
+                None => (count + 1, bytes + copied_bytes(node)),
+            }
+        })
+    }
+
+    /// Fails if a quota would refuse some of these copies.
+    pub(super) async fn check_quotas(
+        &self,
+        session: &Session,
+        nodes: [&[CopiedNode]; 2],
+    ) -> Result<(), Failure> {
+        let control = AccessControl::new(session);
+        if control.whoami().await?.credential.identity == folkmoot_proto::access::ROOT {
+            return Ok(());
+        }
+        for (name, quota) in control.usages().await?.quotas {
+            let counts = |node: &&CopiedNode| {
+                !GATEWAY_NODES.contains(&&*node.path)
+                    && quota
+                        .on
+                        .iter()
+                        .any(|top| top == "*" || is_within(&node.path, top))
+            };
+            let (count, bytes) = self.growth(nodes.into_iter().flatten().filter(counts));
+            for (measure, gauge, more) in
+                [("nodes", quota.nodes, count), ("bytes", quota.bytes, bytes)]
+            {
+                let after = gauge.used + more;
+                if let Some(limit) = gauge.limit.filter(|limit| more > 0 && after > *limit) {
+                    let refusal = Refusal::quota_exceeded(&name, measure, limit, after);
+                    return Err(CallError::Refused(refusal).into());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the servers report too little memory for the new nodes (rule R51).
     pub(super) async fn lacks_room(&self, mut config: ClientConfig, nodes: &[CopiedNode]) -> bool {
-        let is_new = |node: &&CopiedNode| !self.nodes.contains_key(&node.path);
-        let growth: u64 = nodes.iter().filter(is_new).map(copied_bytes).sum();
+        let growth = self.growth(nodes.iter()).1;
         if growth < GROWTH_BYTES_MIN {
             return false;
         }

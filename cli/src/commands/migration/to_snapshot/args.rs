@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::commands::migration::finding_kind::Kind;
+
 #[derive(Debug, Args)]
 #[group(requires = "to_snapshot", conflicts_with = "file")]
 pub(crate) struct ToSnapshot {
@@ -24,7 +26,14 @@ pub(crate) struct ToSnapshot {
     /// Replace that ZooKeeper's subtree even if it has newer changes or ephemeral nodes.
     #[arg(long, requires = "merge")]
     pub(super) overwrite: bool,
-    /// Export the rest if ZooKeeper cannot keep some nodes, or if its logs are missing or cut off.
+    /// Continue despite the losses with these names, separated by commas. Without names, accept all.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
+    #[arg(value_delimiter = ',', hide_possible_values = true)]
+    pub(super) accept_loss: Option<Vec<Kind>>,
+    /// Make all checks, but write nothing.
     #[arg(long)]
-    pub(super) accept_loss: bool,
+    pub(super) dry_run: bool,
+    /// Refuse all later writes of clients to the subtree, until --reopen or its next import.
+    #[arg(long)]
+    pub(super) close: bool,
 }

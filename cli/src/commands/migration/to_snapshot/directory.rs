@@ -30,6 +30,16 @@ pub(super) fn check_empty(directory: &Path) -> Result<(), Failure> {
     }
 }
 
+/// Checks that the user can create the directory, and leaves nothing behind.
+pub(super) fn check_writable(directory: &Path) -> Result<(), Failure> {
+    let existing = directory.ancestors().find(|path| path.exists());
+    let probe = existing
+        .unwrap_or(Path::new("."))
+        .join(format!(".{PARTIAL}-{}", std::process::id()));
+    let tried = fs::create_dir(&probe).and_then(|()| fs::remove_dir(&probe));
+    tried.map_err(|error| Failure::file(directory, &error))
+}
+
 /// Returns the time of the last write to ZooKeeper's files. Their reader reports all errors.
 pub(super) fn last_change(directory: &Path) -> Option<SystemTime> {
     let entries = fs::read_dir(directory.join(VERSION)).or_else(|_| fs::read_dir(directory));

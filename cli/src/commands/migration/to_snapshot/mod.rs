@@ -5,19 +5,21 @@
 
 mod args;
 mod directory;
-mod report;
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use folkmoot_client::{Session, WallTime, Zxid};
 use folkmoot_core::state::{State, View as _};
-use folkmoot_zookeeper::saved::export::{Export, ExportError, Finding, Route};
+use folkmoot_proto::import::{Side, Transfer};
+use folkmoot_zookeeper::saved::export::{Export, ExportError, Route};
 use serde::Serialize;
 
 pub(crate) use self::args::ToSnapshot;
-use self::report::Report;
 use super::files::Ensemble;
+use super::finding_kind::Kind;
+use super::findings::{Finding, Findings};
+use super::import::transfer;
 use crate::args::Global;
 use crate::commands::backup;
 use crate::commands::session::time;
@@ -28,6 +30,12 @@ use crate::ui::{Output, nodes, note};
 /// The attempts to read the state. Together they outlast an election.
 const ATTEMPTS_MAX: u32 = 10;
 const RETRY: Duration = Duration::from_secs(1);
+const REPLACE: &str = "while all ZooKeeper servers stay stopped, move version-2 out of each dataDir \
+                       and dataLogDir, and copy the new one into dataDir";
+const BEGIN: &str = "the directory has only these nodes, so use it only as the dataDir of a new \
+                     ensemble: for an existing one, export again with --merge";
+const SAME: &str =
+    "give all servers this same export: ZooKeeper does not notice if two exports differ";
 
 #[derive(Serialize)]
 struct Exported<'a> {
@@ -43,7 +51,22 @@ struct Exported<'a> {
     /// The number of those that were left out.
     ephemeral_nodes: usize,
     settings: Vec<Setting>,
-    findings: Report,
+    findings: Vec<&'a Finding>,
+    dry_run: bool,
+    closed: bool,
+}
+
+#[derive(Serialize)]
+struct Reopened<'a> {
+    path: &'a str,
+}
+
+/// An export whose findings the options accept.
+struct Prepared {
+    export: Export,
+    findings: Findings,
+    zxid: Zxid,
+    merged_zxid: Option<i64>,
 }
 
 #[derive(Serialize)]
@@ -62,10 +85,74 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let route = Route::new(path, options.to.as_deref()).map_err(failure)?;
     directory::check_empty(directory)?;
+    directory::check_writable(directory)?;
+    let closed = options.close && !options.dry_run;
+    if options.close {
+        transfer(session, Transfer::new(path, None)).await?;
+    }
+    if closed {
+        // A refusal must not disturb an application that still runs.
+        prepare(global, session, route, options, out).await?;
+        transfer(session, Transfer::new(path, Some(Side::ZooKeeper))).await?;
+        note(format!(
+            "closed {path} to clients: `folkmoot export {path} --reopen` opens it again"
+        ));
+    }
+    let Prepared {
+        export,
+        findings,
+        zxid,
+        merged_zxid,
+    } = prepare(global, session, route, options, out).await?;
+    findings.warn();
+    let settings = export.settings().into_iter();
+    let exported = Exported {
+        zxid,
+        snapshot_zxid: export.zxid,
+        merged_zxid,
+        path,
+        to: route.to(),
+        directory: directory.display().to_string(),
+        nodes: export.exported,
+        ephemeral_nodes: findings.count(Kind::Ephemeral),
+        settings: settings
+            .map(|it| Setting {
+                setting: it.option,
+                reason: it.reason,
+            })
+            .collect(),
+        findings: findings.list(),
+        dry_run: options.dry_run,
+        closed,
+    };
+    if !options.dry_run {
+        directory::write(directory, export.zxid, &export.encode()).await?;
+    }
+    out.print_lines(exported.lines(), &exported)
+}
+
+pub(crate) async fn reopen(session: &Session, path: &str, out: Output) -> Result<(), Failure> {
+    Route::new(path, None).map_err(failure)?;
+    session
+        .linearizable()
+        .exists(path)
+        .await?
+        .ok_or_else(|| no_node(path))?;
+    transfer(session, Transfer::new(path, Some(Side::Cluster))).await?;
+    out.print(&format!("clients can write to {path}"), &Reopened { path })
+}
+
+async fn prepare(
+    global: &Global,
+    session: &Session,
+    route: Route<'_>,
+    options: &ToSnapshot,
+    out: Output,
+) -> Result<Prepared, Failure> {
     let ensemble = Ensemble::find(&options.merge, &[], &options.data_log_dir)?;
     let merged = ensemble.paths();
     let changed = || Vec::from_iter(merged.iter().map(|path| directory::last_change(path)));
-    let (mut findings, mut zookeeper, before) = (Report::default(), None, changed());
+    let (mut findings, mut zookeeper, before) = (Findings::default(), None, changed());
     if !options.merge.is_empty() {
         let mut progress = Progress::new();
         let mut show = |_: &Path, done: u64, all: u64| {
@@ -83,41 +170,51 @@ pub(crate) async fn run(
             "ZooKeeper's last zxid is {:#x}, written at {when}",
             tree.zxid
         ));
-        findings.add_files(report.findings);
+        for (kind, text) in report.findings {
+            // ZooKeeper keeps its settings.
+            if !matches!(kind, Kind::Setting | Kind::LostSetting) {
+                findings.add_detail(kind, text);
+            }
+        }
         zookeeper = Some(tree);
     }
     let state = noting("reading the cluster", read_state(global, session)).await?;
-    if changed() != before {
-        let text = "ZooKeeper is writing to the files of --merge: stop all its servers first";
-        return Err(Code::Zookeeper.because(text));
+    let is_writing = changed() != before;
+    if is_writing {
+        findings.add_detail(Kind::ZookeeperRuns, "its files have changed".to_owned());
     }
     let (zxid, merged_zxid) = (state.zxid(), zookeeper.as_ref().map(|tree| tree.zxid));
     let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
     let mut export = Export::new(&state, route, zookeeper, now).map_err(failure)?;
     drop(state);
-    let ephemeral_nodes = export.findings.get(&Finding::Ephemeral).map_or(0, Vec::len);
-    findings.add_nodes(std::mem::take(&mut export.findings));
-    findings.check(options, out)?;
-    let settings = export.settings().into_iter();
-    let exported = Exported {
-        zxid,
-        snapshot_zxid: export.zxid,
-        merged_zxid,
-        path,
-        to: route.to(),
-        directory: directory.display().to_string(),
-        nodes: export.exported,
-        ephemeral_nodes,
-        settings: settings
-            .map(|it| Setting {
-                setting: it.option,
-                reason: it.reason,
-            })
-            .collect(),
-        findings,
-    };
-    directory::write(directory, export.zxid, &export.encode()).await?;
-    out.print_lines(exported.lines(), &exported)
+    for (finding, paths) in std::mem::take(&mut export.findings) {
+        findings.add_for_all(finding.into()).paths = paths;
+    }
+    if findings.count(Kind::Ephemeral) > 0 {
+        findings.add_for_all(Kind::StillRunning);
+    }
+    let accepted = options.accept_loss.as_deref();
+    let refused =
+        if is_writing && !accepted.is_some_and(|names| names.contains(&Kind::ZookeeperRuns)) {
+            let text = "ZooKeeper is writing to the files of --merge: stop all its servers first";
+            Some(Code::Zookeeper.because(text))
+        } else if !options.overwrite && findings.list().iter().any(|it| it.kind.is_conflict()) {
+            Some(Code::NodeExists.because(
+            "the export would undo changes in ZooKeeper, and has written nothing: choose another \
+             path with --to, or pass --overwrite",
+))
+        } else {
+            findings.loss("export", accepted)
+        };
+    match refused {
+        Some(failure) => Err(findings.refusal(failure, (), out)),
+        None => Ok(Prepared {
+            export,
+            findings,
+            zxid,
+            merged_zxid,
+        }),
+    }
 }
 
 impl Exported<'_> {
@@ -128,16 +225,26 @@ impl Exported<'_> {
             directory,
             ..
         } = self;
+        let verb = if self.dry_run {
+            "would export"
+        } else {
+            "exported"
+        };
         let mut lines = vec![
-            format!("exported {} as of zxid {:#x} to {directory}", nodes(self.nodes), zxid.0),
+            format!(
+                "{verb} {} as of zxid {:#x} to {directory}",
+                nodes(self.nodes),
+                zxid.0
+            ),
             format!("{} becomes {} in ZooKeeper", self.path, self.to),
             format!("ZooKeeper continues at zxid {snapshot_zxid:#x}"),
-            "on every ZooKeeper server, move version-2 out of dataDir and dataLogDir, and copy the new one into dataDir".to_owned(),
-            "give all servers this same export: ZooKeeper does not notice if two exports differ".to_owned(),
         ];
-        if self.merged_zxid.is_some() {
-            let text = "if ZooKeeper is still running, stop it and export again: its later writes would be lost";
-            lines.push(text.to_owned());
+        let step = match self.merged_zxid {
+            Some(_) => REPLACE,
+            None => BEGIN,
+        };
+        if !self.dry_run {
+            lines.extend([step, SAME].map(str::to_owned));
         }
         let line = |it: &Setting| format!("start ZooKeeper with {} ({})", it.setting, it.reason);
         lines.extend(self.settings.iter().map(line));

@@ -1,0 +1,128 @@
+//! The report on everything that a move cannot keep, in either direction.
+
+use std::collections::BTreeMap;
+
+use folkmoot_proto::zookeeper::ROOT;
+use serde::Serialize;
+
+use super::finding_kind::Kind;
+use crate::args::Format;
+use crate::failure::{Code, Failure, report_json};
+use crate::ui::{Output, note};
+
+/// The number of paths in a warning or a conflict for people. JSON has all of them.
+const EXAMPLES: usize = 10;
+
+/// Returns the path that ZooKeeper's clients use.
+pub(super) fn shown(path: &str) -> &str {
+    let below = path.strip_prefix(ROOT).unwrap_or(path);
+    if below.is_empty() { "/" } else { below }
+}
+
+/// Returns whether a kind is a loss that `--accept-loss` does not cover. Without names, it covers all.
+pub(super) fn is_refused(kind: Kind, accepted: Option<&[Kind]>) -> bool {
+    kind.is_loss() && !accepted.is_some_and(|names| names.is_empty() || names.contains(&kind))
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Findings(BTreeMap<Kind, Finding>);
+
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    pub(super) kind: Kind,
+    /// Whether it needs `--accept-loss`.
+    loss: bool,
+    message: &'static str,
+    /// Empty if it concerns the whole tree.
+    pub(super) paths: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    details: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Refused<'a, T> {
+    #[serde(flatten)]
+    failure: &'a Failure,
+    #[serde(flatten)]
+    more: T,
+    findings: Vec<&'a Finding>,
+}
+
+impl Findings {
+    pub(super) fn add(&mut self, kind: Kind, path: &str) {
+        self.add_for_all(kind).paths.push(shown(path).to_owned());
+    }
+
+    pub(super) fn add_for_all(&mut self, kind: Kind) -> &mut Finding {
+        self.0.entry(kind).or_insert(Finding {
+            kind,
+            loss: kind.is_loss(),
+            message: kind.message(),
+            paths: Vec::new(),
+            details: Vec::new(),
+        })
+    }
+
+    pub(super) fn add_detail(&mut self, kind: Kind, text: String) {
+        self.add_for_all(kind).details.push(text);
+    }
+
+    pub(super) fn count(&self, kind: Kind) -> usize {
+        self.0.get(&kind).map_or(0, |found| found.paths.len())
+    }
+
+    pub(super) fn list(&self) -> Vec<&Finding> {
+        self.0.values().collect()
+    }
+
+    /// Returns the failure for the losses that are not accepted.
+    pub(super) fn loss(&self, command: &str, accepted: Option<&[Kind]>) -> Option<Failure> {
+        let refused = self.0.keys().filter(|kind| is_refused(**kind, accepted));
+        let names = Vec::from_iter(refused.map(|kind| kind.name())).join(",");
+        let text = format!(
+            "the {command} cannot keep everything: remove the causes, or pass --accept-loss={names}"
+        );
+        (!names.is_empty()).then(|| Code::ImportLoses.because(text))
+    }
+
+    /// Adds the report to a failure. As JSON, it also has the keys of `more`, and is printed here.
+    pub(super) fn refusal(&self, failure: Failure, more: impl Serialize, out: Output) -> Failure {
+        let mut failure = failure.and_all(self.lines(|_| true));
+        if out.format == Format::Json {
+            report_json(&Refused {
+                failure: &failure,
+                more,
+                findings: self.list(),
+            });
+            failure.message.clear();
+        }
+        failure
+    }
+
+    /// Prints all findings to stderr.
+    pub(super) fn warn(&self) {
+        self.lines(|_| true).into_iter().for_each(note);
+    }
+
+    pub(super) fn warn_of_loss(&self) {
+        self.lines(Kind::is_loss).into_iter().for_each(note);
+    }
+
+    fn lines(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<String> {
+        let mut lines = Vec::new();
+        for found in self.0.values().filter(|found| is_wanted(found.kind)) {
+            let (label, listed) = match found.kind {
+                kind if kind.is_loss() => (format!("loss: {}", kind.name()), usize::MAX),
+                kind if kind.is_conflict() => ("conflict".to_owned(), EXAMPLES),
+                _ => ("warning".to_owned(), EXAMPLES),
+            };
+            lines.push(format!("{label}: {}", found.message));
+            let texts = found.details.iter().chain(found.paths.iter().take(listed));
+            lines.extend(texts.map(|text| format!("  {text}")));
+            if let more @ 1.. = found.paths.len().saturating_sub(listed) {
+                lines.push(format!("  and {more} more, which --output json lists"));
+            }
+        }
+        lines
+    }
+}
