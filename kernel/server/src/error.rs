@@ -186,7 +186,7 @@ pub enum RunError {
     Disk { reason: String },
     /// A part of the log or the checkpoint has disappeared (rule R72).
     #[error(
-        "the server stopped because {} was deleted, moved or replaced: if it was moved, move it \
+        "the server stopped because {} was deleted, moved or overwritten: if it was moved, move it \
          back, and start the server. Otherwise, run `folkmoot rebuild --config server.toml`",
         path.display()
     )]

@@ -5,11 +5,10 @@
 
 use std::error::Error;
 use std::fs::File;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use folkmoot_proto::Incarnation;
-use folkmoot_storage::{FjallStore, LogInventory, lacks_files};
+use folkmoot_storage::{Inventory, Missing, lacks_files};
 
 use crate::config::ServerConfig;
 use crate::data::{bootstrap, directory};
@@ -29,22 +28,17 @@ pub(crate) struct RestartThread {
     config: ServerConfig,
     source: Option<Box<dyn ConfigSource>>,
     incarnation: Incarnation,
-    log: LogInventory,
-    checkpoint: PathBuf,
-    has_had_checkpoint: bool,
+    data: [Inventory; 2],
     services: Services,
 }
 
 impl RestartThread {
     pub(crate) fn new(parts: &mut Parts, services: &Services) -> Self {
-        let checkpoint = parts.data.directory.checkpoint();
         Self {
             config: parts.config.clone(),
             source: parts.options.config_source.take(),
             incarnation: parts.data.directory.incarnation(),
-            log: parts.data.log.inventory(),
-            has_had_checkpoint: FjallStore::has_state(&checkpoint) == Some(true),
-            checkpoint,
+            data: [parts.data.log.inventory(), parts.data.store.inventory()],
             services: services.clone(),
         }
     }
@@ -52,16 +46,21 @@ impl RestartThread {
     /// Runs until the server stops.
     pub(crate) fn run(mut self) {
         while !self.services.fatal.stops_within(LOOK_EVERY) {
-            if let Some(path) = self.confirmed(Self::lost_data) {
-                self.services.fatal.ended(RunError::DataGone { path });
-                return;
-            }
-            let error = self.confirmed(|this| this.check_files().err());
-            if !lacks_descriptors() {
-                self.services
-                    .problems
-                    .set_restart_obstacle(error.map(|it| it.to_string()));
-            }
+            let obstacle = match self.confirmed(Self::missing_data) {
+                Some(Missing::Gone(path)) => {
+                    self.services.fatal.ended(RunError::DataGone { path });
+                    return;
+                }
+                Some(Missing::Moved(path)) => Some(format!(
+                    "a directory above {} was moved: move it back, before the log needs its next file",
+                    path.display()
+                )),
+                None => match self.confirmed(|this| this.check_files().err()) {
+                    Some(_) if lacks_descriptors() => continue,
+                    error => error.map(|it| it.to_string()),
+                },
+            };
+            self.services.problems.set_restart_obstacle(obstacle);
         }
     }
 
@@ -73,14 +72,8 @@ impl RestartThread {
         }
     }
 
-    fn lost_data(&mut self) -> Option<PathBuf> {
-        let segment = self.log.lost();
-        if segment.is_some() || lacks_descriptors() {
-            return segment;
-        }
-        let has_state = FjallStore::has_state(&self.checkpoint)?;
-        self.has_had_checkpoint |= has_state;
-        (self.has_had_checkpoint && !has_state).then(|| self.checkpoint.clone())
+    fn missing_data(&mut self) -> Option<Missing> {
+        self.data.iter().filter_map(Inventory::missing).max()
     }
 
     /// Reads the files that a start reads before it loads the data. Changes none.

@@ -30,6 +30,7 @@ use self::full::IngestingWriter;
 use self::pointer::Pointer;
 use crate::disk::create_private_dir;
 use crate::files::patiently;
+use crate::inventory::Inventory;
 
 /// The position of a state, and its records in the order of their keys.
 pub type StoredState = (
@@ -40,6 +41,7 @@ pub type StoredState = (
 pub struct FjallStore {
     directory: PathBuf,
     current: Option<Current>,
+    inventory: Inventory,
 }
 
 /// The current state.
@@ -64,17 +66,6 @@ impl std::fmt::Debug for FjallStore {
 }
 
 impl FjallStore {
-    /// Returns whether a directory has a current state, without opening it. Returns none if the
-    /// directory cannot be read. The result can be false while a snapshot replaces the state.
-    #[must_use]
-    pub fn has_state(directory: &Path) -> Option<bool> {
-        match Pointer::read(directory, Pointer::CURRENT) {
-            Ok(Some(pointer)) => directory.join(pointer.state).try_exists().ok(),
-            Ok(None) | Err(CheckpointError::Damaged { .. }) => Some(false),
-            Err(_) => None,
-        }
-    }
-
     /// Opens the store in `directory`, or creates it. Removes the files of unfinished operations.
     ///
     /// # Errors
@@ -82,16 +73,22 @@ impl FjallStore {
     /// Fails if the directory cannot be used, or if its checkpoint is damaged.
     pub fn open(directory: &Path) -> Result<Self, CheckpointError> {
         create_private_dir(directory).map_err(|error| io_error(&error))?;
-        let current = match Pointer::read(directory, Pointer::CURRENT)? {
-            Some(pointer) => Some(Current::open(directory, pointer.state)?),
-            None => None,
-        };
-        let store = Self {
+        let mut store = Self {
             directory: directory.to_owned(),
-            current,
+            current: None,
+            inventory: Inventory::open(directory).map_err(|error| io_error(&error))?,
         };
+        if let Some(pointer) = Pointer::read(directory, Pointer::CURRENT)? {
+            store.set_current(Current::open(directory, pointer.state)?);
+        }
         store.remove_unnamed()?;
         Ok(store)
+    }
+
+    /// Returns the files of the current state, updated while the store is open.
+    #[must_use]
+    pub fn inventory(&self) -> Inventory {
+        self.inventory.clone()
     }
 
     /// Does the same as [`CheckpointStore::load`], for another thread.
@@ -105,6 +102,15 @@ impl FjallStore {
         };
         let database = current.database.as_ref().ok_or(CheckpointError::Closed)?;
         Ok(Some((current.meta.clone(), Box::new(database.records()))))
+    }
+
+    fn set_current(&mut self, new: Current) {
+        if let Some(former) = &self.current {
+            self.inventory.remove(&self.directory.join(&former.name));
+        }
+        self.inventory.add(self.directory.join(Pointer::CURRENT));
+        self.inventory.add(self.directory.join(&new.name));
+        self.current = Some(new);
     }
 
     fn remove_unnamed(&self) -> Result<(), CheckpointError> {
@@ -152,7 +158,7 @@ impl FjallStore {
             meta: None,
         }
         .write(&self.directory, Pointer::CURRENT)?;
-        self.current = Some(Current {
+        self.set_current(Current {
             name,
             meta,
             database: Some(database),
@@ -263,7 +269,7 @@ impl CheckpointStore for FjallStore {
         }
         .write(&self.directory, Pointer::CURRENT)?;
         // Closes the old database before its files are removed.
-        self.current = Some(new);
+        self.set_current(new);
         Pointer::remove(&self.directory, Pointer::PREPARED)?;
         self.remove_unnamed()
     }

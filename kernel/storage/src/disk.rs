@@ -28,7 +28,7 @@ use rustix::io::Errno;
 
 use crate::aligned::AlignedBuffer;
 use crate::files::patiently;
-use crate::inventory::LogInventory;
+use crate::inventory::Inventory;
 use crate::steps::SyncSteps;
 
 /// Permissions of a segment. It contains data of clients, so only its owner can read it.
@@ -50,7 +50,7 @@ pub struct FileDisk {
     direct: bool,
     /// The segment that is being written.
     current: Option<(LogFile, File)>,
-    pub(crate) inventory: LogInventory,
+    pub(crate) inventory: Inventory,
     buffer: AlignedBuffer,
     done: VecDeque<Done>,
     to_worker: Sender<DiskOp>,
@@ -92,7 +92,8 @@ impl FileDisk {
         }
         let (to_worker, ops) = crossbeam_channel::unbounded::<DiskOp>();
         let (done, from_worker) = crossbeam_channel::unbounded();
-        let inventory = LogInventory::default();
+        let inventory =
+            Inventory::open(directory).map_err(|error| io_error(LogFile::Copy, &error))?;
         for (number, _) in LogFiles(directory).segments()? {
             inventory.add(path_of(directory, LogFile::Segment(number)));
         }
@@ -289,7 +290,7 @@ impl LogReader for LogFiles<'_> {
 
 /// Carries out all operations except writes, on the worker thread.
 struct FileWorker {
-    inventory: LogInventory,
+    inventory: Inventory,
     directory: PathBuf,
     direct: bool,
 }
@@ -459,6 +460,7 @@ mod tests {
     use folkmoot_core::log::SegmentNumber;
 
     use super::*;
+    use crate::Missing;
 
     #[test]
     fn a_segment_is_lost_unless_the_log_has_removed_it() {
@@ -480,20 +482,21 @@ mod tests {
         }
         disk.write(second, 0, &[0; BLOCK_BYTES])
             .expect("a disk that works");
-        assert_eq!(disk.inventory.lost(), None);
+        assert_eq!(disk.inventory.missing(), None);
 
         let (path, aside) = (
             path_of(directory.path(), second),
             directory.path().join("aside"),
         );
         fs::rename(&path, &aside).expect("a file");
-        assert_eq!(disk.inventory.lost().as_ref(), Some(&path));
+        let gone = Some(Missing::Gone(path.clone()));
+        assert_eq!(disk.inventory.missing(), gone);
         fs::copy(&aside, &path).expect("a file");
-        assert_eq!(
-            disk.inventory.lost(),
-            Some(path),
-            "the writes miss the copy"
-        );
+        assert_eq!(disk.inventory.missing(), gone, "the writes miss the copy");
+        fs::rename(&aside, &path).expect("a file");
+        assert_eq!(disk.inventory.missing(), None);
+        fs::write(&path, "").expect("a file");
+        assert_eq!(disk.inventory.missing(), gone);
     }
 
     /// Another disk may then be opened on the same directory.

@@ -22,7 +22,7 @@ pub use checkpoint::{FjallStore, StoredState};
 pub use disk::{FileDisk, LogFiles, create_private_dir};
 pub use files::lacks_files;
 pub use growth::LogGrowth;
-pub use inventory::LogInventory;
+pub use inventory::{Inventory, Missing};
 pub use reserve::Reserve;
 pub use service::{LogCommand, LogDone, LogOpenError, LogPace, LogService, LogStopped};
 pub use space::LogSpace;

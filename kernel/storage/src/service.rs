@@ -20,7 +20,7 @@ use folkmoot_stages::hand_off;
 
 use crate::disk::{FileDisk, sync_directory};
 use crate::growth::LogGrowth;
-use crate::inventory::LogInventory;
+use crate::inventory::Inventory;
 use crate::space::LogSpace;
 
 /// Maximum number of commands that are taken before the next write, so that a write does not wait
@@ -304,7 +304,7 @@ impl LogService {
 
     /// Returns the files of the log, updated while it runs.
     #[must_use]
-    pub fn inventory(&self) -> LogInventory {
+    pub fn inventory(&self) -> Inventory {
         self.disk.inventory.clone()
     }
 

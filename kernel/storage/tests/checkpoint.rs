@@ -7,7 +7,7 @@ use bytes::Bytes;
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::{ClusterId, LogIndex, LogTime, Term, Zxid};
-use folkmoot_storage::FjallStore;
+use folkmoot_storage::{FjallStore, Missing};
 
 fn meta(index: u64) -> StateMeta {
     StateMeta {
@@ -258,4 +258,26 @@ fn cut_journal_gives_an_earlier_state() {
         seen.insert(index);
     }
     assert!(seen.len() > 3, "{seen:?}");
+}
+
+#[test]
+fn r72_a_state_is_gone_only_after_a_foreign_deletion() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let [directory, aside] = ["checkpoint", "aside"].map(|name| root.path().join(name));
+    let mut store = open(&directory);
+    let inventory = store.inventory();
+    assert_eq!(inventory.missing(), None);
+    store
+        .write_delta(meta(1), &[put("a", "1")])
+        .expect("a state");
+    let writer = store.begin_full(meta(2)).expect("a writer");
+    writer.finish().expect("a snapshot");
+    store.install_prepared().expect("a new state");
+    drop(store);
+    assert_eq!(inventory.missing(), None);
+
+    std::fs::rename(&directory, &aside).expect("a directory");
+    assert!(matches!(inventory.missing(), Some(Missing::Moved(_))));
+    std::fs::remove_dir_all(&aside).expect("a directory");
+    assert!(matches!(inventory.missing(), Some(Missing::Gone(_))));
 }

@@ -71,11 +71,13 @@ fn r72_a_server_reports_the_files_that_would_prevent_its_start() {
 fn r72_a_server_stops_when_its_data_is_gone() {
     let mut cluster = Cluster::start(3);
     cluster.cli().run_ok(&CHECK);
-    for (id, gone) in [(1, cluster.data(1)), (2, cluster.data(2).join("log"))] {
-        fs::rename(&gone, gone.with_extension("aside")).unwrap();
-        // The log can notice it first, if it is just creating a segment.
-        cluster
-            .ended(id)
-            .failed(1, "server-ended", "the server stopped because");
+    let (data, aside) = (cluster.data(1), cluster.folder().join("aside"));
+    fs::rename(&data, &aside).unwrap();
+    let message = cluster.wait_for_problem(1, "restart", true);
+    assert!(message.contains("move it back"), "{message}");
+
+    for (id, log) in [(1, aside.join("log")), (2, cluster.data(2).join("log"))] {
+        fs::remove_dir_all(log).unwrap();
+        cluster.ended(id).failed(1, "server-ended", "was deleted");
     }
 }
