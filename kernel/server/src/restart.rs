@@ -4,8 +4,9 @@
 //! unusable file is a problem.
 
 use std::error::Error;
-use std::fs::File;
-use std::time::Duration;
+use std::fs::{File, Metadata};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::time::{Duration, Instant};
 
 use folkmoot_proto::Incarnation;
 use folkmoot_storage::{Inventory, Missing, lacks_files};
@@ -23,12 +24,19 @@ use crate::tls::{Identity, LOOK_EVERY};
 /// The time after which a finding is checked again. A key and its certificate, for example, cannot be
 /// replaced at the same moment.
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
+/// The time after which unchanged files are read again, because a certificate can expire.
+const READ_EVERY: Duration = Duration::from_secs(30);
+
+/// A configuration, with the inode and the time of the last change of each file that it names.
+type Inputs = (ServerConfig, Vec<(u64, i64, i64)>);
 
 pub(crate) struct RestartThread {
     config: ServerConfig,
     source: Option<Box<dyn ConfigSource>>,
     incarnation: Incarnation,
     data: [Inventory; 2],
+    /// The last check that has passed. It verifies signatures, and visits each file of the data.
+    passed: Option<(Instant, Inputs)>,
     services: Services,
 }
 
@@ -39,6 +47,7 @@ impl RestartThread {
             source: parts.options.config_source.take(),
             incarnation: parts.data.directory.incarnation(),
             data: [parts.data.log.inventory(), parts.data.store.inventory()],
+            passed: None,
             services: services.clone(),
         }
     }
@@ -76,14 +85,33 @@ impl RestartThread {
         self.data.iter().filter_map(Inventory::missing).max()
     }
 
-    /// Reads the files that a start reads before it loads the data. Changes none.
-    fn check_files(&self) -> Result<(), Box<dyn Error>> {
-        let next = self
-            .source
+    fn check_files(&mut self) -> Result<(), Box<dyn Error>> {
+        let config = match &self.source {
+            Some(source) => source.next_config(self.config.id)?,
+            None => self.config.clone(),
+        };
+        let files = named_files(&config);
+        // A second read of a pipe finds nothing, or waits forever.
+        if files.iter().any(|it| it.file_type().is_fifo()) {
+            return Ok(());
+        }
+        let stamps = files
+            .iter()
+            .map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
+        let inputs: Inputs = (config, stamps.collect());
+        let recent = self
+            .passed
             .as_ref()
-            .map(|it| it.next_config(self.config.id));
-        let next = next.transpose()?;
-        let config = next.as_ref().unwrap_or(&self.config);
+            .filter(|(at, _)| at.elapsed() < READ_EVERY);
+        if recent.is_none_or(|(_, known)| *known != inputs) {
+            self.read_files(&inputs.0)?;
+            self.passed = Some((Instant::now(), inputs));
+        }
+        Ok(())
+    }
+
+    /// Reads the files that a start reads before it loads the data. Changes none.
+    fn read_files(&self, config: &ServerConfig) -> Result<(), Box<dyn Error>> {
         directory::check_usable(&config.data)?;
         let cluster = bootstrap::read_file(config)?.1.cluster;
         directory::check_identity(&config.data, cluster, config.id, self.incarnation)?;
@@ -97,6 +125,24 @@ impl RestartThread {
         }
         Ok(())
     }
+}
+
+/// Returns those files of a configuration that exist.
+fn named_files(config: &ServerConfig) -> Vec<Metadata> {
+    let (tls, identity) = (&config.tls, config.data.join(directory::IDENTITY));
+    let mut paths = vec![&config.data, &identity, &config.bootstrap];
+    paths.extend([&tls.ca, &tls.certificate, &tls.key]);
+    paths.extend(tls.client_authority.iter().map(|it| &it.file));
+    if let Some(own) = config.http.as_ref().and_then(|http| http.tls.as_ref()) {
+        paths.extend(own.certificate.iter().chain(&own.key));
+    }
+    if let Some(gateway) = &config.zookeeper {
+        paths.extend(gateway.sasl.iter().map(|it| &it.users));
+        if let Some(own) = &gateway.tls {
+            paths.extend(own.ca.iter().chain([&own.certificate, &own.key]));
+        }
+    }
+    paths.iter().filter_map(|it| it.metadata().ok()).collect()
 }
 
 /// Returns whether no file can be opened at present. That is not the fault of the files.

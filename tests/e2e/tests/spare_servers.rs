@@ -3,6 +3,7 @@
 use std::fs;
 
 use folkmoot_e2e::Cluster;
+use rustix::fs::{CWD, Mode, mkfifoat};
 
 const CHECK: [&str; 2] = ["cluster", "upgrade-check"];
 
@@ -80,4 +81,15 @@ fn r72_a_server_stops_when_its_data_is_gone() {
         fs::remove_dir_all(log).unwrap();
         cluster.ended(id).failed(1, "server-ended", "was deleted");
     }
+}
+
+#[test]
+fn r72_a_running_server_reads_no_pipe() {
+    let mut cluster = Cluster::start(1);
+    let file = cluster.server_folder(1).join("bootstrap.json");
+    fs::remove_file(&file).unwrap();
+    cluster.wait_for_problem(1, "restart", true);
+    mkfifoat(CWD, &file, Mode::RUSR | Mode::WUSR).unwrap();
+    cluster.wait_for_problem(1, "restart", false);
+    let _ = cluster.stop(1).succeeded();
 }

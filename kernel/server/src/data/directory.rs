@@ -34,7 +34,7 @@ use crate::error::StartError;
 use crate::private_file::sync_parent;
 use crate::transport::ResetKeys;
 
-const IDENTITY: &str = "identity.json";
+pub(crate) const IDENTITY: &str = "identity.json";
 const REFUSED: &str = "refused";
 const RESET_KEYS: &str = "reset-keys";
 const STARTS: &str = "starts";
