@@ -9,13 +9,14 @@ use folkmoot_client::{
 use folkmoot_io::text;
 use folkmoot_proto::cluster::{CLUSTER, ClusterRecord};
 use folkmoot_proto::expected::Service;
+use folkmoot_proto::redundancy::Redundancy;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::{Addresses, ServerSpec};
 use crate::invitation::{self, Invitation};
 use crate::join::{self, Token};
 use crate::pki::Authority;
-use crate::status::{ConsensusRole, Listed, Reported, Server, ServerRole};
+use crate::status::{ClusterStatus, ConsensusRole, Listed, Reported, Server, ServerRole};
 use crate::{Admin, Code, Failure, files, init};
 
 /// The pause between two looks at the progress of a change.
@@ -197,10 +198,10 @@ impl Admin<'_> {
         let others = working.map(|other| other.server);
         let others: Vec<_> = others.filter(|other| *other != server).collect();
         match status.leader() {
-            Some(leader) if leader.cluster == cluster && is_quorum(leader, &others) => Ok(()),
+            Some(leader) if leader.cluster == cluster && is_quorum(&status, leader, &others) => Ok(()),
             _ => Err(Code::DataNeeded.because(format!(
                 "the data of server {server} is needed until the other servers of cluster {cluster} \
-                 are a majority with a leader: see `folkmoot cluster status`"
+                 are a majority with a leader, and reach each other: see `folkmoot cluster status`"
             ))),
         }
     }
@@ -289,19 +290,23 @@ fn endpoints(leader: &Server) -> Vec<String> {
     listed.map(|listed| listed.client_address.clone()).collect()
 }
 
-/// Returns whether the `working` servers are a majority of the voters. While the voters change,
-/// they must also be a majority of the former ones (rule R45).
-pub(crate) fn is_quorum(leader: &Server, working: &[ServerId]) -> bool {
+/// Returns whether the `working` servers contain a majority of the voters that has all its links.
+/// While the voters change, it must also be a majority of the former ones (rules R45, R72).
+pub(crate) fn is_quorum(status: &ClusterStatus, leader: &Server, working: &[ServerId]) -> bool {
     // A demoted server can be running, but has lost the data with which it voted.
     let is_demoted = |listed: &Listed| listed.role == ServerRole::Demoted;
-    let counts =
-        |id: &&ServerId| working.contains(id) && !leader.listed(**id).is_some_and(is_demoted);
-    let is_majority = |voters: &[ServerId]| 2 * voters.iter().filter(counts).count() > voters.len();
+    let counts = |id: ServerId| working.contains(&id) && !leader.listed(id).is_some_and(is_demoted);
     let was_voter =
         |listed: &&Listed| matches!(listed.role, Reported::Known(role) if role.was_voter());
     let former = leader.servers.iter().filter(was_voter);
-    let former: Vec<_> = former.map(|listed| listed.server).collect();
-    is_majority(&leader.voters) && (leader.servers.is_empty() || is_majority(&former))
+    let former = match leader.servers.is_empty() {
+        true => leader.voters.clone(),
+        false => former.map(|listed| listed.server).collect(),
+    };
+    let rest = Redundancy::new(leader.voters.clone(), former, counts, |id| {
+        status.links_at(id)
+    });
+    rest.failures_survived().is_some()
 }
 
 #[cfg(test)]
@@ -313,7 +318,7 @@ mod tests {
     fn r45_a_rebuild_needs_both_majorities() {
         let suffice = |roles: &[&str], working: &[u64]| {
             let working: Vec<_> = working.iter().copied().map(ServerId).collect();
-            is_quorum(&leader_of(roles), &working)
+            is_quorum(&ClusterStatus::default(), &leader_of(roles), &working)
         };
         let stable = ["voter", "voter", "voter", "learner"];
         assert!(suffice(&stable, &[1, 2]));

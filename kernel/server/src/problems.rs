@@ -89,7 +89,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 31] = [
+    pub(crate) const ALL: [Self; 35] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::LostService,

@@ -100,7 +100,14 @@ fn endpoints(global: &Global, authority: &Path) -> Result<Vec<String>, Failure> 
 pub(crate) fn as_root(global: &Global, authority: Option<&Path>) -> Result<Global, Failure> {
     let mut chosen = global.clone();
     if let Some(authority) = authority {
-        let endpoints = endpoints(global, authority);
+        let endpoints = match endpoints(global, authority) {
+            // The authority's own context serves instead, or gives its own error.
+            Err(failure) if authority.join("context.toml").exists() => {
+                note(format!("warning: the context is ignored: {failure}"));
+                Vec::new()
+            }
+            endpoints => endpoints?,
+        };
         chosen.root = Some(certificates::root_config_with_notes(
             authority, endpoints, &note,
         )?);

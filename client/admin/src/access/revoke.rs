@@ -357,7 +357,7 @@ fn split_servers(
         .servers()
         .filter(|own| own.role != ConsensusRole::Recovering);
     let working = Vec::from_iter(working.map(|own| own.server));
-    let is_enough = |servers: &[ServerId]| is_quorum(leader, servers);
+    let is_enough = |servers: &[ServerId]| is_quorum(status, leader, servers);
     if let Some(remaining) = remaining_servers(&listed, &working, &keys, revoked, is_enough) {
         let stopping = keys.iter().filter(|(_, key)| revoked.contains(*key));
         return Ok((stopping.map(|(id, _)| *id).collect(), remaining));

@@ -123,8 +123,13 @@ impl ClusterStatus {
             with_role(ServerRole::is_voter),
             with_role(ServerRole::was_voter),
             |voter| self.obstacle(leader, voter, expected).is_none(),
-            |voter| self.answer_of(voter)?.health.as_ref()?.links.clone(),
+            |voter| self.links_at(voter),
         )
+    }
+
+    /// Returns the servers whose messages arrive at one, if it has reported them.
+    pub(crate) fn links_at(&self, server: ServerId) -> Option<Vec<ServerId>> {
+        self.answer_of(server)?.health.as_ref()?.links.clone()
     }
 
     /// Returns the reason why the cluster cannot rely on a voter, as the end of a sentence.
@@ -246,6 +251,9 @@ pub(super) mod tests {
                 Some(u32::from(is_linked))
             );
             assert_eq!(check_upgrade(&status).is_ok(), is_linked, "{links:?}");
+            let (leader, followers) = (status.leader().unwrap(), [2, 3].map(ServerId));
+            let suffice = crate::servers::is_quorum(&status, leader, &followers);
+            assert_eq!(suffice, is_linked, "{links:?}");
         }
     }
 
