@@ -643,6 +643,8 @@ mutations! {
     LinksLastForever = "R72",
     /// During a change, a server may stop although the former voters need it.
     SpareFormerVoters = "R72",
+    /// A voter is removed although the remaining ones cannot reach each other.
+    RemoveWithoutLinks = "R72",
     /// Only the writes of clients record the log clock.
     ClockUnlogged = "R9",
     /// The leader records the log clock although no deadline is pending.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use folkmoot_mutation::{Mutation, is_on};
 
 use crate::ServerId;
+use crate::servers::ChangeRefused;
 
 /// The voters of a cluster, and the links of those that work.
 #[derive(Clone, Debug)]
@@ -46,6 +47,28 @@ impl Redundancy {
     #[must_use]
     pub fn failures_survived(&self) -> Option<u32> {
         self.survived(&Vec::from_iter(self.working.keys().copied()))
+    }
+
+    /// Checks that the cluster can do without a voter for good.
+    ///
+    /// # Errors
+    ///
+    /// The remaining voters would have no majority, or survive fewer failures.
+    pub fn check_removal(
+        &self,
+        server: ServerId,
+        accept_fewer_failures: bool,
+    ) -> Result<(), ChangeRefused> {
+        let mut rest = self.without(server);
+        rest.voters = self.voters.each_ref().map(|voters| except(voters, server));
+        let before = self.failures_survived().unwrap_or_default();
+        match rest.failures_survived() {
+            None => Err(ChangeRefused::NoMajority { server }),
+            Some(after) if after < before && !accept_fewer_failures => {
+                Err(ChangeRefused::FewerFailures { before, after })
+            }
+            Some(_) => Ok(()),
+        }
     }
 
     /// Returns the pairs of working voters that lack a link, in one direction or in both.

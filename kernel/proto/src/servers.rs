@@ -203,7 +203,8 @@ pub enum ChangeRefused {
     #[error("the cluster has {SERVERS_MAX} servers, which is the maximum")]
     TooMany,
     #[error(
-        "too few of the remaining voters work: without server {server}, the cluster would stop"
+        "too few of the remaining voters work and reach each other: without server {server}, the \
+         cluster would stop"
     )]
     NoMajority { server: ServerId },
     #[error(
@@ -379,14 +380,8 @@ impl Servers {
                     if changed.voters().is_empty() {
                         return Err(ChangeRefused::LastVoter { server: *server });
                     }
-                    let server = *server;
-                    let before = self.failures_survived(&is_up).unwrap_or_default();
-                    let after = changed.settled().unwrap_or_default();
-                    let after = after.failures_survived(&is_up);
-                    let after = after.ok_or(ChangeRefused::NoMajority { server })?;
-                    if after < before && !accept_fewer_failures {
-                        return Err(ChangeRefused::FewerFailures { before, after });
-                    }
+                    Redundancy::new(self.voters(), self.former_voters(), is_up, |_| None)
+                        .check_removal(*server, *accept_fewer_failures)?;
                 } else {
                     changed.servers.retain(|record| record.id != *server);
                 }

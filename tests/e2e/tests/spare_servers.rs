@@ -33,6 +33,8 @@ fn r72_servers_that_do_not_accept_each_other_are_no_majority() {
     assert!(message.contains("server 3 at"), "{message}");
     cli.run(&CHECK)
         .failed(1, "not-ready", "servers 2 and 3 cannot reach each other");
+    cli.run(&["cluster", "remove", "1", "--accept-fewer-failures"])
+        .failed(1, "servers-not-changed", "reach each other");
 
     fs::write(cluster.server_folder(2).join("ca.pem"), both).unwrap();
     cluster.wait_for_problem(2, "link", false);

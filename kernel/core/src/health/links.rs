@@ -19,6 +19,8 @@ pub struct Links {
     /// The last links that each peer has reported.
     reported: BTreeMap<ServerId, (Tick, Vec<ServerId>)>,
     missing_since: BTreeMap<ServerId, Tick>,
+    /// The last time at which the messages of a peer began to arrive.
+    linked_at: Option<Tick>,
 }
 
 fn is_recent(at: Tick, now: Tick) -> bool {
@@ -28,7 +30,16 @@ fn is_recent(at: Tick, now: Tick) -> bool {
 impl Links {
     /// Records a sign of life from a peer.
     pub fn received(&mut self, peer: ServerId, now: Tick) {
-        self.received.insert(peer, now);
+        let before = self.received.insert(peer, now);
+        if before.is_none_or(|at| !is_recent(at, now)) {
+            self.linked_at = Some(now);
+        }
+    }
+
+    /// Returns whether a peer is so new that it can still be connecting to the others.
+    pub(super) fn are_forming(&self, now: Tick) -> bool {
+        self.linked_at
+            .is_some_and(|at| now.millis_since(at) < PROBLEM_AFTER_MS)
     }
 
     pub(super) fn record(&mut self, peer: ServerId, links: Vec<ServerId>, now: Tick) {
@@ -103,5 +114,7 @@ mod tests {
         assert!(review(PROBLEM_AFTER_MS - 1, 2).is_empty());
         assert_eq!(review(PROBLEM_AFTER_MS, 2), [ServerId(3)]);
         assert!(review(PROBLEM_AFTER_MS + 1, 3).is_empty());
+        assert!(links.are_forming(Tick::ZERO.plus_millis(2 * PROBLEM_AFTER_MS)));
+        assert!(!links.are_forming(Tick::ZERO.plus_millis(2 * PROBLEM_AFTER_MS + 1)));
     }
 }

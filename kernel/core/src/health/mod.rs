@@ -19,6 +19,8 @@ mod verdict;
 mod writes;
 
 use folkmoot_proto::peer::{Fitness, Latencies};
+use folkmoot_proto::redundancy::Redundancy;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 use folkmoot_proto::{LogIndex, ServerId, Tick};
 
 use self::comparison::{Comparison, is_outdone};
@@ -142,11 +144,47 @@ impl Health {
     /// Returns how many further servers can fail before writes stop, if this server leads (rule R72).
     #[must_use]
     pub fn failures_survived(&self, now: Tick, consensus: &Consensus) -> Option<u32> {
+        self.redundancy(now, consensus)?.failures_survived()
+    }
+
+    /// Checks a change against the links, before consensus checks the rest (rule R72).
+    ///
+    /// # Errors
+    ///
+    /// The removal of a voter would be safe only if all links worked.
+    pub fn check_change(
+        &self,
+        now: Tick,
+        consensus: &Consensus,
+        change: &ServerChange,
+    ) -> Result<(), ChangeRefused> {
+        let ServerChange::Remove {
+            server,
+            accept_fewer_failures,
+        } = *change
+        else {
+            return Ok(());
+        };
+        let check = |it: Redundancy| it.check_removal(server, accept_fewer_failures);
+        let servers = consensus.servers();
+        let depends_on_links = !servers.is_joint()
+            && servers.voters().contains(&server)
+            && consensus.redundancy(|_| None).map(check) == Some(Ok(()));
+        if !depends_on_links || mutation::is_on(Mutation::RemoveWithoutLinks) {
+            return Ok(());
+        }
+        match self.redundancy(now, consensus).map_or(Ok(()), check) {
+            Err(_) if self.peers.links.are_forming(now) => Err(ChangeRefused::InProgress),
+            checked => checked,
+        }
+    }
+
+    fn redundancy(&self, now: Tick, consensus: &Consensus) -> Option<Redundancy> {
         let links = |server: ServerId| match server == self.own {
             true => Some(self.peers.links.own(now)),
             false => self.peers.links.reported_by(server, now),
         };
-        consensus.redundancy(links)?.failures_survived()
+        consensus.redundancy(links)
     }
 
     fn judge(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) -> (Verdict, Succession) {

@@ -37,7 +37,9 @@ impl NetworkStage {
                 return ControlReply::Health(Box::new(health));
             }
             OperatorRequest::Change(change) => {
-                let changed = self.consensus.change_servers(now, change);
+                let health = &state.health_monitor.health;
+                let checked = health.check_change(now, &self.consensus, change);
+                let changed = checked.and_then(|()| self.consensus.change_servers(now, change));
                 let changed = changed.map(|servers| servers.last_id);
                 changed.inspect(|_| {
                     tracing::info!(identity, ?change, "an operator changes the servers")

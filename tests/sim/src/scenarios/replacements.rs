@@ -179,7 +179,7 @@ pub(super) fn a_loading_leader_gives_way_to_no_server_that_has_stalled() -> Resu
             mean_ms: 0,
             spike_ms,
         };
-        let report = PeerMessage::Health(Box::new((fitness, latencies)));
+        let report = PeerMessage::Health(Box::new((fitness, latencies, vec![SERVER])));
         let symptoms = Symptoms {
             is_listed: true,
             applied: last,

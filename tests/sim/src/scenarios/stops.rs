@@ -3,7 +3,7 @@
 use folkmoot_proto::ServerId;
 use folkmoot_proto::redundancy::Redundancy;
 
-use crate::world::stops::{Plan, run};
+use crate::world::stops::{Plan, remove_each, run};
 
 fn check(voters: u64, cuts: &[(u64, u64)], spare: &[u64], survived: u32) -> Result<(), String> {
     let plan = Plan {
@@ -51,4 +51,46 @@ pub(super) fn a_change_needs_the_links_of_both_majorities() -> Result<(), String
         true => Ok(()),
         false => Err(format!("servers {spare:?} may stop")),
     }
+}
+
+pub(super) fn a_removal_leaves_a_cluster_that_serves() -> Result<(), String> {
+    for (voters, cuts, expected) in [
+        (3, vec![(1, 2), (2, 1)], vec![1, 2]),
+        (3, vec![], vec![0, 1, 2]),
+        (5, vec![(1, 2), (3, 4)], vec![1, 2, 3, 4]),
+    ] {
+        let plan = Plan {
+            voters,
+            cuts,
+            ..Plan::default()
+        };
+        match remove_each(&plan) {
+            Ok(removed) if removed == expected => {}
+            other => return Err(format!("{plan:?} has {other:?}")),
+        }
+    }
+    Ok(())
+}
+
+/// Server 3 takes the place of server 2. Server 1 reaches only one of them.
+pub(super) fn a_permitted_stop_survives_a_replacement() -> Result<(), String> {
+    for (cut_off, is_joint, spares_leader) in [
+        (2, true, false),
+        (2, false, true),
+        (3, true, false),
+        (3, false, false),
+    ] {
+        let plan = Plan {
+            voters: 3,
+            cuts: vec![(1, cut_off), (cut_off, 1)],
+            replaced: Some(2),
+            is_joint,
+            ..Plan::default()
+        };
+        match run(&plan) {
+            Ok((spare, _)) if spare.ends_with(&[2, 3]) && spare.contains(&0) == spares_leader => {}
+            other => return Err(format!("{plan:?} has {other:?}")),
+        }
+    }
+    Ok(())
 }

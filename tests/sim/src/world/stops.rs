@@ -2,11 +2,11 @@
 //! must leave a cluster that commits (rule R72).
 
 use folkmoot_proto::redundancy::Redundancy;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 
 use super::*;
 use crate::disk::CrashKind;
 
-const STEP_MS: u64 = 100;
 /// The time in which the reports show a cut.
 const SETTLE_MS: u64 = 3_000;
 /// The time for which a stopping leader tries to hand over.
@@ -24,9 +24,17 @@ pub(crate) struct Plan {
     pub(crate) dead: Option<u64>,
     /// Whether a leader hands over before it stops.
     pub(crate) is_graceful: bool,
+    /// The voter whose place a new server takes, which has the next number.
+    pub(crate) replaced: Option<u64>,
+    /// Whether the stop comes during that change, while two majorities decide.
+    pub(crate) is_joint: bool,
 }
 
 impl Plan {
+    fn servers(&self) -> u64 {
+        self.voters + u64::from(self.replaced.is_some())
+    }
+
     pub(crate) fn draw(seed: u64) -> Self {
         let mut dice = Dice::new(seed, "stops");
         let voters: u64 = dice.one_of(&[3, 5, 5]);
@@ -43,6 +51,7 @@ impl Plan {
             cuts,
             dead: dice.chance(250).then(|| dice.below(voters)),
             is_graceful: dice.chance(500),
+            ..Self::default()
         }
     }
 }
@@ -51,7 +60,7 @@ impl Plan {
 /// the cluster survives.
 pub(crate) fn run(plan: &Plan) -> Result<(Vec<u64>, Option<u32>), Violation> {
     let first = Trial::begin(plan)?;
-    let Some(status) = first.status()? else {
+    let Some(status) = first.status(plan)? else {
         return Ok((Vec::new(), None));
     };
     let may_stop = |number: &u64| {
@@ -60,14 +69,38 @@ pub(crate) fn run(plan: &Plan) -> Result<(Vec<u64>, Option<u32>), Violation> {
             .failures_survived()
             .is_some()
     };
-    let spare = Vec::from_iter((0..plan.voters).filter(may_stop));
+    let spare = Vec::from_iter((0..plan.servers()).filter(may_stop));
     for number in &spare {
         Trial::begin(plan)?.stop(first.id(*number), plan.is_graceful)?;
     }
     Ok((spare, status.failures_survived()))
 }
 
+/// Removes and stops each voter that the leader lets go, in a world of its own. Returns these voters.
+pub(crate) fn remove_each(plan: &Plan) -> Result<Vec<u64>, Violation> {
+    let mut removed = Vec::new();
+    for number in 0..plan.voters {
+        let mut trial = Trial::begin(plan)?;
+        // Until then, the leader expects further links.
+        trial.pass(SETTLE_MS)?;
+        let server = trial.id(number);
+        let change = ServerChange::Remove {
+            server,
+            accept_fewer_failures: true,
+        };
+        match trial.change(&change) {
+            Ok(()) => removed.push(number),
+            Err(ChangeRefused::NoMajority { .. }) => continue,
+            Err(other) => return Err(violation!("changes", "{change:?} gives {other:?}")),
+        }
+        trial.wait_until_removed(server)?;
+        trial.stop(server, false)?;
+    }
+    Ok(removed)
+}
+
 struct Trial {
+    voters: u64,
     world: World,
     first_leader: ServerId,
 }
@@ -81,18 +114,25 @@ impl Trial {
             verbose: false,
             guests: None,
         };
-        let dice = Dice::new(plan.seed, "world");
-        let mut world = World::with_voters(plan.seed, &options, plan.voters, dice);
-        world.servers.truncate(plan.voters as usize);
+        // Only some worlds have servers to add.
+        let mut seed = plan.seed;
+        while Operator::new(seed, plan.voters).servers() < plan.servers() {
+            seed += 1;
+        }
+        let mut world = World::with_voters(seed, &options, plan.voters, Dice::new(seed, "world"));
+        world.servers.truncate(plan.servers() as usize);
         world.ctx.network.calm();
         for server in &mut world.servers {
             server.make_roomy();
             let level = server.feature_level();
             world.ctx.checks.servers.supports(server.id, level);
-            server.start(&mut world.ctx)?;
+            if server.id.0 <= plan.voters {
+                server.start(&mut world.ctx)?;
+            }
         }
         let first_leader = ServerId::ZERO;
         let mut trial = Self {
+            voters: plan.voters,
             world,
             first_leader,
         };
@@ -102,7 +142,8 @@ impl Trial {
                 status.is_some_and(|it| it.may_vote && it.commit_index > LogIndex(1))
             };
             let leader = trial.leader()?.id;
-            trial.world.servers.iter().all(works).then_some(leader)
+            let mut founders = trial.world.servers.iter().take(plan.voters as usize);
+            founders.all(works).then_some(leader)
         })?;
         for (from, to) in &plan.cuts {
             let (from, to) = (trial.id(*from), trial.id(*to));
@@ -112,11 +153,59 @@ impl Trial {
             trial.world.crash(dead, CrashKind::Process);
         }
         trial.pass(SETTLE_MS)?;
+        if let Some(former) = plan.replaced.map(|number| trial.id(number)) {
+            trial.replace(former, plan.is_joint)?;
+        }
         Ok(trial)
     }
 
+    fn change(&mut self, change: &ServerChange) -> Result<(), ChangeRefused> {
+        let World { ctx, servers, .. } = &mut self.world;
+        let leader = &mut servers[place(self.first_leader)];
+        if let Some((health, consensus)) = leader.health().zip(leader.consensus()) {
+            health.check_change(leader.tick(ctx.now), consensus, change)?;
+        }
+        leader.change_servers(ctx, change).map(drop)
+    }
+
+    fn replace(&mut self, former: ServerId, only_begin: bool) -> Checked {
+        let new = self.id(self.voters);
+        let change = ServerChange::Add {
+            peer_address: format!("server-{new}:1"),
+            client_address: format!("server-{new}:2"),
+            votes: true,
+            replaces: Some(former),
+        };
+        self.change(&change)
+            .map_err(|refusal| violation!("changes", "{change:?} gives {refusal:?}"))?;
+        self.world.servers[place(new)].start(&mut self.world.ctx)?;
+        self.wait_for("the new server gets no vote", |trial| {
+            trial
+                .leader()?
+                .consensus()?
+                .servers()
+                .is_joint()
+                .then_some(())
+        })?;
+        if !only_begin {
+            self.wait_until_removed(former)?;
+            self.pass(SETTLE_MS)?;
+        }
+        Ok(())
+    }
+
+    fn wait_until_removed(&mut self, id: ServerId) -> Checked {
+        self.wait_for("the change does not end", |trial| {
+            let listed = trial.world.ctx.checks.servers.committed();
+            listed.get(id).is_none().then_some(())
+        })
+    }
+
     fn id(&self, number: u64) -> ServerId {
-        ServerId((self.first_leader.0 - 1 + number) % self.world.servers.len() as u64 + 1)
+        match number < self.voters {
+            true => ServerId((self.first_leader.0 - 1 + number) % self.voters + 1),
+            false => ServerId(number + 1),
+        }
     }
 
     fn leader(&self) -> Option<&Server> {
@@ -124,8 +213,9 @@ impl Trial {
         leaders.max_by_key(|it| it.consensus().map(|it| it.status().term))
     }
 
-    /// Asks each server for its links, as the status does. The leader's metric must agree.
-    fn status(&self) -> Result<Option<Redundancy>, Violation> {
+    /// Asks each server for its links, as the status does. The leader's metric must agree, once the
+    /// reports have had time to arrive.
+    fn status(&self, plan: &Plan) -> Result<Option<Redundancy>, Violation> {
         let now = self.world.ctx.now;
         let links = |id: ServerId| {
             let server = &self.world.servers[place(id)];
@@ -139,10 +229,12 @@ impl Trial {
             Some((consensus.redundancy(links)?, metric))
         });
         match both {
-            Some((status, metric)) if status.failures_survived() != metric => Err(violation!(
-                "status",
-                "the leader reports {metric:?} for {status:?}"
-            )),
+            Some((status, metric)) if !plan.is_joint && status.failures_survived() != metric => {
+                Err(violation!(
+                    "status",
+                    "the leader reports {metric:?} for {status:?}"
+                ))
+            }
             both => Ok(both.map(|(status, _)| status)),
         }
     }
@@ -167,28 +259,33 @@ impl Trial {
         failure: &str,
         find: impl Fn(&Self) -> Option<T>,
     ) -> Result<T, Violation> {
-        for _ in 0..PATIENCE_MS / STEP_MS {
-            self.pass(STEP_MS)?;
-            if let Some(found) = find(self) {
-                return Ok(found);
-            }
-        }
-        Err(Violation::new("progress", failure))
+        let found = self.run_until(PATIENCE_MS, find)?;
+        found.ok_or_else(|| Violation::new("progress", failure))
     }
 
     fn pass(&mut self, millis: u64) -> Checked {
-        let world = &mut self.world;
-        let end = world.ctx.now.plus_millis(millis);
-        world.ctx.queue.push(end, Happening::Fault(Fault::Next));
-        while let Some((at, happening)) = world.ctx.queue.pop() {
-            world.ctx.now = at;
-            match happening {
-                Happening::Fault(Fault::Next) => break,
-                // An ambush would mend the cuts, or start a server again.
-                Happening::Fault(_) => {}
-                happening => world.happen(happening)?,
+        self.run_until(millis, |_| None::<()>).map(drop)
+    }
+
+    /// Looks after each event, because a phase of a change can be short.
+    fn run_until<T>(
+        &mut self,
+        millis: u64,
+        find: impl Fn(&Self) -> Option<T>,
+    ) -> Result<Option<T>, Violation> {
+        let end = self.world.ctx.now.plus_millis(millis);
+        while self.world.ctx.now < end
+            && let Some((at, happening)) = self.world.ctx.queue.pop()
+        {
+            self.world.ctx.now = at;
+            // An ambush would mend the cuts, or start a server again.
+            if !matches!(happening, Happening::Fault(_)) {
+                self.world.happen(happening)?;
+            }
+            if let Some(found) = find(self) {
+                return Ok(Some(found));
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
