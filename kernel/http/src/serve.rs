@@ -14,7 +14,7 @@ use axum::response::Response;
 use folkmoot_io::accept::next_connection;
 use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::Team;
-use folkmoot_server::{BeyondShare, ConnectionPermits, Entrance, Handshakes, Login, SharedPool};
+use folkmoot_server::{BeyondShare, ConnectionPermits, Entrance, Handshakes, SharedPool};
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -268,7 +268,7 @@ async fn connect(
         // Probes of load balancers close their connections without a handshake.
         if error.kind() == io::ErrorKind::InvalidData {
             tracing::warn!(from = %address, %error, "the TLS handshake of an HTTP client has failed");
-            api.entrance.audit_login(Login::Tls, address, error);
+            api.entrance.audit_tls(address, error);
         }
     })?;
     let chain = stream.get_ref().1.peer_certificates();

@@ -133,13 +133,13 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Completes the handshake of a peer or a client, or logs why it has failed. Calls `refused` if one
-/// side has refused the other.
+/// Completes the handshake of a peer or a client, or logs why it has failed. Calls `failed` unless
+/// the other side has given it up.
 pub(crate) async fn handshake(
     from: SocketAddr,
     accepted: Result<folkmoot_quic::Connecting, folkmoot_quic::ConnectionError>,
     who: &str,
-    refused: impl FnOnce(&folkmoot_quic::ConnectionError),
+    failed: impl FnOnce(&folkmoot_quic::ConnectionError),
 ) -> Option<folkmoot_quic::Connection> {
     let from = canonical(from);
     match async { accepted?.await }.await {
@@ -151,9 +151,7 @@ pub(crate) async fn handshake(
         }
         Err(error) => {
             tracing::warn!(%from, %error, "a {who} failed to connect");
-            if !matches!(error, folkmoot_quic::ConnectionError::LocallyClosed) {
-                refused(&error);
-            }
+            failed(&error);
         }
     }
     None

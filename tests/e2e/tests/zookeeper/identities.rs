@@ -202,6 +202,12 @@ fn r57_each_port_audits_its_failed_logins() {
         stream.read_exact(&mut [0; 12])
     };
 
+    // Probes are no logins.
+    for address in [&http, &gateway] {
+        let mut probe = dial(address);
+        probe.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").unwrap();
+        let _ = probe.read_to_end(&mut Vec::new());
+    }
     assert!(Connection::open(secure(&cluster, &gateway, &other), NEW).is_none());
     assert!(request(&other, "").is_err());
     wait_for("login-tls", 2);
@@ -227,6 +233,11 @@ fn r57_each_port_audits_its_failed_logins() {
     );
     wait_for("login-sasl", 1);
     let lines = shown();
+    let mut handshakes = lines.lines().filter(|line| line.contains("login-tls"));
+    assert!(
+        handshakes.all(|line| line.contains("certificate")),
+        "{lines}"
+    );
     assert!(
         !lines.contains("guessed") && !lines.contains(&token),
         "{lines}"

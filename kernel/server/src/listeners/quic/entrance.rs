@@ -171,6 +171,11 @@ impl Entrance {
         self.context.services.audit_login(login, from, reason);
     }
 
+    /// Audits a failed handshake, unless it was no attempt to log in.
+    pub fn audit_tls(&self, from: SocketAddr, error: &std::io::Error) {
+        self.context.services.audit_tls(from, error);
+    }
+
     /// Waits until the server no longer admits a client.
     pub async fn until_refused(&self, client: &Admitted) -> NotAdmitted {
         let gates = self.context.services.view.gates();

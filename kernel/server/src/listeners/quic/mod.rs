@@ -36,7 +36,7 @@ use crate::listeners::Ids;
 use crate::listeners::admission::{Authenticated, until_denied};
 use crate::listeners::handshakes::Handshakes;
 use crate::lock::lock;
-use crate::services::{Login, Permit, QueueShare, Services};
+use crate::services::{Permit, QueueShare, Services};
 use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
 use crate::transport;
 use crate::transport::close::Close;
@@ -248,7 +248,7 @@ async fn accept(endpoint: folkmoot_quic::Endpoint, context: ClientsContext) {
             };
             let (from, accepted) = (incoming.remote_address(), turn.answer(|| incoming.accept()));
             let connecting = transport::handshake(from, accepted, "client", |error| {
-                context.services.audit_login(Login::Tls, from, error);
+                context.services.audit_quic(from, error);
             });
             let connected = tokio::time::timeout(HELLO_TIMEOUT, connecting).await;
             drop(handshake);

@@ -22,7 +22,6 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::{Client, ClientsContext, HANDSHAKES_MAX, HELLO_TIMEOUT, Handle, serve};
-use crate::services::Login;
 use crate::shares::ConnectionPermits;
 use crate::transport::tcp::{Arrivals, files};
 use crate::transport::{CLIENT_WINDOW_BYTES_MIN, SESSION_STREAMS_MAX};
@@ -227,7 +226,7 @@ async fn connect(
         // Probes of load balancers, and clients that have chosen another way, just leave.
         if error.kind() == io::ErrorKind::InvalidData {
             tracing::warn!(%from, %error, "a client failed to connect over TCP");
-            context.services.audit_login(Login::Tls, from, error);
+            context.services.audit_tls(from, error);
         }
     })?;
     let (connection, routes) = Connection::new(from, tls.get_ref().1, activity, state.clone());

@@ -408,10 +408,7 @@ impl Shared {
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {}
             Ok(Err(error)) => {
                 tracing::warn!(from = %address, %error, "a ZooKeeper client failed to connect");
-                // Probes of load balancers just leave.
-                if error.kind() == std::io::ErrorKind::InvalidData {
-                    self.services.audit_login(Login::Tls, address, &error);
-                }
+                self.services.audit_tls(address, &error);
             }
             Err(_) => {}
         }
