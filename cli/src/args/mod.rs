@@ -10,8 +10,8 @@ use clap::{ArgMatches, Args, ValueEnum};
 use folkmoot_client::{ClientConfig, ContextChoice, split_endpoints};
 
 pub(crate) use values::{
-    Lifetime, Moment, cluster_duration, duration, for_plugin, guard, json_error, plugin_text, seconds, size,
-    top, whole_hours, whole_seconds,
+    Lifetime, Moment, cluster_duration, duration, for_plugin, guard, json_error, plugin_text,
+    seconds, size, top, whole_hours, whole_seconds,
 };
 
 #[derive(Clone, Debug, Args)]

@@ -147,7 +147,8 @@ fn write_state(
     clients: FormerClients,
 ) -> Result<Duration, Failure> {
     let bootstrap = directory.join("bootstrap.json");
-    let bytes = folkmoot_io::input::read(&bootstrap).map_err(|error| Failure::file(&bootstrap, &error))?;
+    let bytes =
+        folkmoot_io::input::read(&bootstrap).map_err(|error| Failure::file(&bootstrap, &error))?;
     let file = Bootstrap::from_bytes(&bytes).map_err(Failure::configuration)?;
     let (mut state, leases) =
         founding::found(state, file, clients).map_err(Failure::configuration)?;

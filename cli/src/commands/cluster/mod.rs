@@ -18,8 +18,8 @@ use folkmoot_admin::status::{
     Assessment, ConsensusRole, Endpoint, Observation, SETTLE, Server, ServerRole, Topic, Verdict,
     Versions,
 };
-use folkmoot_proto::cluster::Amendment;
 use folkmoot_proto::ServerId;
+use folkmoot_proto::cluster::Amendment;
 
 use crate::args::{Format, Global};
 use crate::commands::server::config::ConfigFile;
