@@ -68,20 +68,25 @@ fn r72_a_server_reports_the_files_that_would_prevent_its_start() {
         cluster.wait_for_problem(id, "restart", false);
     }
     cluster.cli().run_ok(&CHECK);
+
+    fs::rename(cluster.data(1), cluster.folder().join("aside")).unwrap();
+    let message = cluster.wait_for_problem(1, "restart", true);
+    assert!(message.contains("move it back"), "{message}");
 }
 
 #[test]
 fn r72_a_server_stops_when_its_data_is_gone() {
     let mut cluster = Cluster::start(3);
     cluster.cli().run_ok(&CHECK);
-    let (data, aside) = (cluster.data(1), cluster.folder().join("aside"));
-    fs::rename(&data, &aside).unwrap();
-    let message = cluster.wait_for_problem(1, "restart", true);
-    assert!(message.contains("move it back"), "{message}");
-
-    for (id, log) in [(1, aside.join("log")), (2, cluster.data(2).join("log"))] {
-        fs::remove_dir_all(log).unwrap();
-        cluster.ended(id).failed(1, "server-ended", "was deleted");
+    for (id, gone) in [(1, cluster.data(1)), (2, cluster.data(2).join("log"))] {
+        // The server can create a file during a deletion in place.
+        let aside = gone.with_extension("aside");
+        fs::rename(&gone, &aside).unwrap();
+        fs::remove_dir_all(aside).unwrap();
+        // The log can notice it first, if it is just creating a segment.
+        cluster
+            .ended(id)
+            .failed(1, "server-ended", "the server stopped because");
     }
 }
 
