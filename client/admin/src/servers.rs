@@ -159,8 +159,14 @@ impl Admin<'_> {
 
     /// Changes the addresses of a server.
     pub async fn move_server(&self, server: ServerId, to: &Addresses) -> Result<(), Failure> {
-        let (leader, _) = invitation::survey(&self.config).await?;
-        invitation::check_family(&leader, to, Some(server))?;
+        let (leader, reports) = invitation::survey(&self.config).await?;
+        let mut asked = reports.iter().map(|report| &report.endpoint);
+        let there = asked.find(|asked| asked.endpoint == to.client());
+        let there = there.and_then(|asked| asked.status.as_ref().ok());
+        // If all servers have moved, the recorded addresses of the others are outdated too.
+        if !there.is_some_and(|own| own.server == server && own.leader.is_some()) {
+            invitation::check_family(&leader, to, Some(server))?;
+        }
         let change = ServerChange::Move {
             server,
             peer_address: to.peer(),

@@ -126,6 +126,36 @@ fn the_manual_starts_a_cluster_whose_addresses_have_all_changed() {
 }
 
 #[test]
+fn all_servers_can_move_to_the_other_family_of_addresses() {
+    let addresses = [(); 3].map(|()| Address::free());
+    let name = Some("[::1]");
+    let former = addresses.map(|address| Address { name, ..address });
+    let (folder, options) = (tempfile::tempdir().unwrap(), words("--segment-bytes 8MiB"));
+    let mut cluster = Cluster::init_at(folder, &former, &options);
+    let mut moved = toml::Table::new();
+    for (id, to) in (1..=3_u64).zip(addresses) {
+        cluster.set_address(id, to);
+        moved.insert(id.to_string(), format!("127.0.0.1:{}", to.peer).into());
+    }
+    for id in 1..=3 {
+        // The directory stands for a former start, for which this host would need IPv6.
+        std::fs::create_dir_all(cluster.data(id)).unwrap();
+        cluster.configure(id, |config| {
+            drop(config.insert("moved".to_owned(), moved.clone().into()))
+        });
+        cluster.start_server(id);
+    }
+    let endpoints = [1, 2, 3].map(|id| cluster.endpoint(id)).join(",");
+    let cli = cluster.cli().with("FOLKMOOT_ENDPOINTS", endpoints);
+    let check = || cli.run(&["cluster", "upgrade-check"]);
+    let is_whole = || (check().code == Some(0)).then_some(());
+    wait_until("three voters", is_whole, || check().to_string());
+    for (id, to) in ["1", "2", "3"].into_iter().zip(addresses) {
+        cli.run_ok(&["cluster", "move", id, &to.to_string()]);
+    }
+}
+
+#[test]
 fn a_raised_limit_outlasts_a_restart_a_join_and_a_restore() {
     let mut cluster = Cluster::init(1);
     for folder in [cluster.folder(), cluster.server_folder(1)] {
