@@ -6,7 +6,6 @@ use std::sync::Arc;
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyWorld, Table};
 use folkmoot_host::{Components, Policies, PolicyLimits, Sandbox};
 use folkmoot_proto::Digest;
-use folkmoot_proto::limits::Limits;
 
 use crate::failure::{Code, Failure};
 
@@ -47,9 +46,8 @@ impl Policy {
             Code::ComponentRefused.because(text)
         };
         let bytes = super::read(file)?;
-        let bytes_max = Limits::default().component_bytes_max as usize;
         components
-            .examine(Digest::sha256(&bytes), &bytes, bytes_max, &|| false)
+            .examine(Digest::sha256(&bytes), &bytes, usize::MAX, &|| false)
             .map_err(|error| refused(error.to_string()))?;
         let mut policy = Self::new(world, &bytes, &components);
         policy.configure(configuration).map_err(refused)?;

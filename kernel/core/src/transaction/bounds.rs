@@ -1,6 +1,6 @@
 //! How much a transaction can write.
 //!
-//! The limits of a cluster never change, and their defaults are below what ZooKeeper accepts. Its
+//! The default limits of a cluster are below what ZooKeeper accepts. Its
 //! clients therefore have higher ones, except where the operator has chosen a lower limit.
 
 use folkmoot_proto::limits::{

@@ -289,6 +289,14 @@ impl Component {
     pub(super) fn examine_in(self, components: Arc<Components>) -> Result<Examined, Failure> {
         let bytes_max = Limits::default().component_bytes_max as usize;
         let bytes = &self.bytes;
+        if bytes.len() > bytes_max {
+            note(format!(
+                "warning: {} exceeds the default limit of {bytes_max} bytes: before you install it, \
+                 run `folkmoot cluster raise-limit component_bytes_max {}`",
+                self.name,
+                bytes.len()
+            ));
+        }
         if bytes.len() > LARGE_BYTES {
             note(format!(
                 "compiling {} ({} kB) as a server does: this can take a minute",
@@ -296,7 +304,7 @@ impl Component {
                 bytes.len().div_ceil(1000)
             ));
         }
-        let manifest = components.examine(Digest::sha256(bytes), bytes, bytes_max, &|| false);
+        let manifest = components.examine(Digest::sha256(bytes), bytes, usize::MAX, &|| false);
         let manifest = manifest.map_err(|error| self.refused(error))?;
         if let Some(error) = &manifest.unusable_schema {
             note(format!(

@@ -206,6 +206,15 @@ fn not_started(command: &Command, error: &std::io::Error) -> Failure {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_component_for_a_raised_limit_can_be_examined() {
+        let mut lock = component::Component::read(Path::new("lock")).unwrap();
+        // A custom section of 32 MiB, with an empty name.
+        lock.bytes.extend([0_u8, 0x80, 0x80, 0x80, 0x10]);
+        lock.bytes.append(&mut vec![0; 32 << 20]);
+        assert_eq!(lock.examine().map(drop), Ok(()));
+    }
+
     /// `plugin test` would build the example a second time.
     #[test]
     fn the_scenarios_of_once_per_period_pass() {
