@@ -37,6 +37,12 @@ fn one_server_holds_the_feature_level_until_it_restarts_without_the_hold() {
         cli.run_ok(&["create", &format!("/under-{leader}"), "written"]);
         wait_for_level(&cluster, held);
     }
+    // The others do not raise the level while it is down.
+    let _ = cluster.stop(1).succeeded();
+    cli.run_ok(&["create", "/meanwhile", "written"]);
+    cluster.start_server(1);
+    cluster.wait_for_agreement();
+    wait_for_level(&cluster, held);
     let text = advice(&cluster);
     assert!(
         text.contains("server 1: the feature level is held"),
