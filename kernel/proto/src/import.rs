@@ -296,14 +296,17 @@ pub struct Original {
     pub path: String,
     /// At most [`MARKS_MAX`] hashes, of the whole and of its parts.
     pub hashes: Vec<u64>,
+    /// Whether the source has shown its containers and TTL nodes, as only files do.
+    pub shows_life: bool,
 }
 
 impl Original {
     #[must_use]
-    pub fn new(path: &str, hashes: Vec<u64>) -> Self {
+    pub fn new(path: &str, hashes: Vec<u64>, shows_life: bool) -> Self {
         Self {
             path: path.to_owned(),
             hashes,
+            shows_life,
         }
     }
 }

@@ -15,7 +15,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::zookeeper::{AclEntry, Identity, Life, permission};
+use folkmoot_proto::{WallTime, Zxid};
 
 pub use self::log::Incomplete;
 pub use self::replay::Replay;
@@ -57,6 +59,31 @@ pub struct Node {
     /// The number of creations and deletions of children.
     pub cversion: i32,
     pub aversion: i32,
+}
+
+impl Node {
+    /// Returns the node as an import reads it.
+    #[must_use]
+    pub fn into_copy(self, path: String, next_child: u32) -> CopiedNode {
+        let history = History {
+            czxid: Zxid(self.czxid.cast_unsigned()),
+            mzxid: Zxid(self.mzxid.cast_unsigned()),
+            pzxid: Zxid(self.pzxid.cast_unsigned()),
+            ctime: WallTime(self.ctime.cast_unsigned()),
+            mtime: WallTime(self.mtime.cast_unsigned()),
+            version: self.version.cast_unsigned(),
+            cversion: self.cversion.cast_unsigned(),
+        };
+        CopiedNode {
+            path,
+            data: self.data,
+            acl: self.acl,
+            acl_version: self.aversion.cast_unsigned(),
+            history,
+            life: Some(self.life),
+            next_child: Some(next_child),
+        }
+    }
 }
 
 /// The reason why a file is of no use. The caller adds the name of the file, and the advice.

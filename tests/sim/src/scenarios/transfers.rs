@@ -103,7 +103,46 @@ pub(super) fn an_export_reports_exactly_the_changes_in_zookeeper() -> Result<(),
     ] {
         cluster.export(top, files(&after(&source, writes)), Finding::Newer, changed)?;
     }
+    an_unseen_container_can_expire()?;
+    an_excluded_subtree_is_judged_by_its_own_import()
+}
+
+fn an_unseen_container_can_expire() -> Result<(), String> {
+    let mut cluster = Cluster::new()?;
+    let mut source = after(
+        &Source::new(100, 1),
+        "+a/box +a/box/lock -a/box/lock +a/flag",
+    );
+    for node in source.nodes.values_mut() {
+        (node.life, node.data) = (None, Some(Vec::new()));
+    }
+    cluster.import(&source, ROOT, &[])?;
+    let hashed = original("/", &source.below(ROOT));
+    cluster.call(transfer(ROOT, Side::Cluster, &[], Some(hashed)))?;
+    for (writes, top, changed) in [
+        ("-a/box", "/zk/a", ""),
+        ("!a/flag", "/zk/a", "/a/flag"),
+        ("-a/flag", "/zk/a", "/a"),
+        ("-b/y", "/zk/b", "/b"),
+    ] {
+        cluster.export(top, files(&after(&source, writes)), Finding::Newer, changed)?;
+    }
     Ok(())
+}
+
+fn an_excluded_subtree_is_judged_by_its_own_import() -> Result<(), String> {
+    let (mut cluster, source) = Cluster::with_copy()?;
+    let rest = original("/", &after(&source, "-a/x").below(ROOT));
+    cluster.call(transfer(ROOT, Side::Cluster, &["/zk/a/x"], Some(rest)))?;
+    cluster.call(set("/zk/a"))?;
+    let changed = after(&source, "=a/x");
+    cluster.export("/zk/a", files(&changed), Finding::Newer, "/a/x")?;
+
+    cluster.import(&changed, "/zk/a/x", &[])?;
+    let part = original("/a/x", &changed.below("/zk/a/x"));
+    cluster.call(transfer("/zk/a/x", Side::Cluster, &[], Some(part)))?;
+    cluster.call(set("/zk/a/x"))?;
+    cluster.export("/zk/a", files(&changed), Finding::Newer, "")
 }
 
 pub(super) fn a_closed_subtree_refuses_clients_until_it_returns() -> Result<(), String> {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use folkmoot_proto::import::{CopiedNode, History, ZXID_MAX, floor_above};
+use folkmoot_proto::import::{CopiedNode, ZXID_MAX, floor_above};
 use folkmoot_proto::{WallTime, Zxid, split_last};
 use folkmoot_zookeeper::saved;
 use serde::Serialize;
@@ -132,25 +132,9 @@ impl Tree {
                 tree.ephemeral.push(target);
                 continue;
             }
-            let history = History {
-                czxid: Zxid(node.czxid.cast_unsigned()),
-                mzxid: Zxid(node.mzxid.cast_unsigned()),
-                pzxid: Zxid(node.pzxid.cast_unsigned()),
-                ctime: WallTime(node.ctime.cast_unsigned()),
-                mtime: WallTime(node.mtime.cast_unsigned()),
-                version: node.version.cast_unsigned(),
-                cversion: node.cversion.cast_unsigned(),
-            };
             let children = children.get(&path).copied().unwrap_or_default();
-            tree.push(CopiedNode {
-                path: target,
-                data: node.data,
-                acl: node.acl,
-                acl_version: node.aversion.cast_unsigned(),
-                history,
-                life: Some(node.life),
-                next_child: Some(next_child(history.cversion, children)),
-            });
+            let next = next_child(node.cversion.cast_unsigned(), children);
+            tree.push(node.into_copy(target, next));
         }
         Ok(tree)
     }

@@ -21,7 +21,7 @@ use crate::transaction::{TransactionBuilder, groups, tree};
 /// The tops of the subtrees that have another side than their parents. The node exists only while
 /// one is closed, because each write below [`ROOT`] decodes it.
 const SIDES: &str = "/folkmoot/imports/sides";
-/// The parent of a node for each imported top, with that path and its [`Original`].
+/// The parent of a node for each imported top, with the [`Transfer`] of its last import.
 const ORIGINALS: &str = "/folkmoot/imports/originals";
 /// The nodes of ZooKeeper and of the gateway themselves, which never move.
 const OWN: &str = "/zk/zookeeper";
@@ -40,12 +40,12 @@ fn side_at(sides: &Sides, path: &str) -> Side {
     nearest.unwrap_or(Side::Cluster)
 }
 
-/// Returns the originals by the tops of their copies.
+/// Returns the last transfer with an original for each imported top.
 #[must_use]
-pub fn originals(view: &impl View) -> BTreeMap<String, Original> {
+pub fn arrivals(view: &impl View) -> Vec<Transfer> {
     let read = |name: String| {
         let node = view.node(&format!("{ORIGINALS}/{name}"))?;
-        serde_json::from_slice::<(String, Original)>(node.data).ok()
+        serde_json::from_slice::<Transfer>(node.data).ok()
     };
     view.children(ORIGINALS, None, usize::MAX)
         .into_iter()
@@ -93,7 +93,7 @@ pub(crate) fn transfer(draft: &mut TransactionBuilder, call: Transfer) -> Result
     if let Some(original) = &call.original {
         tree::check_count("hashes of an import", original.hashes.len(), MARKS_MAX)?;
         let path = format!("{ORIGINALS}/{:x}", path_hash(root));
-        put(draft, &path, groups::json(&(root, original)))?;
+        put(draft, &path, groups::json(&call))?;
     }
     Ok(Outcome::Invoked(Vec::new()))
 }
@@ -154,7 +154,11 @@ pub fn hashes<N: Borrow<CopiedNode>>(
     let (mut all, mut sums) = (BTreeMap::new(), BTreeMap::<String, (u64, u64)>::new());
     for node in nodes.rev() {
         let node: &CopiedNode = node.borrow();
-        let is_mortal = node.life.is_some_and(|life| life != Life::Unlimited);
+        let is_mortal = match node.life {
+            Some(life) => life != Life::Unlimited,
+            // A container that can expire has had children, and recipes give it no value.
+            None => node.next_child > Some(0) && node.data.as_ref().is_none_or(Vec::is_empty),
+        };
         let children = sums.remove(&node.path);
         if is_within(&node.path, OWN) || (is_mortal && children.is_none()) {
             continue;
@@ -203,5 +207,10 @@ pub fn original(path: &str, nodes: &[CopiedNode]) -> Original {
             it.is_mortal.then(|| path_hash(path)),
         ]
     });
-    Original::new(path, numbers.flatten().take(MARKS_MAX).collect())
+    let shows_life = nodes.iter().any(|node| node.life.is_some());
+    Original::new(
+        path,
+        numbers.flatten().take(MARKS_MAX).collect(),
+        shows_life,
+    )
 }

@@ -1,14 +1,13 @@
 //! Compares ZooKeeper's subtree with the records of its imports (rule R75).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_core::ImportLedger;
-use folkmoot_core::import_sides::{hashes, originals, path_hash};
+use folkmoot_core::import_sides::{arrivals, hashes, path_hash};
 use folkmoot_core::state::{View, is_within};
 use folkmoot_mutation::{self as mutation, Mutation};
-use folkmoot_proto::import::{CopiedNode, History};
+use folkmoot_proto::import::{Original, Record, Transfer};
 use folkmoot_proto::zookeeper::Life;
-use folkmoot_proto::{WallTime, Zxid};
 
 use super::{Export, Finding, Node, OWN, OWN_NODES, Route, Stored, parent};
 
@@ -21,35 +20,60 @@ impl Export {
         zookeeper: &Stored,
         subtree: &Stored,
     ) -> BTreeSet<String> {
-        let (ledger, originals) = (ImportLedger::read(cluster), originals(cluster));
-        let imported = |path: &str| ledger.records().find(|it| is_within(path, &it.root));
-        let known =
-            BTreeSet::from_iter(originals.values().flat_map(|it| it.hashes.iter().copied()));
-        let is_known =
-            |hash: u64| known.contains(&hash) || mutation::is_on(Mutation::ExportIgnoresHash);
+        let (ledger, arrivals) = (ImportLedger::read(cluster), arrivals(cluster));
+        let imported = |path: &str| {
+            let has_skipped = |record: &Record| {
+                arrivals
+                    .iter()
+                    .any(|it| it.root == record.root && !covers(it, path))
+            };
+            ledger
+                .records()
+                .find(|it| is_within(path, &it.root) && !has_skipped(it))
+        };
         let persistent = || {
             zookeeper
                 .iter()
                 .filter(|(path, old)| old.ephemeral_owner == 0 && !is_own(path))
         };
-        // An import from a running ZooKeeper has taken all nodes for lasting ones.
-        let [lasting, all] = [true, false].map(|shows_life| {
-            let nodes = persistent().filter(|(path, _)| !is_within(path, OWN));
-            hashes(nodes.map(|(path, old)| as_copy(route.source(path), old, shows_life)))
-        });
         let is_related = persistent().any(|(path, old)| {
             old.czxid != 0 && subtree.get(path).is_some_and(|new| is_same_node(old, new))
         });
-        let (mut changed, mut intact, mut unhashed) =
-            (BTreeSet::new(), BTreeSet::<&str>::new(), BTreeSet::new());
+        let (mut changed, mut unhashed) = (BTreeSet::new(), BTreeSet::new());
+        let mut verdicts = BTreeMap::new();
+        for arrival in &arrivals {
+            let root = arrival.root.as_str();
+            let top = if is_within(route.from, root) {
+                route.from
+            } else {
+                root
+            };
+            let Some(original) = arrival
+                .original
+                .as_ref()
+                .filter(|_| is_within(top, route.from))
+            else {
+                continue;
+            };
+            verdicts.insert(root, compare(arrival, original, route, zookeeper));
+            // The deletion of a top shows in no hash. Without hashes, all nodes can have expired.
+            let path = route.target(top);
+            let back = Route {
+                from: root,
+                to: &original.path,
+            };
+            if let (Some(new), Some(record)) = (subtree.get(&path), imported(top))
+                && new.life == Life::Unlimited
+                && new.czxid.cast_unsigned() <= record.begun.0
+                && !original.hashes.is_empty()
+                && path == back.target(top)
+                && !zookeeper.contains_key(&path)
+            {
+                changed.insert(path);
+            }
+        }
         for (path, old) in persistent() {
             let (here, new) = (route.source(path), subtree.get(path));
-            let found = [lasting.get(&here), all.get(&here)];
-            let is_intact = parent(path).is_some_and(|above| intact.contains(above))
-                || found.iter().flatten().any(|it| is_known(it.subtree));
-            if is_intact {
-                intact.insert(path);
-            }
             let is_unchanged = if let Some(record) = imported(&here) {
                 let is_copied = |zxid: i64| zxid.cast_unsigned() <= record.begun.0;
                 let is_covered = is_copied(old.mzxid)
@@ -59,13 +83,11 @@ impl Export {
                                 || old.acl == new.acl
                                 || old.aversion < new.aversion)
                     });
-                if !originals.contains_key(&record.root) {
+                if let Some(verdicts) = verdicts.get(record.root.as_str()) {
+                    verdicts.get(path.as_str()).copied().unwrap_or(is_covered)
+                } else {
                     unhashed.insert(record.root.as_str());
                     is_related && is_covered && is_copied(old.pzxid)
-                } else if lasting.contains_key(&here) {
-                    is_intact || found.iter().flatten().any(|it| is_known(it.node))
-                } else {
-                    is_covered && !known.contains(&path_hash(&here))
                 }
             } else {
                 // Both sides can have made the top, and the parents of copies, on their own.
@@ -75,34 +97,6 @@ impl Export {
             };
             if !is_unchanged && new != Some(old) {
                 changed.insert(path.clone());
-            }
-        }
-        // The deletion of a top shows in no hash.
-        for (root, original) in &originals {
-            let top = if is_within(route.from, root) {
-                route.from
-            } else {
-                root.as_str()
-            };
-            let (path, back) = (
-                route.target(top),
-                Route {
-                    from: root,
-                    to: &original.path,
-                },
-            );
-            let is_copy = subtree
-                .get(&path)
-                .zip(imported(top))
-                .is_some_and(|(new, record)| {
-                    new.life == Life::Unlimited && new.czxid.cast_unsigned() <= record.begun.0
-                });
-            if is_within(top, route.from)
-                && is_copy
-                && path == back.target(top)
-                && !zookeeper.contains_key(&path)
-            {
-                changed.insert(path);
             }
         }
         for root in unhashed {
@@ -130,20 +124,40 @@ fn adds_nothing(old: &Node, new: &Node) -> bool {
         && old.cversion <= new.cversion
 }
 
-/// Returns the hashed fields of a node, as an import reads them.
-fn as_copy(path: String, node: &Node, shows_life: bool) -> CopiedNode {
-    CopiedNode {
-        path,
-        data: node.data.clone(),
-        acl: Vec::new(),
-        acl_version: node.aversion.cast_unsigned(),
-        history: History {
-            czxid: Zxid(node.czxid.cast_unsigned()),
-            mzxid: Zxid(node.mzxid.cast_unsigned()),
-            ctime: WallTime(node.ctime.cast_unsigned()),
-            ..History::default()
-        },
-        life: shows_life.then_some(node.life),
-        next_child: Some(node.cversion.cast_unsigned()),
+/// Returns whether each node is as an import has read it, unless it has a hash neither then nor now.
+fn compare<'a>(
+    arrival: &Transfer,
+    original: &Original,
+    route: Route<'_>,
+    zookeeper: &'a Stored,
+) -> BTreeMap<&'a str, bool> {
+    let nodes = zookeeper.iter().filter(|(path, old)| {
+        old.ephemeral_owner == 0 && !is_within(path, OWN) && covers(arrival, &route.source(path))
+    });
+    let found = hashes(nodes.clone().map(|(path, old)| {
+        let mut copy = old
+            .clone()
+            .into_copy(route.source(path), old.cversion.cast_unsigned());
+        copy.life = copy.life.filter(|_| original.shows_life);
+        copy
+    }));
+    let known = BTreeSet::from_iter(original.hashes.iter().copied());
+    let (mut verdicts, mut intact) = (BTreeMap::new(), BTreeSet::<&str>::new());
+    for (path, _) in nodes {
+        let (here, path) = (route.source(path), path.as_str());
+        if let Some(found) = found.get(&here) {
+            let is_intact = parent(path).is_some_and(|above| intact.contains(above))
+                || known.contains(&found.subtree)
+                || mutation::is_on(Mutation::ExportIgnoresHash);
+            intact.extend(is_intact.then_some(path));
+            verdicts.insert(path, is_intact || known.contains(&found.node));
+        } else if known.contains(&path_hash(&here)) {
+            verdicts.insert(path, false);
+        }
     }
+    verdicts
+}
+
+fn covers(arrival: &Transfer, path: &str) -> bool {
+    is_within(path, &arrival.root) && !arrival.except.iter().any(|top| is_within(path, top))
 }
