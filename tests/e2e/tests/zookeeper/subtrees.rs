@@ -130,6 +130,10 @@ fn several_subtrees_move_and_then_the_rest() {
         let line = format!("import --once --from-zookeeper {} {more}", sources[0]);
         cli.run(&Vec::from_iter(line.split(' ')))
     };
+    client.ask(wire::CREATE, body().node("/c/up", 1)).unwrap();
+    import("--subtree /a --subtree /c").failed(1, "import-loses", "still-running");
+    assert_eq!(cli.children("/zk"), ["zookeeper"]);
+    source.cli().run_ok(&["delete", "/zk/c/up"]);
     let ran = import("--subtree /a --subtree /b");
     assert!(
         ran.code == Some(0) && ran.stderr.contains("an existing parent"),
@@ -155,8 +159,11 @@ fn a_dry_run_predicts_permissions_and_quotas() {
         [role.mover]
         members = ["client"]
         manage = ["cluster:servers", "cluster:access"]
-        read = ["/zk/app", "/zk/full", "/zk/seen"]
-        write = ["/zk/app", "/zk/full"]
+        read = ["/zk/app", "/zk/full", "/zk/n2", "/zk/a-é", "/zk/seen"]
+        write = ["/zk/app", "/zk/full", "/zk/n2", "/zk/a-é"]
+        [quota.both]
+        on = ["/zk/n2", "/zk/a-é"]
+        nodes = 5
         [quota.full]
         on = ["/zk/full"]
         nodes = 1
@@ -168,6 +175,14 @@ fn a_dry_run_predicts_permissions_and_quotas() {
         let from = ["import", "--from-snapshot", FILES, "--subtree", "/n2", mode];
         let import =
             |to: &str| cli.run(&[&from[..], &["--accept-loss=still-running", "--to", to]].concat());
+        // Each subtree has three nodes.
+        let second = ["--subtree", "/a-é", "--accept-loss"];
+        let ran = cli.run(&[&from[..], &second[..]].concat());
+        assert!(
+            ran.code == Some(1) && ran.stderr.contains("quota-exceeded"),
+            "{ran}"
+        );
+        cli.run(&["get", "/zk/n2"]).failed(1, "no-node", "/zk/n2");
         import("/zk/seen").failed(1, "access-denied", "/zk/seen");
         import("/zk/full").failed(1, "quota-exceeded", "full");
         assert_eq!(import("/zk/app").succeeded().json()["changed"], 0);

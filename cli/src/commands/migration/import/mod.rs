@@ -37,8 +37,8 @@ use self::paths::{OWN, QUOTA, is_reserved};
 use self::scope::Scope;
 use self::source::RETRY;
 pub(crate) use self::source::{Import, Load};
-use self::target::Target;
 pub(super) use self::target::transfer;
+use self::target::{Growth, Target};
 use self::tree::{Last, Tree};
 use self::verify::Difference;
 use self::writer::{Writer, is_race};
@@ -80,8 +80,16 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let parts = options.parts()?;
     parts.iter().try_for_each(|part| part.scope().check())?;
+    let mut growth = Growth::new();
+    if parts.len() > 1 && !options.load.dry_run && !options.verify {
+        // No subtree is written unless all of them pass.
+        for mut part in parts.iter().cloned() {
+            (part.load.dry_run, part.is_quiet) = (true, true);
+            run_part(global, session, &part, &mut growth, out).await?;
+        }
+    }
     for part in &parts {
-        run_part(global, session, part, out).await?;
+        run_part(global, session, part, &mut growth, out).await?;
     }
     Ok(())
 }
@@ -90,6 +98,7 @@ async fn run_part(
     global: &Global,
     session: &Session,
     options: &Import,
+    growth: &mut Growth,
     out: Output,
 ) -> Result<(), Failure> {
     // It is polled from the beginning, so that no signal is lost.
@@ -103,6 +112,7 @@ async fn run_part(
         writer: Writer::new(session, options.root()),
         earlier: Tree::default(),
         records_transfer: false,
+        growth,
     };
     if options.follows() {
         copier.follow(interrupted.as_mut()).await?;
@@ -137,6 +147,9 @@ async fn run_part(
             }
             copier.refuse_loss(&checked, &last)?;
             late.warn();
+        }
+        if options.is_quiet {
+            return Ok(());
         }
         if copier.records_transfer && !options.load.dry_run && !checked.nodes.is_empty() {
             let mut call = Transfer::new(&scope.to, Some(Side::Cluster));
@@ -188,6 +201,8 @@ struct Copier<'a> {
     /// The source at the beginning of following, so that later passes read only its changes.
     earlier: Tree,
     records_transfer: bool,
+    /// In a dry run, it includes the earlier subtrees, which the cluster does not count yet.
+    growth: &'a mut Growth,
 }
 
 /// Both trees.
@@ -311,21 +326,27 @@ impl Copier<'_> {
                 checked.findings.add(Kind::OnlyHere, path);
             }
         }
-        if target.lacks_room(self.config.clone(), &checked.nodes).await {
+        if !self.options.load.dry_run {
+            self.growth.clear();
+        }
+        for node in checked.ancestors.iter().chain(&checked.nodes) {
+            self.growth.insert(node.path.clone(), target.growth(node));
+        }
+        if target::lacks_room(self.config.clone(), self.growth).await {
             checked.findings.add_for_all(Kind::Memory);
         }
         self.records_transfer =
             target::check_rights(self.session, &self.options.root(), &checked.ancestors).await?;
-        // An import that accepts every loss copies as much as fits.
-        if self.options.load.dry_run || self.options.accept_loss != Some(Vec::new()) {
-            target
-                .check_quotas(self.session, [&checked.ancestors[..], &checked.nodes[..]])
-                .await?;
+        // The estimate ignores what an import frees, so the leader decides in a real run.
+        if self.options.load.dry_run {
+            target::check_quotas(self.session, self.growth).await?;
         }
         self.refuse_loss(checked, &last)?;
         let changes = self.write_all(&mut pass, &last, is_last).await?;
-        pass.checked.findings.warn();
-        changes.warn();
+        if !self.options.is_quiet {
+            pass.checked.findings.warn();
+            changes.warn();
+        }
         if !is_last {
             let copied = pass.checked.nodes.iter().map(|node| node.path.clone());
             let mut removed = std::mem::replace(&mut self.copied, copied.collect());

@@ -73,6 +73,9 @@ pub(crate) struct Import {
     /// Change nothing, and list the differences between both trees.
     #[arg(long, conflicts_with_all = ["delete", "overwrite", "dry_run"])]
     pub(super) verify: bool,
+    /// Whether only a refusal is reported.
+    #[arg(skip)]
+    pub(super) is_quiet: bool,
 }
 
 /// The options for a file.

@@ -27,6 +27,9 @@ const GROWTH_BYTES_MIN: u64 = 1024 * 1024;
 /// The time for their answers. A server that is down must not delay the import.
 const STATUS_WITHIN: Duration = Duration::from_secs(1);
 
+/// The nodes and the bytes that the copy at each path adds.
+pub(super) type Growth = BTreeMap<String, (u64, u64)>;
+
 /// The cluster before an import.
 pub(super) struct Target {
     pub(super) limits: Limits,
@@ -164,63 +167,53 @@ impl Target {
         matches!(self.nodes.get(path), Some((true, _)))
     }
 
-    /// Returns the nodes and the bytes that these copies add.
-    fn growth<'a>(&self, nodes: impl Iterator<Item = &'a CopiedNode>) -> (u64, u64) {
-        nodes.fold((0, 0), |(count, bytes), node| {
-            match self.nodes.get(&node.path) {
-                Some(&(_, old)) => {
-                    let new = node.data.as_ref().map_or(0, Vec::len) as u64;
-                    (count, bytes + new.saturating_sub(old.into()))
-                }
-                None => (count + 1, bytes + copied_bytes(node)),
-            }
-        })
-    }
-
-    /// Fails if a quota would refuse some of these copies.
-    pub(super) async fn check_quotas(
-        &self,
-        session: &Session,
-        nodes: [&[CopiedNode]; 2],
-    ) -> Result<(), Failure> {
-        let control = AccessControl::new(session);
-        if control.whoami().await?.credential.identity == folkmoot_proto::access::ROOT {
-            return Ok(());
+    /// Returns the nodes and the bytes that a copy adds.
+    pub(super) fn growth(&self, node: &CopiedNode) -> (u64, u64) {
+        let new = node.data.as_ref().map_or(0, Vec::len) as u64;
+        match self.nodes.get(&node.path) {
+            Some(&(_, old)) => (0, new.saturating_sub(old.into())),
+            None => (1, copied_bytes(node)),
         }
-        for (name, quota) in control.usages().await?.quotas {
-            let counts = |node: &&CopiedNode| {
-                !GATEWAY_NODES.contains(&&*node.path)
-                    && quota
-                        .on
-                        .iter()
-                        .any(|top| top == "*" || is_within(&node.path, top))
-            };
-            let (count, bytes) = self.growth(nodes.into_iter().flatten().filter(counts));
-            for (measure, gauge, more) in
-                [("nodes", quota.nodes, count), ("bytes", quota.bytes, bytes)]
-            {
-                let after = gauge.used + more;
-                if let Some(limit) = gauge.limit.filter(|limit| more > 0 && after > *limit) {
-                    let refusal = Refusal::quota_exceeded(&name, measure, limit, after);
-                    return Err(CallError::Refused(refusal).into());
-                }
+    }
+}
+
+/// Fails if a quota would refuse some of the copies.
+pub(super) async fn check_quotas(session: &Session, growth: &Growth) -> Result<(), Failure> {
+    let control = AccessControl::new(session);
+    if control.whoami().await?.credential.identity == folkmoot_proto::access::ROOT {
+        return Ok(());
+    }
+    for (name, quota) in control.usages().await?.quotas {
+        let (mut count, mut bytes) = (0_u64, 0_u64);
+        for (path, more) in growth {
+            let covers = |top: &String| top == "*" || is_within(path, top);
+            if quota.on.iter().any(covers) && !GATEWAY_NODES.contains(&path.as_str()) {
+                (count, bytes) = (count + more.0, bytes + more.1);
             }
         }
-        Ok(())
-    }
-
-    /// Returns whether the servers report too little memory for the new nodes (rule R51).
-    pub(super) async fn lacks_room(&self, mut config: ClientConfig, nodes: &[CopiedNode]) -> bool {
-        let growth = self.growth(nodes.iter()).1;
-        if growth < GROWTH_BYTES_MIN {
-            return false;
+        for (measure, gauge, more) in [("nodes", quota.nodes, count), ("bytes", quota.bytes, bytes)]
+        {
+            let after = gauge.used + more;
+            if let Some(limit) = gauge.limit.filter(|limit| more > 0 && after > *limit) {
+                let refusal = Refusal::quota_exceeded(&name, measure, limit, after);
+                return Err(CallError::Refused(refusal).into());
+            }
         }
-        config.connect_timeout = STATUS_WITHIN;
-        let report = folkmoot_client::cluster_report(config).await;
-        let status = report.map(folkmoot_admin::status::ClusterStatus::from);
-        let room = status.unwrap_or_default().room();
-        room.is_some_and(|(size, room)| size + growth > room)
     }
+    Ok(())
+}
+
+/// Returns whether the servers report too little memory for the new nodes (rule R51).
+pub(super) async fn lacks_room(mut config: ClientConfig, growth: &Growth) -> bool {
+    let growth: u64 = growth.values().map(|(_, bytes)| bytes).sum();
+    if growth < GROWTH_BYTES_MIN {
+        return false;
+    }
+    config.connect_timeout = STATUS_WITHIN;
+    let report = folkmoot_client::cluster_report(config).await;
+    let status = report.map(folkmoot_admin::status::ClusterStatus::from);
+    let room = status.unwrap_or_default().room();
+    room.is_some_and(|(size, room)| size + growth > room)
 }
 
 /// Returns the cluster's node at the path of each of these.

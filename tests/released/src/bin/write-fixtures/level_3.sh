@@ -250,7 +250,7 @@ imports() {
     echo '{"path":"/zk/many","nodes":[{"path":"/zk/many","data":""}'"$(seq -f ',{"path":"/zk/many/%g","data":""}' 1010)]}" | folkmoot import -
     folkmoot export /zk/many --to-snapshot "sources/many-$PART"
     folkmoot delete -r /zk/many
-    prints quota-exceeded folkmoot import --from-snapshot "sources/many-$PART" --subtree /many --to "/zk/unfinished-$PART" --accept-loss
+    prints quota-exceeded folkmoot import --from-snapshot "sources/many-$PART" --subtree /many --to "/zk/unfinished-$PART"
 }
 
 # Leaves a large map half created, and another one half removed. The planted bug stops the steps.
