@@ -1,6 +1,6 @@
 //! The report on everything that a move cannot keep, in either direction.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::zookeeper::ROOT;
 use serde::Serialize;
@@ -24,15 +24,16 @@ pub(super) fn is_refused(kind: Kind, accepted: Option<&[Kind]>) -> bool {
     kind.is_loss() && !accepted.is_some_and(|names| names.is_empty() || names.contains(&kind))
 }
 
+/// The findings by their kinds and messages.
 #[derive(Debug, Default)]
-pub(super) struct Findings(BTreeMap<Kind, Finding>);
+pub(super) struct Findings(BTreeMap<(Kind, String), Finding>);
 
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
     pub(super) kind: Kind,
     /// Whether it needs `--accept-loss`.
     loss: bool,
-    message: &'static str,
+    message: String,
     /// Empty if it concerns the whole tree.
     pub(super) paths: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -54,10 +55,14 @@ impl Findings {
     }
 
     pub(super) fn add_for_all(&mut self, kind: Kind) -> &mut Finding {
-        self.0.entry(kind).or_insert(Finding {
+        self.add_message(kind, kind.message().to_owned())
+    }
+
+    pub(super) fn add_message(&mut self, kind: Kind, message: String) -> &mut Finding {
+        self.0.entry((kind, message.clone())).or_insert(Finding {
             kind,
             loss: kind.is_loss(),
-            message: kind.message(),
+            message,
             paths: Vec::new(),
             details: Vec::new(),
         })
@@ -68,7 +73,8 @@ impl Findings {
     }
 
     pub(super) fn count(&self, kind: Kind) -> usize {
-        self.0.get(&kind).map_or(0, |found| found.paths.len())
+        let found = self.0.values().find(|found| found.kind == kind);
+        found.map_or(0, |found| found.paths.len())
     }
 
     pub(super) fn list(&self) -> Vec<&Finding> {
@@ -77,7 +83,8 @@ impl Findings {
 
     /// Returns the failure for the losses that are not accepted.
     pub(super) fn loss(&self, command: &str, accepted: Option<&[Kind]>) -> Option<Failure> {
-        let refused = self.0.keys().filter(|kind| is_refused(**kind, accepted));
+        let kinds = BTreeSet::from_iter(self.0.keys().map(|(kind, _)| *kind));
+        let refused = kinds.iter().filter(|kind| is_refused(**kind, accepted));
         let names = Vec::from_iter(refused.map(|kind| kind.name())).join(",");
         let text = format!(
             "the {command} cannot keep everything: remove the causes, or pass --accept-loss={names}"

@@ -73,6 +73,13 @@ fn an_export_keeps_everything_or_reports_it() {
         assert!(newest["merged_zxid"].as_i64() > report["snapshot_zxid"].as_i64());
     }
 
+    let pid = format!("{whole}/zookeeper_server.pid");
+    std::fs::write(&pid, "1").unwrap();
+    let report = cli.ask(&[&merge[..], &[refused.as_str(), "--accept-loss"]].concat());
+    let findings = report["findings"].as_array().unwrap();
+    let running = findings.iter().find(|it| it["kind"] == "running").unwrap();
+    assert_eq!(running["message"], format!("{pid} exists"));
+
     other.cli().run_ok(&["import", "--from-snapshot", &merged]);
     let mut copy = session(&copies[0]);
     for path in ["/app", "/app/null", "/app/box", "/app/ttl"] {

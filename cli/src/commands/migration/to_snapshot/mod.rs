@@ -171,9 +171,12 @@ async fn prepare(
             tree.zxid
         ));
         for (kind, text) in report.findings {
-            // ZooKeeper keeps its settings.
-            if !matches!(kind, Kind::Setting | Kind::LostSetting) {
-                findings.add_detail(kind, text);
+            match kind {
+                // ZooKeeper keeps its settings.
+                Kind::Setting | Kind::LostSetting => {}
+                // Their texts have no advice.
+                Kind::ZookeeperRuns | Kind::StaleFiles => findings.add_detail(kind, text),
+                _ => _ = findings.add_message(kind, text),
             }
         }
         zookeeper = Some(tree);
