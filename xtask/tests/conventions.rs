@@ -17,10 +17,7 @@ const COMMANDS: &str = "usage manual audit bench group quota server cluster back
 
 /// The folders of the move from ZooKeeper in `cli/src`, with their modules in the same way.
 const MIGRATION: [(&str, &str); 4] = [
-    (
-        "commands/migration",
-        "finding_kind findings files import to_snapshot",
-    ),
+    ("commands/migration", "findings files import to_snapshot"),
     (
         "commands/migration/files",
         "reader config roles settings servers tests server_tests",

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::zookeeper::ROOT;
+use folkmoot_zookeeper::saved::Kind;
 use serde::Serialize;
 
-use super::finding_kind::Kind;
 use crate::args::Format;
 use crate::failure::{Code, Failure, report_json};
 use crate::ui::{Output, note};

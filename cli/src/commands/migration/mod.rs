@@ -4,7 +4,6 @@
 //! The commands `import` and `export` are in `node`, which handles files of JSON itself.
 
 pub(super) mod files;
-mod finding_kind;
 mod findings;
 pub(super) mod import;
 pub(super) mod to_snapshot;

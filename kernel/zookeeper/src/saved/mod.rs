@@ -6,6 +6,7 @@
 //! An [`export`] goes the other way.
 
 pub mod export;
+mod finding_kind;
 mod log;
 mod replay;
 mod snapshot;
@@ -19,6 +20,7 @@ use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::zookeeper::{AclEntry, Identity, Life, permission};
 use folkmoot_proto::{WallTime, Zxid};
 
+pub use self::finding_kind::Kind;
 pub use self::log::Incomplete;
 pub use self::replay::Replay;
 use crate::jute::{Malformed, Reader};

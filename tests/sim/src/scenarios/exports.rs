@@ -6,8 +6,8 @@ use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{WallTime, Zxid};
-use folkmoot_zookeeper::saved::Replay;
-use folkmoot_zookeeper::saved::export::{Export, Finding, Route};
+use folkmoot_zookeeper::saved::export::{Export, Route};
+use folkmoot_zookeeper::saved::{Kind, Replay};
 
 use super::leader::{Leader, create};
 
@@ -39,7 +39,7 @@ pub(super) fn an_export_repeats_no_token() -> Result<(), String> {
         .get_mut("/app")
         .ok_or("/app is missing")?
         .cversion += 2;
-    match export(Some(tree))?.findings.contains_key(&Finding::Newer) {
+    match export(Some(tree))?.findings.contains_key(&Kind::Newer) {
         true => Ok(()),
         false => Err("ZooKeeper issues a sequence number again".to_owned()),
     }

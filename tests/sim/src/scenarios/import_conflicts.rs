@@ -17,8 +17,8 @@ use folkmoot_proto::import::{
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::zookeeper::{Life, ROOT, Write, WriteOperation};
 use folkmoot_proto::{WallTime, Zxid, split_last};
-use folkmoot_zookeeper::saved::export::{Export, Finding, Route};
-use folkmoot_zookeeper::saved::{Node, Tree};
+use folkmoot_zookeeper::saved::export::{Export, Route};
+use folkmoot_zookeeper::saved::{Kind, Node, Tree};
 
 use super::leader::{Client, Leader, create};
 
@@ -241,7 +241,7 @@ impl Cluster {
         &self,
         top: &str,
         merged: Option<Tree>,
-        finding: Finding,
+        finding: Kind,
         paths: &str,
     ) -> Result<(), String> {
         let mut export = Route::new(top, None)
@@ -525,18 +525,18 @@ pub(super) fn an_export_notices_an_unfinished_import() -> Result<(), String> {
     let (mut cluster, source) = (Cluster::new()?, Source::new(100, 1));
     let plan = cluster.plan(&source, ROOT, Fate::Kept)?;
     cluster.write(&source, &plan, 2)?;
-    cluster.export("/zk/a", None, Finding::Unfinished, "/zk/a")?;
+    cluster.export("/zk/a", None, Kind::UnfinishedImport, "/zk/a")?;
     cluster.import(&source, "/zk/a", &[])?;
-    cluster.export("/zk/a", None, Finding::Unfinished, "")?;
-    cluster.export(ROOT, None, Finding::Unfinished, ROOT)?;
+    cluster.export("/zk/a", None, Kind::UnfinishedImport, "")?;
+    cluster.export(ROOT, None, Kind::UnfinishedImport, ROOT)?;
 
     // The source of this repetition has the zxid of a finished import.
     let (mut cluster, source) = Cluster::with_copy()?;
     cluster.call(delete("/zk/a/x"))?;
-    cluster.export(ROOT, None, Finding::Unfinished, "")?;
+    cluster.export(ROOT, None, Kind::UnfinishedImport, "")?;
     let plan = cluster.plan(&source, ROOT, Fate::Kept)?;
     cluster.write(&source, &plan, 1)?;
-    cluster.export(ROOT, None, Finding::Unfinished, ROOT)
+    cluster.export(ROOT, None, Kind::UnfinishedImport, ROOT)
 }
 
 pub(super) fn an_export_notices_old_files_and_an_original_elsewhere() -> Result<(), String> {
@@ -557,8 +557,8 @@ pub(super) fn an_export_notices_old_files_and_an_original_elsewhere() -> Result<
             nodes: [(path.to_owned(), node.clone())].into(),
             ..Tree::default()
         };
-        cluster.export("/zk/b", Some(files()), Finding::OldFiles, old)?;
-        cluster.export("/zk/a", Some(files()), Finding::OtherPath, other)?;
+        cluster.export("/zk/b", Some(files()), Kind::OldFiles, old)?;
+        cluster.export("/zk/a", Some(files()), Kind::OtherPath, other)?;
     }
     Ok(())
 }

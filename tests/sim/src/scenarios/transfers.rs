@@ -4,8 +4,7 @@ use folkmoot_core::import_sides::original;
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::import::{CopiedNode, Original, Side, Transfer};
 use folkmoot_proto::zookeeper::{Life, ROOT};
-use folkmoot_zookeeper::saved::export::Finding;
-use folkmoot_zookeeper::saved::{Node, Tree};
+use folkmoot_zookeeper::saved::{Kind, Node, Tree};
 
 use super::import_conflicts::{Cluster, Source, delete, set, set_acl};
 use super::leader::create;
@@ -76,18 +75,13 @@ pub(super) fn an_export_reports_exactly_the_changes_in_zookeeper() -> Result<(),
         cluster.call(write)?;
     }
     // So far, the record is that of feature level 3.
-    cluster.export("/zk/a", files(&source), Finding::Unhashed, ROOT)?;
-    cluster.export("/zk/a", files(&source), Finding::Newer, "")?;
-    cluster.export(
-        "/zk/a",
-        files(&after(&source, "-a/x")),
-        Finding::Newer,
-        "/a",
-    )?;
+    cluster.export("/zk/a", files(&source), Kind::Unhashed, ROOT)?;
+    cluster.export("/zk/a", files(&source), Kind::Newer, "")?;
+    cluster.export("/zk/a", files(&after(&source, "-a/x")), Kind::Newer, "/a")?;
 
     let hashed = original("/", &source.below(ROOT));
     cluster.call(transfer(ROOT, Side::Cluster, &[], Some(hashed)))?;
-    cluster.export("/zk/a", files(&source), Finding::Unhashed, "")?;
+    cluster.export("/zk/a", files(&source), Kind::Unhashed, "")?;
     for (writes, top, changed) in [
         ("", ROOT, ""),
         ("=a/x", "/zk/b", ""),
@@ -101,7 +95,7 @@ pub(super) fn an_export_reports_exactly_the_changes_in_zookeeper() -> Result<(),
         ("=b/y", "/zk/b", "/b/y"),
         ("-a/x -a/box -a", "/zk/a", "/a"),
     ] {
-        cluster.export(top, files(&after(&source, writes)), Finding::Newer, changed)?;
+        cluster.export(top, files(&after(&source, writes)), Kind::Newer, changed)?;
     }
     an_unseen_container_can_expire()?;
     an_excluded_subtree_is_judged_by_its_own_import()
@@ -125,7 +119,7 @@ fn an_unseen_container_can_expire() -> Result<(), String> {
         ("-a/flag", "/zk/a", "/a"),
         ("-b/y", "/zk/b", "/b"),
     ] {
-        cluster.export(top, files(&after(&source, writes)), Finding::Newer, changed)?;
+        cluster.export(top, files(&after(&source, writes)), Kind::Newer, changed)?;
     }
     Ok(())
 }
@@ -136,13 +130,13 @@ fn an_excluded_subtree_is_judged_by_its_own_import() -> Result<(), String> {
     cluster.call(transfer(ROOT, Side::Cluster, &["/zk/a/x"], Some(rest)))?;
     cluster.call(set("/zk/a"))?;
     let changed = after(&source, "=a/x");
-    cluster.export("/zk/a", files(&changed), Finding::Newer, "/a/x")?;
+    cluster.export("/zk/a", files(&changed), Kind::Newer, "/a/x")?;
 
     cluster.import(&changed, "/zk/a/x", &[])?;
     let part = original("/a/x", &changed.below("/zk/a/x"));
     cluster.call(transfer("/zk/a/x", Side::Cluster, &[], Some(part)))?;
     cluster.call(set("/zk/a/x"))?;
-    cluster.export("/zk/a", files(&changed), Finding::Newer, "")
+    cluster.export("/zk/a", files(&changed), Kind::Newer, "")
 }
 
 pub(super) fn a_closed_subtree_refuses_clients_until_it_returns() -> Result<(), String> {

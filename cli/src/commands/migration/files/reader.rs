@@ -8,9 +8,8 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use flate2::bufread::MultiGzDecoder;
-use folkmoot_zookeeper::saved::{Error, Incomplete, Replay, Tree};
+use folkmoot_zookeeper::saved::{Error, Incomplete, Kind, Replay, Tree};
 
-use crate::commands::migration::finding_kind::Kind;
 use crate::failure::{Code, Failure};
 
 /// The directory that ZooKeeper creates in `dataDir` and in `dataLogDir`.

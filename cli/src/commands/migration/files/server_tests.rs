@@ -5,9 +5,10 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
+use folkmoot_zookeeper::saved::Kind;
+
 use super::servers::Ensemble;
 use super::tests::{copy, edit, fixture};
-use crate::commands::migration::finding_kind::Kind;
 use crate::failure::Failure;
 
 const ALL: &[&str] = &["log.1", "log.33", "log.69", "snapshot.68"];

@@ -6,14 +6,13 @@ use std::thread;
 
 use folkmoot_core::state::is_within;
 use folkmoot_proto::WallTime;
-use folkmoot_zookeeper::saved::Tree;
+use folkmoot_zookeeper::saved::{Kind, Tree};
 use serde::Serialize;
 
 use super::config::{self, Config, is_config, resolved};
 use super::reader::{READS_MAX, Report, WRITE_TIME, current_epoch, inner, read, wrong};
 use super::roles::{self, Role};
 use super::settings;
-use crate::commands::migration::finding_kind::Kind;
 use crate::commands::session::time;
 use crate::failure::{Code, Failure};
 

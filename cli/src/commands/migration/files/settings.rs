@@ -1,9 +1,9 @@
 //! The settings of ZooKeeper that change what its data means, and their equivalents.
 
 use folkmoot_zookeeper::DigestAlgorithm;
+use folkmoot_zookeeper::saved::Kind;
 
 use super::config::Setting;
-use crate::commands::migration::finding_kind::Kind;
 
 const PROVIDERS: &str = "org.apache.zookeeper.server.auth.";
 

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use folkmoot_proto::zookeeper::Life;
+use folkmoot_zookeeper::saved::Kind;
 use tempfile::TempDir;
 
 use super::reader::{OTHER_SERVER, Report, VERSION, read};
-use crate::commands::migration::finding_kind::Kind;
 
 pub(super) fn fixture(name: &str) -> PathBuf {
     let fixtures = "src/commands/migration/files/fixtures";

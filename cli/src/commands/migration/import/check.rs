@@ -12,11 +12,11 @@ use folkmoot_proto::limits::ACL_ENTRIES_MAX;
 use folkmoot_proto::zookeeper::{AclEntry, ROOT, parse_network};
 use folkmoot_proto::{NodePath, Zxid, split_last};
 use folkmoot_zookeeper::DigestAlgorithm;
+use folkmoot_zookeeper::saved::Kind;
 
 use super::paths::{CALLS, CONFIG, OWN, QUOTA, is_reserved, shown};
 use super::target::Target;
 use super::tree::Tree;
-use crate::commands::migration::finding_kind::Kind;
 use crate::commands::migration::findings::Findings;
 use crate::failure::Failure;
 

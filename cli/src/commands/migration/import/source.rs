@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use folkmoot_core::state::is_within;
 use folkmoot_proto::NodePath;
+use folkmoot_zookeeper::saved::Kind;
 
 use super::live::{Live, Marks};
 use super::scope::{Scope, join};
 use super::tree::Tree;
 use crate::args::{guard, top};
 use crate::commands::migration::files::Ensemble;
-use crate::commands::migration::finding_kind::Kind;
 use crate::failure::{Code, Failure};
 use crate::ui::note;
 use crate::ui::progress::Progress;
@@ -68,7 +68,7 @@ pub(crate) struct Import {
     pub(super) delete: bool,
     /// Continue despite the losses with these names, separated by commas. Without names, accept all.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
-    #[arg(value_delimiter = ',', hide_possible_values = true)]
+    #[arg(value_delimiter = ',')]
     pub(super) accept_loss: Option<Vec<Kind>>,
     /// Change nothing, and list the differences between both trees.
     #[arg(long, conflicts_with_all = ["delete", "overwrite", "dry_run"])]

@@ -4,12 +4,11 @@ use std::collections::HashMap;
 
 use folkmoot_proto::import::{CopiedNode, ZXID_MAX, floor_above};
 use folkmoot_proto::{WallTime, Zxid, split_last};
-use folkmoot_zookeeper::saved;
+use folkmoot_zookeeper::saved::{self, Kind};
 use serde::Serialize;
 
 use super::scope::{Scope, placeholder};
 use crate::commands::migration::files::Server;
-use crate::commands::migration::finding_kind::Kind;
 use crate::commands::session::time;
 use crate::failure::{Code, Failure};
 

@@ -7,13 +7,13 @@ use folkmoot_client::Session;
 use folkmoot_proto::import::{CopiedNode, Present};
 use folkmoot_proto::zookeeper::Life;
 use folkmoot_proto::{WallTime, split_last};
+use folkmoot_zookeeper::saved::Kind;
 use serde::Serialize;
 
 use super::check::{Checked, LeftOut};
 use super::paths::{OWN, shown};
 use super::target;
 use super::writer::probe;
-use crate::commands::migration::finding_kind::Kind;
 use crate::failure::Failure;
 
 #[derive(Debug, Serialize)]

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::commands::migration::finding_kind::Kind;
+use folkmoot_zookeeper::saved::Kind;
 
 #[derive(Debug, Args)]
 #[group(requires = "to_snapshot", conflicts_with = "file")]
@@ -28,7 +27,7 @@ pub(crate) struct ToSnapshot {
     pub(super) overwrite: bool,
     /// Continue despite the losses with these names, separated by commas. Without names, accept all.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
-    #[arg(value_delimiter = ',', hide_possible_values = true)]
+    #[arg(value_delimiter = ',')]
     pub(super) accept_loss: Option<Vec<Kind>>,
     /// Make all checks, but write nothing.
     #[arg(long)]

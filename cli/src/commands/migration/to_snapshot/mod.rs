@@ -12,12 +12,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use folkmoot_client::{Session, WallTime, Zxid};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::import::{Side, Transfer};
+use folkmoot_zookeeper::saved::Kind;
 use folkmoot_zookeeper::saved::export::{Export, ExportError, Route};
 use serde::Serialize;
 
 pub(crate) use self::args::ToSnapshot;
 use super::files::Ensemble;
-use super::finding_kind::Kind;
 use super::findings::{Finding, Findings};
 use super::import::transfer;
 use crate::args::Global;
@@ -191,7 +191,7 @@ async fn prepare(
     let mut export = Export::new(&state, route, zookeeper, now).map_err(failure)?;
     drop(state);
     for (finding, paths) in std::mem::take(&mut export.findings) {
-        findings.add_for_all(finding.into()).paths = paths;
+        findings.add_for_all(finding).paths = paths;
     }
     if findings.count(Kind::Ephemeral) > 0 {
         findings.add_for_all(Kind::StillRunning);

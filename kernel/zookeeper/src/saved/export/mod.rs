@@ -24,7 +24,7 @@ use folkmoot_proto::zookeeper::{
 use folkmoot_proto::{NodePath, WallTime, Zxid};
 
 pub use self::settings::Setting;
-use super::{Node, Replay, Tree, parent};
+use super::{Kind, Node, Replay, Tree, parent};
 use crate::records::{client_path, kernel_path};
 
 /// The number of epochs by which ZooKeeper begins above the cluster. It refuses a client that has seen
@@ -54,37 +54,6 @@ pub enum ExportError {
     Owned(String),
     #[error("ZooKeeper has no epoch left above the zxid {0:#x}")]
     NoEpoch(u64),
-}
-
-/// A difference between the export and one of its sources.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Finding {
-    /// The import of this subtree was interrupted, or is still running.
-    Unfinished,
-    /// This subtree was imported from a later state of ZooKeeper than the merged one.
-    OldFiles,
-    /// ZooKeeper's node has a change that the cluster lacks.
-    Newer,
-    /// ZooKeeper has an ephemeral node in the subtree.
-    InUse,
-    /// The nodes of a mount are left out.
-    Mounted,
-    /// ZooKeeper refuses or reserves the path. The nodes below it are left out too.
-    BadPath,
-    /// The node becomes permanent.
-    BadLife,
-    /// An entry of the access control list is exported, but does not work in ZooKeeper.
-    BadAcl,
-    /// A password has a hash of another algorithm than most in the snapshot.
-    MixedDigests,
-    /// An ephemeral node of the cluster is left out.
-    Ephemeral,
-    /// ZooKeeper's node is removed, because the cluster lacks it.
-    Removed,
-    /// ZooKeeper keeps the original of the subtree at this other path.
-    OtherPath,
-    /// The import of this subtree has recorded no hashes.
-    Unhashed,
 }
 
 /// The top of a subtree in the cluster, and its path in ZooKeeper.
@@ -138,7 +107,7 @@ pub struct Export {
     /// The number of the cluster's nodes, without those that every ZooKeeper has below its root.
     pub exported: usize,
     /// Each path is that of the side which has the node.
-    pub findings: BTreeMap<Finding, Vec<String>>,
+    pub findings: BTreeMap<Kind, Vec<String>>,
     nodes: Stored,
     sessions: BTreeMap<i64, i32>,
 }
@@ -190,7 +159,7 @@ impl Export {
         }
         export.nodes.append(&mut subtree);
         for path in settings::with_rare_digests(&export.nodes) {
-            export.report(Finding::MixedDigests, &path);
+            export.report(Kind::MixedDigests, &path);
         }
         export
             .findings
@@ -199,7 +168,7 @@ impl Export {
         Ok(export)
     }
 
-    fn report(&mut self, finding: Finding, path: &str) {
+    fn report(&mut self, finding: Kind, path: &str) {
         self.findings
             .entry(finding)
             .or_default()
@@ -223,13 +192,13 @@ impl Export {
             .node(route.from)
             .and_then(|node| original(History::from_stat(&node.stat)));
         if let Some(path) = top.filter(|path| *path != route.to).map(str::to_owned) {
-            self.report(Finding::OtherPath, &path);
+            self.report(Kind::OtherPath, &path);
         }
         for path in ahead {
-            self.report(Finding::OldFiles, path);
+            self.report(Kind::OldFiles, path);
         }
         for path in ledger.unfinished(route.from) {
-            self.report(Finding::Unfinished, path);
+            self.report(Kind::UnfinishedImport, path);
         }
     }
 
@@ -245,11 +214,11 @@ impl Export {
             };
             let target = route.target(&path);
             let obstacle = if cluster.mount_covering(&path).is_some() {
-                Some(Finding::Mounted)
+                Some(Kind::Mounted)
             } else if node.ephemeral_owner != 0 {
-                Some(Finding::Ephemeral)
+                Some(Kind::Ephemeral)
             } else {
-                (is_refused(&target) || target == OWN_CONFIG).then_some(Finding::BadPath)
+                (is_refused(&target) || target == OWN_CONFIG).then_some(Kind::BadPath)
             };
             if let Some(finding) = obstacle {
                 let Some(parent) = parent(&target).and_then(|path| nodes.get_mut(path)) else {
@@ -262,10 +231,10 @@ impl Export {
             }
             if !can_have_life(&target, node.life) {
                 node.life = Life::Unlimited;
-                self.report(Finding::BadLife, &path);
+                self.report(Kind::BadLife, &path);
             }
             if node.acl.iter().any(is_unusable) {
-                self.report(Finding::BadAcl, &path);
+                self.report(Kind::BadAcl, &path);
             }
             let names = cluster.children(&path, None, usize::MAX).into_iter();
             pending.extend(names.rev().map(|name| format!("{path}/{name}")));
@@ -292,14 +261,14 @@ impl Export {
     /// Reports what `subtree` undoes in `replaced`, and raises its counters so that none goes back.
     fn supersede(&mut self, replaced: &Stored, subtree: &mut Stored, newer: &BTreeSet<String>) {
         for path in newer {
-            self.report(Finding::Newer, path);
+            self.report(Kind::Newer, path);
         }
         for (path, old) in replaced {
             let is_newer = newer.contains(path.as_str());
             if old.ephemeral_owner != 0 {
-                self.report(Finding::InUse, path);
+                self.report(Kind::InUse, path);
             } else if !is_newer && !subtree.contains_key(path) {
-                self.report(Finding::Removed, path);
+                self.report(Kind::Removed, path);
             }
             let Some(node) = subtree.get_mut(path).filter(|_| is_newer) else {
                 continue;

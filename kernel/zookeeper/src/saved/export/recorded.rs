@@ -9,7 +9,7 @@ use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::import::{Original, Record, Transfer};
 use folkmoot_proto::zookeeper::Life;
 
-use super::{Export, Finding, Node, OWN, OWN_NODES, Route, Stored, parent};
+use super::{Export, Kind, Node, OWN, OWN_NODES, Route, Stored, parent};
 
 impl Export {
     /// Returns the paths at which `zookeeper` has something that `subtree` has never had.
@@ -100,7 +100,7 @@ impl Export {
             }
         }
         for root in unhashed {
-            self.report(Finding::Unhashed, root);
+            self.report(Kind::Unhashed, root);
         }
         changed.retain(|_| !mutation::is_on(Mutation::ExportOverNewer));
         changed

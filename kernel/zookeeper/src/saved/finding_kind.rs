@@ -1,12 +1,12 @@
 //! The kinds of findings of both directions: first the losses, then the conflicts, then the warnings.
 
-use clap::ValueEnum;
-use folkmoot_zookeeper::saved::export::Finding;
-use serde::Serialize;
+use std::str::FromStr;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Kind {
+pub enum Kind {
     Unreadable,
     BadPath,
     LargeValue,
@@ -56,50 +56,37 @@ pub(crate) enum Kind {
     Unhashed,
 }
 
-impl From<Finding> for Kind {
-    fn from(finding: Finding) -> Self {
-        match finding {
-            Finding::Unfinished => Self::UnfinishedImport,
-            Finding::OldFiles => Self::OldFiles,
-            Finding::Newer => Self::Newer,
-            Finding::InUse => Self::InUse,
-            Finding::Mounted => Self::Mounted,
-            Finding::BadPath => Self::BadPath,
-            Finding::BadLife => Self::BadLife,
-            Finding::BadAcl => Self::BadAcl,
-            Finding::MixedDigests => Self::MixedDigests,
-            Finding::Ephemeral => Self::Ephemeral,
-            Finding::Removed => Self::Removed,
-            Finding::OtherPath => Self::OtherPath,
-            Finding::Unhashed => Self::Unhashed,
-        }
+impl FromStr for Kind {
+    type Err = serde_json::Error;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        serde_json::from_value(name.into())
     }
 }
 
 impl Kind {
     /// Returns whether the node is not copied, and neither are those below it.
-    pub(super) fn leaves_out(self) -> bool {
+    pub fn leaves_out(self) -> bool {
         self <= Self::EphemeralHere
     }
 
     /// Returns whether the command needs `--accept-loss`.
-    pub(crate) fn is_loss(self) -> bool {
+    pub fn is_loss(self) -> bool {
         self <= Self::Memory
     }
 
     /// Returns whether an export needs `--overwrite`.
-    pub(super) fn is_conflict(self) -> bool {
+    pub fn is_conflict(self) -> bool {
         matches!(self, Self::Newer | Self::InUse)
     }
 
     /// Returns the name in JSON, and for `--accept-loss`.
-    pub(super) fn name(self) -> String {
-        self.to_possible_value()
-            .map(|it| it.get_name().to_owned())
-            .unwrap_or_default()
+    pub fn name(self) -> String {
+        let name = serde_json::to_value(self).unwrap_or_default();
+        name.as_str().unwrap_or_default().to_owned()
     }
 
-    pub(super) fn message(self) -> &'static str {
+    pub fn message(self) -> &'static str {
         match self {
             Self::Unreadable => {
                 "ZooKeeper does not permit reading the node: pass --auth with its superuser, or use \
