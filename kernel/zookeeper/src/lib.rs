@@ -53,7 +53,7 @@ pub use self::digest::DigestAlgorithm;
 pub use self::identity::Certificate;
 use self::identity::Naming;
 use self::large_reads::{LargeReads, ReadPhase};
-pub use self::records::kernel_path;
+pub use self::records::{client_path, kernel_path};
 use self::statistics::Totals;
 use self::watches::Watches;
 

@@ -601,7 +601,7 @@ pub fn kernel_path(path: &str) -> String {
 }
 
 /// Returns the path that clients use for one in the kernel's tree.
-pub(crate) fn client_path(path: &str) -> &str {
+pub fn client_path(path: &str) -> &str {
     match path.strip_prefix(ROOT) {
         Some("") => "/",
         Some(below) => below,

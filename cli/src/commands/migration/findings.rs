@@ -1,8 +1,9 @@
 //! The report on everything that a move cannot keep, in either direction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
-use folkmoot_proto::zookeeper::ROOT;
+use folkmoot_zookeeper::client_path;
 use folkmoot_zookeeper::saved::Kind;
 use serde::Serialize;
 
@@ -12,12 +13,6 @@ use crate::ui::{Output, note};
 
 /// The number of paths in a warning or a conflict for people. JSON has all of them.
 const EXAMPLES: usize = 10;
-
-/// Returns the path that ZooKeeper's clients use.
-pub(super) fn shown(path: &str) -> &str {
-    let below = path.strip_prefix(ROOT).unwrap_or(path);
-    if below.is_empty() { "/" } else { below }
-}
 
 /// Returns whether a kind is a loss that `--accept-loss` does not cover. Without names, it covers all.
 pub(super) fn is_refused(kind: Kind, accepted: Option<&[Kind]>) -> bool {
@@ -51,7 +46,9 @@ struct Refused<'a, T> {
 
 impl Findings {
     pub(super) fn add(&mut self, kind: Kind, path: &str) {
-        self.add_for_all(kind).paths.push(shown(path).to_owned());
+        self.add_for_all(kind)
+            .paths
+            .push(client_path(path).to_owned());
     }
 
     pub(super) fn add_for_all(&mut self, kind: Kind) -> &mut Finding {
@@ -124,12 +121,18 @@ impl Findings {
                 _ => ("warning".to_owned(), EXAMPLES),
             };
             lines.push(format!("{label}: {}", found.message));
-            let texts = found.details.iter().chain(found.paths.iter().take(listed));
-            lines.extend(texts.map(|text| format!("  {text}")));
-            if let more @ 1.. = found.paths.len().saturating_sub(listed) {
-                lines.push(format!("  and {more} more, which --output json lists"));
-            }
+            lines.extend(listing(&found.details, usize::MAX));
+            lines.extend(listing(&found.paths, listed));
         }
         lines
     }
+}
+
+/// Returns indented lines for the first `most` texts.
+pub(super) fn listing(texts: &[impl Display], most: usize) -> Vec<String> {
+    let mut lines = Vec::from_iter(texts.iter().take(most).map(|text| format!("  {text}")));
+    if let more @ 1.. = texts.len().saturating_sub(most) {
+        lines.push(format!("  and {more} more, which --output json lists"));
+    }
+    lines
 }

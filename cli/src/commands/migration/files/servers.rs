@@ -15,6 +15,7 @@ use super::roles::{self, Role};
 use super::settings;
 use crate::commands::session::time;
 use crate::failure::{Code, Failure};
+use crate::ui::progress::Progress;
 
 /// The files of one server.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -154,14 +155,11 @@ impl Ensemble {
     }
 
     /// Returns the newest tree. Reports the servers that run, and files that can be behind them.
-    pub(crate) fn read(
-        &self,
-        progress: &mut dyn FnMut(&Path, u64, u64),
-    ) -> Result<(Tree, Report, Vec<Server>), Failure> {
+    pub(crate) fn read(&self) -> Result<(Tree, Report, Vec<Server>), Failure> {
         let running = Vec::from_iter(self.addresses.iter().filter_map(|it| roles::ask(it)));
         let mut reads = 1;
         loop {
-            let (tree, mut report, servers) = self.read_newest(progress)?;
+            let (tree, mut report, servers) = self.read_newest()?;
             // The zxid with which a leader begins is in no log.
             let epoch = servers
                 .iter()
@@ -210,13 +208,12 @@ impl Ensemble {
     }
 
     /// Only one tree is in memory at a time, so the newest one can be read twice.
-    fn read_newest(
-        &self,
-        progress: &mut dyn FnMut(&Path, u64, u64),
-    ) -> Result<(Tree, Report, Vec<Server>), Failure> {
+    fn read_newest(&self) -> Result<(Tree, Report, Vec<Server>), Failure> {
+        let mut progress = Progress::new();
         let mut read_one = |(data, logs): &(PathBuf, Option<PathBuf>)| {
             read(data, logs.as_deref(), &mut |done, all| {
-                progress(data, done, all)
+                let (done, all) = (done >> 20, all >> 20);
+                progress.show(|| format!("{}: read {done} of {all} MiB", data.display()));
             })
         };
         let (mut servers, mut last, mut has_changed) = (Vec::new(), None, false);

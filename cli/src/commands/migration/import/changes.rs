@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::check::Checked;
 use super::paths::{OWN, QUOTA, shown};
 use super::tree::Last;
+use crate::commands::migration::findings::listing;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -92,9 +93,12 @@ impl Changes {
                 ("delete", &all.deleted),
             ]
         });
-        kinds
-            .flat_map(|(verb, paths)| listing(format!("would {verb} {} nodes", paths.len()), paths))
-            .collect()
+        let mut lines = Vec::new();
+        for (verb, paths) in kinds {
+            lines.push(format!("would {verb} {} nodes", paths.len()));
+            lines.extend(listing(paths, LISTED_MAX));
+        }
+        lines
     }
 
     fn conflict_lines(&self, label: &str) -> Vec<String> {
@@ -109,10 +113,9 @@ impl Changes {
                 Conflict::Newer => "the cluster has a later state of these nodes than the source",
             };
             let found = self.conflicts.iter().filter(|one| one.reason == reason);
-            lines.extend(listing(
-                format!("{label}: {text}"),
-                &Vec::from_iter(found.map(|one| &one.path)),
-            ));
+            let paths = Vec::from_iter(found.map(|one| &one.path));
+            lines.push(format!("{label}: {text}"));
+            lines.extend(listing(&paths, LISTED_MAX));
         }
         lines
     }
@@ -147,21 +150,4 @@ impl Changes {
         };
         Err(checked.findings.refusal(failure, more, out))
     }
-}
-
-fn listing(title: String, paths: &[impl AsRef<str>]) -> Vec<String> {
-    let mut lines = vec![title];
-    lines.extend(
-        paths
-            .iter()
-            .take(LISTED_MAX)
-            .map(|path| format!("  {}", path.as_ref())),
-    );
-    if paths.len() > LISTED_MAX {
-        lines.push(format!(
-            "  and {} more, which --output json lists",
-            paths.len() - LISTED_MAX
-        ));
-    }
-    lines
 }

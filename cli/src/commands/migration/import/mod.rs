@@ -34,7 +34,7 @@ use tokio::task::unconstrained;
 use self::changes::Changes;
 use self::check::{Checked, LeftOut, add_own_node, check};
 use self::live::{Live, Marks};
-use self::paths::{OWN, QUOTA, is_reserved};
+use self::paths::{OWN, QUOTA, is_reserved, shown};
 use self::scope::Scope;
 use self::source::RETRY;
 pub(crate) use self::source::{Import, Load};
@@ -43,7 +43,7 @@ use self::target::{Growth, Target};
 use self::tree::{Last, Tree};
 use self::verify::Difference;
 use self::writer::{Writer, is_race};
-use super::findings::{Finding, Findings, is_refused, shown};
+use super::findings::{Finding, Findings, is_refused};
 use crate::args::Global;
 use crate::connect::{self, interrupt};
 use crate::failure::{Code, Failure};
@@ -133,12 +133,7 @@ async fn run_part(
             let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
             tree.findings.push((Kind::StillRunning, count));
         }
-        let (
-            Pass {
-                mut checked, scope, ..
-            },
-            changes,
-        ) = copier.copy_all(tree, true).await?;
+        let (Pass { mut checked, .. }, changes) = copier.copy_all(tree, true).await?;
         if let Some(marks) = marks {
             let mut late = Findings::default();
             for path in options.changed(&mut live, &marks).await? {
@@ -152,6 +147,7 @@ async fn run_part(
             return Ok(());
         }
         if copier.records_transfer && !options.load.dry_run && !checked.nodes.is_empty() {
+            let scope = options.scope();
             let mut call = Transfer::new(&scope.to, Some(Side::Cluster));
             call.except = scope.excluded;
             call.original = Some(original(&scope.from, &checked.nodes));

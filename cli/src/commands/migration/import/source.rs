@@ -1,6 +1,6 @@
 //! The options of `folkmoot import`, and the source that they name.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
@@ -15,7 +15,6 @@ use crate::args::{guard, top};
 use crate::commands::migration::files::Ensemble;
 use crate::failure::{Code, Failure};
 use crate::ui::note;
-use crate::ui::progress::Progress;
 
 /// The pause before another connection to ZooKeeper.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
@@ -212,17 +211,7 @@ impl Import {
 
     fn read_files(&self) -> Result<Tree, Failure> {
         let ensemble = Ensemble::find(&self.from_snapshot, &self.from_config, &self.data_log_dir)?;
-        let mut progress = Progress::new();
-        let (tree, report, servers) = ensemble.read(&mut |path: &Path, done, all| {
-            progress.show(|| {
-                format!(
-                    "{}: read {} of {} MiB",
-                    path.display(),
-                    done >> 20,
-                    all >> 20
-                )
-            });
-        })?;
+        let (tree, report, servers) = ensemble.read()?;
         let mut tree = Tree::cut(tree, &self.scope())?;
         (tree.findings, tree.servers) = (report.findings, servers);
         // Other applications keep writing while a part moves.

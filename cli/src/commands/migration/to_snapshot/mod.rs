@@ -13,7 +13,7 @@ use folkmoot_client::{Session, WallTime, Zxid};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::import::{Side, Transfer};
 use folkmoot_zookeeper::saved::Kind;
-use folkmoot_zookeeper::saved::export::{Export, ExportError, Route};
+use folkmoot_zookeeper::saved::export::{Export, ExportError, Route, Setting};
 use serde::Serialize;
 
 pub(crate) use self::args::ToSnapshot;
@@ -24,7 +24,7 @@ use crate::args::Global;
 use crate::commands::backup;
 use crate::commands::session::time;
 use crate::failure::{Code, Failure, no_node};
-use crate::ui::progress::{Progress, noting};
+use crate::ui::progress::noting;
 use crate::ui::{Output, nodes, note};
 
 /// The attempts to read the state. Together they outlast an election.
@@ -69,12 +69,6 @@ struct Prepared {
     merged_zxid: Option<i64>,
 }
 
-#[derive(Serialize)]
-struct Setting {
-    setting: String,
-    reason: &'static str,
-}
-
 pub(crate) async fn run(
     global: &Global,
     session: &Session,
@@ -105,7 +99,6 @@ pub(crate) async fn run(
         merged_zxid,
     } = prepare(global, session, route, options, out).await?;
     findings.warn();
-    let settings = export.settings().into_iter();
     let exported = Exported {
         zxid,
         snapshot_zxid: export.zxid,
@@ -115,12 +108,7 @@ pub(crate) async fn run(
         directory: directory.display().to_string(),
         nodes: export.exported,
         ephemeral_nodes: findings.count(Kind::Ephemeral),
-        settings: settings
-            .map(|it| Setting {
-                setting: it.option,
-                reason: it.reason,
-            })
-            .collect(),
+        settings: export.settings(),
         findings: findings.list(),
         dry_run: options.dry_run,
         closed,
@@ -154,11 +142,7 @@ async fn prepare(
     let changed = || Vec::from_iter(merged.iter().map(|path| directory::last_change(path)));
     let (mut findings, mut zookeeper, before) = (Findings::default(), None, changed());
     if !options.merge.is_empty() {
-        let mut progress = Progress::new();
-        let mut show = |_: &Path, done: u64, all: u64| {
-            progress.show(|| format!("read {} of {} MiB", done >> 20, all >> 20));
-        };
-        let (tree, report, servers) = ensemble.read(&mut show)?;
+        let (tree, report, servers) = ensemble.read()?;
         if servers.len() > 1 {
             servers.iter().for_each(|server| note(server.line()));
         }
@@ -202,10 +186,9 @@ async fn prepare(
             let text = "ZooKeeper is writing to the files of --merge: stop all its servers first";
             Some(Code::Zookeeper.because(text))
         } else if !options.overwrite && findings.list().iter().any(|it| it.kind.is_conflict()) {
-            Some(Code::NodeExists.because(
-            "the export would undo changes in ZooKeeper, and has written nothing: choose another \
-             path with --to, or pass --overwrite",
-))
+            let text = "the export would undo changes in ZooKeeper, and has written nothing: \
+                        choose another path with --to, or pass --overwrite";
+            Some(Code::NodeExists.because(text))
         } else {
             findings.loss("export", accepted)
         };
@@ -249,7 +232,7 @@ impl Exported<'_> {
         if !self.dry_run {
             lines.extend([step, SAME].map(str::to_owned));
         }
-        let line = |it: &Setting| format!("start ZooKeeper with {} ({})", it.setting, it.reason);
+        let line = |it: &Setting| format!("start ZooKeeper with {} ({})", it.option, it.reason);
         lines.extend(self.settings.iter().map(line));
         lines
     }

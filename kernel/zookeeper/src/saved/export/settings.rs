@@ -14,8 +14,9 @@ const REPLY_BYTES: usize = 88;
 const DEPTH_MAX: usize = 1000;
 
 /// An option of ZooKeeper's Java process.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 pub struct Setting {
+    #[serde(rename = "setting")]
     pub option: String,
     pub reason: &'static str,
 }
