@@ -8,6 +8,7 @@ mod components;
 mod connect;
 mod failure;
 mod former_leases;
+mod hold;
 mod input;
 mod renamed;
 mod supervise;

@@ -15,6 +15,7 @@ use super::Settings;
 use super::files::{self, Files, random};
 use crate::backups::{self, record_first_zxid};
 use crate::failure::{Code, Failure};
+use crate::hold;
 
 /// ZooKeeper's clients have signed zxids, and the cluster needs room to continue.
 const FIRST_ZXID_MAX: Zxid = Zxid(1 << 62);
@@ -55,7 +56,8 @@ pub(super) async fn found(
         ..Plan::new(&voters, config.log.segment_bytes)
     };
     let cluster = ClusterId(random()?);
-    let file = init::bootstrap(&plan, cluster);
+    let mut file = init::bootstrap(&plan, cluster);
+    file.feature_level = Some(hold::first_level(state.as_ref())?);
     let position = state.as_ref().map(State::position);
     let state = state.map_or_else(|| empty_state(&file.to_bytes()), Ok)?;
     let clients = FormerClients {

@@ -185,6 +185,29 @@ impl Fleet {
 }
 
 #[test]
+fn a_founder_and_a_restore_keep_the_hold_of_the_feature_level() {
+    const HOLD: &str = "FOLKMOOT_FEATURE_LEVEL_MAX";
+    let mut fleet = Fleet::new(1);
+    fleet.variables.push((HOLD, "3".to_owned()));
+    fleet.start(&[1], &[]);
+    fleet.healthy();
+    fleet.cli().run_ok(&words("backup create saved"));
+    // The level of the data prevails over a lower hold.
+    let restore = words("restore saved --servers 1=127.0.0.1:1/2 --out held");
+    fleet.cli().with(HOLD, "2").run_ok(&restore);
+    for folder in [
+        fleet.volume(1),
+        fleet.authority.folder().with_file_name("held"),
+    ] {
+        let file = fs::read(folder.join("bootstrap.json")).unwrap();
+        assert_eq!(
+            serde_json::from_slice::<Value>(&file).unwrap()["feature_level"],
+            3
+        );
+    }
+}
+
+#[test]
 fn a_history_that_lacks_the_cluster_is_a_problem() {
     let mut fleet = Fleet::new(1);
     let token = fleet.keep_history().join("token");

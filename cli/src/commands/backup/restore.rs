@@ -16,6 +16,7 @@ use crate::args::{Moment, duration, size};
 use crate::backups::{Source, failed, progress, record_first_zxid};
 use crate::commands::cluster::args::NewCluster;
 use crate::failure::Failure;
+use crate::hold;
 use crate::ui::{Output, note};
 
 #[derive(Debug, clap::Args)]
@@ -149,7 +150,8 @@ fn write_state(
     let bootstrap = directory.join("bootstrap.json");
     let bytes =
         folkmoot_io::input::read(&bootstrap).map_err(|error| Failure::file(&bootstrap, &error))?;
-    let file = Bootstrap::from_bytes(&bytes).map_err(Failure::configuration)?;
+    let mut file = Bootstrap::from_bytes(&bytes).map_err(Failure::configuration)?;
+    file.feature_level = Some(hold::first_level(Some(&state))?);
     let (mut state, leases) =
         founding::found(state, file, clients).map_err(Failure::configuration)?;
     let bytes = state.bootstrap_bytes().to_vec();

@@ -6,7 +6,6 @@ pub(crate) mod join;
 
 use std::ffi::OsStr;
 use std::io;
-use std::num::NonZeroU32;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -27,6 +26,7 @@ use crate::auto;
 use crate::connect::interrupt;
 use crate::failure::{CONFIGURATION, Code, Failure, not_started};
 use crate::former_leases;
+use crate::hold::feature_level_max;
 use crate::ui::{log, note};
 
 /// The signals that would end a server by default. Tools for logs and reloads send the first three,
@@ -195,21 +195,6 @@ pub(crate) async fn start(
     started
         .map_err(|error| Code::Panicked.because(error))?
         .map_err(not_started)
-}
-
-/// Reads the hold of the feature level. It is a variable, because the former release would refuse
-/// an unknown key or option after a rollback.
-fn feature_level_max() -> Result<Option<NonZeroU32>, Failure> {
-    let value = std::env::var_os("FOLKMOOT_FEATURE_LEVEL_MAX").unwrap_or_default();
-    match value.to_string_lossy().trim() {
-        "" => Ok(None),
-        text => text.parse().map(Some).map_err(|_| {
-            Failure::configuration(format!(
-                "FOLKMOOT_FEATURE_LEVEL_MAX is {text:?}: set it to the `feature_level` that \
-                 `folkmoot cluster status --output json` shows, or remove it"
-            ))
-        }),
-    }
 }
 
 /// Converts the error with which a server stopped.

@@ -146,8 +146,8 @@ impl NetworkStage {
     }
 }
 
-/// Describes a hold of the feature level. A present problem would fail the former release's
-/// `upgrade-check`, and so block the rollback.
+/// Describes a hold of the feature level. It is not a present problem, because a cluster with a hold is
+/// healthy.
 fn hold_notice(offered: u32, in_use: u32) -> Option<Problem> {
     (offered < FEATURE_LEVEL).then(|| {
         let mut notice = Problem::default();
