@@ -52,6 +52,9 @@ pub(crate) async fn run(
                     note_due = (!is_left).then(|| Instant::now() + NOTE_EVERY);
                 }
                 servers = instructions.servers;
+                if let Some(limits) = entrance.limits().await {
+                    report_limit(settings.ignored_limit(&limits));
+                }
             }
             if let Ok(own) = port.files.own() {
                 report_voters(&own.missing_voters(&servers), &mut complete_at);
@@ -76,6 +79,17 @@ pub(crate) async fn run(
     tokio::select! {
         failure = watch => failure,
         never = provide => never,
+    }
+}
+
+fn report_limit(message: Option<String>) {
+    const SUBJECT: &str = "auto.limits";
+    let Some(message) = message else {
+        PROBLEMS.end(ProblemKind::Setting, SUBJECT);
+        return;
+    };
+    if PROBLEMS.begin(ProblemKind::Setting, SUBJECT, &message) {
+        tracing::warn!("{message}");
     }
 }
 

@@ -21,6 +21,9 @@ pub(crate) struct Settings {
     /// The limits of a cluster that begins empty.
     #[serde(default)]
     pub(super) limits: Limits,
+    /// The keys that `limits` has in the configuration.
+    #[serde(skip)]
+    stated_limits: Vec<String>,
     /// The cluster to give up.
     pub(super) replace: Option<ClusterId>,
     /// The backups with which a new cluster begins.
@@ -66,9 +69,12 @@ impl Settings {
         config: &ServerConfig,
         path: &Path,
     ) -> Result<Self, String> {
+        let stated = table.get("limits").and_then(toml::Value::as_table);
+        let stated = Vec::from_iter(stated.into_iter().flat_map(|it| it.keys().cloned()));
         let read = table.try_into::<Self>();
         let in_one_line = |error: toml::de::Error| error.to_string().trim().replace('\n', " ");
         let mut settings = read.map_err(|error| format!("[auto]: {}", in_one_line(error)))?;
+        settings.stated_limits = stated;
         check_together(&settings.numbered()).map_err(|failure| failure.message)?;
         let limits = settings.limits.check();
         limits.map_err(|error| format!("auto.limits: {error}"))?;
@@ -87,6 +93,21 @@ impl Settings {
             }
         }
         Ok(settings)
+    }
+
+    /// Describes the first stated limit that differs from the cluster's.
+    pub(super) fn ignored_limit(&self, present: &Limits) -> Option<String> {
+        let fields = |limits: &Limits| serde_json::to_value(limits).unwrap_or_default();
+        let (stated, present) = (fields(&self.limits), fields(present));
+        self.stated_limits.iter().find_map(|name| {
+            let (stated, present) = (stated.get(name)?, present.get(name)?);
+            (stated != present).then(|| {
+                format!(
+                    "auto.limits.{name} is {stated}, but this cluster already has {present}: correct \
+                     the setting, or raise the limit with `folkmoot cluster raise-limit`"
+                )
+            })
+        })
     }
 
     pub(super) fn numbered(&self) -> Vec<ServerSpec> {

@@ -174,6 +174,15 @@ impl Fleet {
         })
     }
 
+    fn reports(&self, code: &str, is_present: bool) {
+        self.status(code, |lines| {
+            let lists = lines.iter().filter_map(|line| line["problems"].as_array());
+            lists
+                .flatten()
+                .any(|problem| problem["code"] == code && problem["present"] == is_present)
+        });
+    }
+
     fn waits(&self, machine: usize, reason: &str) {
         self.running[&machine].note(reason, |line| line.contains(reason));
     }
@@ -208,24 +217,30 @@ fn a_founder_and_a_restore_keep_the_hold_of_the_feature_level() {
 }
 
 #[test]
+fn a_changed_limit_is_a_problem_until_the_cluster_has_it() {
+    let mut fleet = Fleet::new(1);
+    fleet.start(&[1], &[]);
+    fleet.healthy();
+    fleet.stop(&[1]);
+    fleet.start(&[1], &["auto.limits.session_timeout_max_ms=400000"]);
+    fleet.reports("setting", true);
+    fleet
+        .cli()
+        .run_ok(&words("cluster raise-limit session_timeout_max_ms 400s"));
+    fleet.reports("setting", false);
+}
+
+#[test]
 fn a_history_that_lacks_the_cluster_is_a_problem() {
     let mut fleet = Fleet::new(1);
     let token = fleet.keep_history().join("token");
     fs::remove_file(&token).unwrap();
     fleet.start(&[1], &[]);
-    let wait = |is_present: bool| {
-        fleet.status("the problem of the history", |lines| {
-            let lists = lines.iter().filter_map(|line| line["problems"].as_array());
-            lists
-                .flatten()
-                .any(|problem| problem["code"] == "history" && problem["present"] == is_present)
-        });
-    };
-    wait(true);
+    fleet.reports("history", true);
     let next = token.with_extension("next");
     fs::write(&next, "secret").unwrap();
     fs::rename(next, token).unwrap();
-    wait(false);
+    fleet.reports("history", false);
 }
 
 #[test]

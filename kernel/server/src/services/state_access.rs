@@ -9,7 +9,7 @@ use folkmoot_core::execution::Execution;
 use folkmoot_core::state::chronicle::{FormerHolder, MoveStep};
 use folkmoot_core::state::{Delta, Span, State, UnsortedDelta, View as _, ViewId, ViewRecords};
 use folkmoot_proto::LogIndex;
-use folkmoot_proto::limits::CHUNK_BYTES_MAX;
+use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_zookeeper::words::Session;
@@ -46,6 +46,8 @@ pub(crate) enum StateRequest {
     Holders(String, String, oneshot::Sender<Vec<FormerHolder>>),
     /// List the last steps of a partition in a group's map.
     Moves(String, PartitionId, oneshot::Sender<Vec<MoveStep>>),
+    /// Copy the present limits, as the only item.
+    Limits(oneshot::Sender<Vec<Limits>>),
     /// Continue on the state of an installed snapshot.
     Replace(Box<State>),
 }
@@ -95,6 +97,7 @@ impl StateRequest {
                 let _ = answer.send(state.sessions().into_iter().map(describe).collect());
             }
             Self::Auditor(answer) => _ = answer.send(Auditor::after(state)),
+            Self::Limits(answer) => _ = answer.send(vec![state.limits().clone()]),
             Self::Holders(mount, name, answer) => {
                 let mount = state.mount_at(&mount).map(|mount| mount.id);
                 let holders = mount.map(|mount| execution.chronicle().holders(mount, name));

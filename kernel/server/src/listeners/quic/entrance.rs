@@ -10,6 +10,7 @@ use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::{BearerToken, Credential, Team};
 use folkmoot_proto::client::ServerStatus;
 use folkmoot_proto::health::ServerHealth;
+use folkmoot_proto::limits::Limits;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::{ClusterId, ServerId};
 use rustls::pki_types::CertificateDer;
@@ -246,6 +247,15 @@ impl Entrance {
     pub async fn moves(&self, group: &str, partition: PartitionId) -> Vec<MoveStep> {
         let request = |answer| StateRequest::Moves(group.to_owned(), partition, answer);
         self.context.services.state().list(request).await
+    }
+
+    /// Returns the cluster's limits, unless this server has yet to catch up.
+    pub async fn limits(&self) -> Option<Limits> {
+        let services = &self.context.services;
+        if !services.view.status().has_caught_up {
+            return None;
+        }
+        services.state().list(StateRequest::Limits).await.pop()
     }
 
     /// Returns the last elections of which this server has learnt, newest first.
