@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use folkmoot_client::Zxid;
 use folkmoot_core::state::State;
+use folkmoot_core::state::founding::longest_timeout_ms;
 use folkmoot_server::{
     Archives, BackupError, Progress, Restored, Store, Target, download_backup, last_restore,
     load_backup, record_restore,
@@ -73,6 +74,33 @@ impl Source {
         let known = Zxid(self.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
         loaded.known_zxid = known.max(earlier).max(loaded.state.position().zxid);
         Ok((loaded, stores))
+    }
+
+    /// Returns the longest session timeout at the end of the archives, if an earlier moment is requested
+    /// and no timeout is `stated`. Otherwise 0. Call it before [`Self::load`]: the memory may not suffice
+    /// for two states.
+    pub(crate) async fn later_timeout_ms(&self, stated: Option<Duration>) -> u32 {
+        if stated.is_some() || (self.to_zxid.is_none() && self.to_time.is_none()) {
+            return 0;
+        }
+        // `load` reports why they cannot be opened.
+        let (Ok(store), progress) = (Store::open(&self.from), progress("read")) else {
+            return 0;
+        };
+        let Ok(mut archives) = Archives::open(&store, &progress).await else {
+            return 0;
+        };
+        match archives.restore(Target::Latest).await {
+            Ok(latest) => longest_timeout_ms(&latest.state),
+            // Later damage can be the reason for this restore.
+            Err(error) => {
+                note(format!(
+                    "warning: later session timeouts are unknown ({error}): if you have raised \
+                     their limit, restore with --former-session-timeout"
+                ));
+                0
+            }
+        }
     }
 
     async fn read(&self) -> Result<(Restored, Vec<Store>), Failure> {

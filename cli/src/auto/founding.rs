@@ -30,8 +30,13 @@ pub(super) async fn found(
 ) -> Result<(State, Vec<Write>), Failure> {
     // The memory may not suffice for two states.
     let survived = survived.filter(|_| founding.source == Source::Survived);
+    let mut further_timeout_ms = config.zookeeper.as_ref().map_or(0, |it| it.timeout_max_ms);
     let (state, known, stores) = match (founding.source, &settings.restore) {
-        (Source::Restore, Some(source)) => restore(source).await?,
+        (Source::Restore, Some(source)) => {
+            let later = source.later_timeout_ms(settings.former_session_timeout);
+            further_timeout_ms = further_timeout_ms.max(later.await);
+            restore(source).await?
+        }
         (Source::Survived, _) => {
             assert!(survived.is_some(), "the founder has offered a state");
             (survived, Zxid::ZERO, Vec::new())
@@ -63,7 +68,7 @@ pub(super) async fn found(
     let clients = FormerClients {
         are_awaited: founding.awaits_leases(),
         stated_timeout: settings.former_session_timeout,
-        gateway_timeout_ms: config.zookeeper.as_ref().map_or(0, |it| it.timeout_max_ms),
+        further_timeout_ms,
     };
     let (state, _) = founding::found(state, file, clients).map_err(Failure::configuration)?;
     record_first_zxid(&stores, zxid).await;

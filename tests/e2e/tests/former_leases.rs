@@ -5,7 +5,7 @@ use std::fs;
 use chrono::{DateTime, Utc};
 use folkmoot_e2e::{Cluster, wait_until};
 
-use crate::support::words;
+use crate::support::{wait_for_archive, words};
 
 #[test]
 fn r73_a_restored_cluster_shows_its_wait_until_an_operator_ends_it() {
@@ -82,4 +82,28 @@ fn r73_a_restore_knows_the_gateways_timeout_and_waits_under_a_new_ca_only_if_ask
             );
         }
     }
+}
+
+#[test]
+fn r73_a_restore_of_an_earlier_moment_waits_for_a_timeout_that_was_raised_later() {
+    let former = Cluster::init(1);
+    former.configure(1, |config| {
+        let backups = toml::toml! { directory = "backups" };
+        config.insert("backups".to_owned(), backups.into());
+    });
+    let former = former.start_all();
+    let cli = former.cli();
+    let backups = former
+        .server_folder(1)
+        .join("backups")
+        .display()
+        .to_string();
+    let write = |path: &str| cli.ask(&["create", path, "x"])["zxid"].as_u64().unwrap();
+    wait_for_archive(&cli, &backups, 0);
+    let before = write("/before");
+    cli.run_ok(&words("cluster raise-limit session_timeout_max_ms 600s"));
+    wait_for_archive(&cli, &backups, write("/after"));
+    let command =
+        format!("restore {backups} --to-zxid {before} --servers 1=127.0.0.1:1/2 --out new");
+    assert_eq!(cli.ask(&words(&command))["former_leases_seconds"], 660);
 }

@@ -75,6 +75,9 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
     let source = &options.source;
     let reading = source.to_time.and_then(Moment::reading);
     reading.into_iter().for_each(note);
+    let further_timeout_ms = source
+        .later_timeout_ms(options.former_session_timeout)
+        .await;
     let (loaded, stores) = source.load().await?;
     let (state, time) = (loaded.state, loaded.time);
     let has_document = state.access().is_some();
@@ -83,7 +86,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
             || options.authority.is_some()
             || options.former_session_timeout.is_some(),
         stated_timeout: options.former_session_timeout,
-        gateway_timeout_ms: 0,
+        further_timeout_ms,
     };
     let restore = backups::Restore {
         plan: Plan {

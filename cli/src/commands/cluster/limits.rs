@@ -24,7 +24,7 @@ pub(super) async fn raise(
     admin(global)?.amend(amendment).await?;
     if name == "session_timeout_max_ms" {
         let text = "Make a backup before clients use longer timeouts: the restore of an earlier \
-                    state does not wait for their leases.";
+                    backup file does not wait for their leases.";
         note(text);
     }
     let text = format!("The limit {name} is now {value}.");

@@ -15,8 +15,8 @@ pub struct FormerClients {
     pub are_awaited: bool,
     /// Their longest session timeout according to the operator. It replaces all recorded timeouts.
     pub stated_timeout: Option<Duration>,
-    /// The founder's own `zookeeper.timeout_max_ms`, or 0. An empty state records none.
-    pub gateway_timeout_ms: u32,
+    /// A timeout that the state may not record, or 0: that of the founder's gateway, or of a later state.
+    pub further_timeout_ms: u32,
 }
 
 /// Turns the state of a former cluster into the first state of the cluster of `file`. The servers need
@@ -42,7 +42,7 @@ pub fn found(
     let now = former.position().log_time;
     let timeout_ms = match clients.stated_timeout {
         Some(stated) => u64::try_from(stated.as_millis()).unwrap_or(u64::MAX),
-        None => u64::from(longest_timeout_ms(&former).max(clients.gateway_timeout_ms)),
+        None => u64::from(longest_timeout_ms(&former).max(clients.further_timeout_ms)),
     };
     // A tenth more covers the drift of clocks.
     let mut leases_ms = timeout_ms.saturating_add(timeout_ms / 10);
@@ -55,7 +55,8 @@ pub fn found(
 }
 
 /// Returns the longest timeout of any session that is open, or that can be opened later.
-fn longest_timeout_ms(state: &State) -> u32 {
+#[must_use]
+pub fn longest_timeout_ms(state: &State) -> u32 {
     let gateway_ms = state.cluster_record().gateway_timeout_ms;
     let permitted_ms = match mutation::is_on(Mutation::AwaitOnlyKnownSessions) {
         true => 0,

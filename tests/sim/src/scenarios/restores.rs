@@ -18,7 +18,7 @@ const HOUR: LogTime = LogTime(3_600_000);
 const AWAITED: FormerClients = FormerClients {
     are_awaited: true,
     stated_timeout: None,
-    gateway_timeout_ms: 0,
+    further_timeout_ms: 0,
 };
 
 /// Starts a cluster whose sessions have at most 20 s.
@@ -67,7 +67,7 @@ pub(super) fn a_restore_waits_for_sessions_after_its_backup() -> Result<(), Stri
         check_wait(&mut leader, AWAITED, 44_000)?;
     }
     let mut clients = FormerClients {
-        gateway_timeout_ms: 600_000,
+        further_timeout_ms: 600_000,
         ..AWAITED
     };
     check_wait(&mut leader, clients, 660_000)?;
