@@ -109,8 +109,10 @@ pub(crate) async fn serve(
     let directory = prepare(arguments)?;
     let mut config =
         ServerConfig::from_file(&dev_config(&directory)).map_err(Failure::configuration)?;
-    let zookeeper = arguments.zookeeper.map(ZooKeeper::at);
-    config.zookeeper = zookeeper.or(config.zookeeper);
+    if let Some(address) = arguments.zookeeper {
+        config.zookeeper = Some(ZooKeeper::at(address));
+        config.mistakes.retain(|it| !it.starts_with("[zookeeper]"));
+    }
     let zookeeper = config.zookeeper.as_ref().and_then(|gateway| gateway.listen);
     if let Some(address) = arguments.http {
         let http = Http::open_at(address.unwrap_or(config.client.listen));
