@@ -81,7 +81,10 @@ impl Conditions {
         if now >= self.due {
             self.due = now.plus_millis(REVIEW_EVERY_MS);
             let mut found = review_maps(execution.state(), &self.census);
-            found.extend(super::expected::review(execution.state()));
+            let voters = self.seen.get(&(ProblemKind::Voters, String::new()));
+            let lasted_ms = voters.map_or(0, |seen| now.millis_since(seen.first));
+            let is_overdue = lasted_ms >= delays_ms(ProblemKind::Voters).0;
+            found.extend(super::expected::review(execution.state(), is_overdue));
             found.extend(review_mounts(execution));
             found.extend(review_quotas(execution.state()));
             found.extend(review_grants(execution.state()));

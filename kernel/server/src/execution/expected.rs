@@ -6,9 +6,10 @@ use folkmoot_proto::servers::{ServerRole, Servers};
 
 use crate::problems::ProblemKind;
 
-/// Returns the kind, the subject and the message of each difference.
-pub(super) fn review(state: &State) -> Vec<((ProblemKind, String), String)> {
-    let voters = review_voters(state.servers());
+/// Returns the kind, the subject and the message of each difference. `is_overdue` is whether a missing
+/// voter has had its time to catch up.
+pub(super) fn review(state: &State, is_overdue: bool) -> Vec<((ProblemKind, String), String)> {
+    let voters = review_voters(state.servers(), is_overdue);
     let mut found = Vec::from_iter(voters.map(|text| ((ProblemKind::Voters, String::new()), text)));
     let expected = state.cluster_record().expected;
     for (service, wanted) in expected.missing() {
@@ -44,7 +45,7 @@ const fn describe(service: Service) -> (&'static str, &'static str) {
     }
 }
 
-fn review_voters(servers: &Servers) -> Option<String> {
+fn review_voters(servers: &Servers, is_overdue: bool) -> Option<String> {
     let (present, wanted) = (servers.voters().len(), wanted_voters(servers));
     let all = servers.servers.iter();
     let waiting =
@@ -58,10 +59,13 @@ fn review_voters(servers: &Servers) -> Option<String> {
             }
             None => return None,
         };
-        Some(format!(
-            "{difference}: let server {id} run and catch up, or, if you no longer want it, run \
-             `folkmoot cluster remove {id}`"
-        ))
+        let text = format!("{difference}: let server {id} run and catch up");
+        Some(match is_overdue {
+            true => {
+                format!("{text}, or, if you no longer want it, run `folkmoot cluster remove {id}`")
+            }
+            false => text,
+        })
     }));
     (!lines.is_empty()).then(|| lines.join("; "))
 }
@@ -89,7 +93,11 @@ mod tests {
                 servers: (1..).zip(roles).map(record).collect(),
                 ..Servers::default()
             };
-            review_voters(&servers).unwrap_or_default()
+            let [early, late] =
+                [false, true].map(|it| review_voters(&servers, it).unwrap_or_default());
+            assert!(!early.contains("cluster remove"));
+            assert_eq!(late.contains("cluster remove"), !early.is_empty());
+            late
         };
         for lost in [Learner, Demoted] {
             assert!(problem(&[Voter, Voter, lost], None).contains("2 of 3 voters"));
