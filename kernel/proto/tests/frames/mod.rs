@@ -253,11 +253,28 @@ fn add_frames_of_services(lines: &mut Lines) {
     use folkmoot_proto::client::KernelOperation;
     use folkmoot_proto::cluster::Amendment;
     use folkmoot_proto::expected::Service;
+    use folkmoot_proto::import::{Original, Side, Transfer};
     let report = LeaderMessage::Services(Service::ALL.to_vec());
     lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(report))]);
-    let retire = KernelOperation::AmendCluster(Box::new(Amendment::Retire(Service::Http)));
-    let request = crate::released::request(retire.into());
-    lines.extend([ClientFrame::Request(request)]);
+    let frame = |it: KernelOperation| ClientFrame::Request(crate::released::request(it.into()));
+    let amendments = [
+        Amendment::Retire(Service::Http),
+        Amendment::EndWait,
+        Amendment::GatewayTimeout(2),
+        Amendment::RaiseLimit {
+            name: "views_max".to_owned(),
+            value: 3,
+        },
+    ];
+    lines.extend(amendments.map(|it| frame(KernelOperation::AmendCluster(Box::new(it)))));
+    lines.extend(
+        [None, Some(Side::Cluster), Some(Side::ZooKeeper)].map(|to| {
+            let mut transfer = Transfer::new("/zk/a", to);
+            transfer.except.push("/zk/a/b".to_owned());
+            transfer.original = to.map(|_| Original::new("/a", vec![4], true));
+            frame(KernelOperation::TransferSubtree(Box::new(transfer)))
+        }),
+    );
 }
 
 fn add_frames_of_joins(lines: &mut Lines) {
