@@ -16,7 +16,7 @@ use folkmoot_zookeeper::saved::Kind;
 
 use super::paths::{CALLS, CONFIG, OWN, QUOTA, is_reserved, shown};
 use super::target::Target;
-use super::tree::Tree;
+use super::tree::{Tree, find};
 use crate::commands::migration::findings::Findings;
 use crate::failure::Failure;
 
@@ -38,8 +38,7 @@ pub(super) struct Checked {
 
 impl Checked {
     pub(super) fn has(&self, path: &str) -> bool {
-        let found = self.nodes.binary_search_by(|node| (*node.path).cmp(path));
-        found.is_ok()
+        find(&self.nodes, path).is_some()
     }
 
     /// Returns the number of nodes, without those that every ZooKeeper has below its root.

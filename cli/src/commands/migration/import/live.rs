@@ -15,7 +15,7 @@ use folkmoot_zookeeper::source::{Error, Found, Read, Reply, Request, Stat};
 use super::connection::Connection;
 use super::paths::OWN;
 use super::scope::{Scope, placeholder};
-use super::tree::{Tree, next_child};
+use super::tree::{Tree, find, next_child};
 use crate::failure::{Code, Failure};
 use crate::ui::progress::Progress;
 
@@ -82,11 +82,7 @@ impl Marks {
     /// Returns the nodes that differ in a later tree.
     pub(super) fn changed_in(&self, later: &Tree) -> Vec<String> {
         let has_changed = |mark: &&Mark| {
-            let found = later
-                .nodes
-                .binary_search_by(|node| node.path.cmp(&mark.path));
-            let found = found.ok().and_then(|index| later.nodes.get(index));
-            found.is_none_or(|node| {
+            find(&later.nodes, &mark.path).is_none_or(|node| {
                 (node.history, node.acl_version) != (mark.history, mark.acl_version)
             })
         };

@@ -210,21 +210,20 @@ struct Pass {
 }
 
 impl Pass {
-    /// Returns the nodes that only the cluster has, in the order of their paths.
-    fn surplus(&self) -> Vec<String> {
-        let is_surplus = |path: &&String| {
-            let is_own = [OWN, QUOTA].contains(&path.as_str()) || is_reserved(path);
-            !self.checked.has(path)
-                && !is_own
-                && !self.left_out.covers(path)
-                && !self.scope.excludes(path)
-        };
-        self.target
-            .nodes
-            .keys()
-            .filter(is_surplus)
-            .cloned()
-            .collect()
+    /// Returns the cluster's nodes that are not among the copies, in the order of their paths.
+    fn extra(&self) -> impl Iterator<Item = &String> {
+        let is_own = |path: &str| [OWN, QUOTA].contains(&path) || is_reserved(path);
+        let paths = self.target.nodes.keys();
+        paths.filter(move |path| !self.checked.has(path) && !is_own(path))
+    }
+
+    /// Returns whether the source lacks an extra node, so that it is not merely left out.
+    fn is_surplus(&self, path: &str) -> bool {
+        !self.left_out.covers(path) && !self.scope.excludes(path)
+    }
+
+    fn can_delete(&self, path: &str) -> bool {
+        self.is_surplus(path) && !self.target.is_needed(path)
     }
 }
 
@@ -258,7 +257,7 @@ impl Copier<'_> {
             .writer
             .discounted(&mut pass.checked, &pass.target)
             .await?;
-        let surplus = pass.surplus();
+        let surplus = Vec::from_iter(pass.extra().filter(|it| pass.is_surplus(it)).cloned());
         let mut differences = verify::compare(
             self.session,
             &mut pass.checked,
@@ -314,10 +313,10 @@ impl Copier<'_> {
         tree.has_changed &= is_last;
         let last = tree.last();
         let mut pass = self.examine(tree).await?;
-        let surplus = pass.surplus();
+        let surplus = Vec::from_iter(pass.extra().filter(|it| pass.can_delete(it)).cloned());
         let (checked, target) = (&mut pass.checked, &pass.target);
         add_own_node(checked, target);
-        for path in surplus.iter().filter(|path| !target.is_needed(path)) {
+        for path in &surplus {
             if self.fate(path, is_last) == Fate::Kept {
                 checked.findings.add(Kind::OnlyHere, path);
             }
@@ -389,25 +388,16 @@ impl Copier<'_> {
         is_last: bool,
     ) -> Result<Changes, Failure> {
         for _ in 0..ROUNDS_MAX {
-            let (surplus, checked, target) = (pass.surplus(), &mut pass.checked, &pass.target);
-            let extra = target.nodes.keys().filter(|path| {
-                !checked.has(path) && !is_reserved(path) && ![OWN, QUOTA].contains(&path.as_str())
+            let extra = pass.extra().map(|path| match pass.can_delete(path) {
+                true => (path.clone(), self.fate(path, is_last)),
+                false => (path.clone(), Fate::Kept),
             });
-            let extra = extra.map(|path| {
-                match surplus.binary_search(path).is_ok() && !target.is_needed(path) {
-                    true => (path.clone(), self.fate(path, is_last)),
-                    false => (path.clone(), Fate::Kept),
-                }
-            });
-            let extra = extra.collect();
-            let plan = self.writer.plan(checked, target, extra, true).await?;
-            let changes = self.accept(&plan, checked, last)?;
-            let outdated = plan
-                .outdated
-                .iter()
-                .rev()
-                .filter(|path| surplus.binary_search(path).is_ok() && !target.is_needed(path));
+            let (extra, target) = (Vec::from_iter(extra), &pass.target);
+            let plan = self.writer.plan(&pass.checked, target, extra, true).await?;
+            let outdated = plan.outdated.iter().rev().filter(|it| pass.can_delete(it));
             let outdated = Vec::from_iter(outdated.map(|path| shown(path).to_owned()));
+            let checked = &mut pass.checked;
+            let changes = self.accept(&plan, checked, last)?;
             if !outdated.is_empty() {
                 checked.findings.add_for_all(Kind::DeletedThere).paths = outdated;
                 self.refuse_loss(checked, last)?;

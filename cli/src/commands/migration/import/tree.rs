@@ -139,6 +139,11 @@ impl Tree {
     }
 }
 
+/// Returns a node among those that are in the order of their paths.
+pub(super) fn find<'a>(nodes: &'a [CopiedNode], path: &str) -> Option<&'a CopiedNode> {
+    nodes.get(nodes.binary_search_by(|node| (*node.path).cmp(path)).ok()?)
+}
+
 /// Returns the number of a node's next sequential child. ZooKeeper stores this number, and shows
 /// twice as much, less the number of children, as `cversion`.
 pub(super) fn next_child(cversion: u32, children: u32) -> u32 {

@@ -12,6 +12,7 @@ use folkmoot_proto::{WallTime, Zxid, split_last};
 
 use super::check::Checked;
 use super::target::{Calls, Target, compare};
+use super::tree::find;
 use crate::failure::{Code, Failure, kernel_call_failure};
 use crate::ui::progress::Progress;
 
@@ -214,11 +215,7 @@ pub(super) fn probe(path: &str, data: Option<Vec<u8>>) -> CopiedNode {
 /// Returns an upper bound for a step, which can also write the attributes of its node and its parent.
 fn transaction_bytes(step: &Step, checked: &Checked) -> usize {
     let list_bytes = |path: &str| {
-        let found = checked
-            .nodes
-            .binary_search_by(|node| (*node.path).cmp(path));
-        let node = found.ok().and_then(|index| checked.nodes.get(index));
-        node.map_or(0, |node| {
+        find(&checked.nodes, path).map_or(0, |node| {
             node.acl.iter().map(|entry| entry.bytes()).sum::<usize>()
         })
     };
