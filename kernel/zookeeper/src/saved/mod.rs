@@ -18,7 +18,7 @@ use std::io::{self, Read};
 
 use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::zookeeper::{AclEntry, Identity, Life, permission};
-use folkmoot_proto::{WallTime, Zxid};
+use folkmoot_proto::{WallTime, Zxid, split_last};
 
 pub use self::finding_kind::Kind;
 pub use self::log::Incomplete;
@@ -158,9 +158,25 @@ fn acl(reader: &mut Reader<'_>) -> Result<Vec<AclEntry>, Malformed> {
 
 /// Returns the path of the parent; `None` for the root.
 fn parent(path: &str) -> Option<&str> {
-    match path.rsplit_once('/')? {
-        (_, "") => None,
-        ("", _) => Some("/"),
-        (parent, _) => Some(parent),
+    split_last(path).map(|(parent, _)| parent)
+}
+
+/// Returns the number of a node's next sequential child. ZooKeeper stores this number, and shows
+/// twice as much, less the number of children, as `cversion`.
+#[must_use]
+pub fn next_child(cversion: u32, children: u32) -> u32 {
+    cversion.wrapping_add(children) / 2
+}
+
+/// Returns [`next_child`] for each node of a [`Tree`], in their order.
+#[must_use]
+pub fn next_children(nodes: &BTreeMap<String, Node>) -> Vec<u32> {
+    let mut children = BTreeMap::<&str, u32>::new();
+    for parent in nodes.keys().filter_map(|path| parent(path)) {
+        *children.entry(parent).or_default() += 1;
     }
+    Vec::from_iter(nodes.iter().map(|(path, node)| {
+        let count = children.get(path.as_str()).copied().unwrap_or(0);
+        next_child(node.cversion.cast_unsigned(), count)
+    }))
 }

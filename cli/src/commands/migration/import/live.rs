@@ -10,12 +10,13 @@ use folkmoot_core::state::is_within;
 use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, Identity};
+use folkmoot_zookeeper::saved::next_child;
 use folkmoot_zookeeper::source::{Error, Found, Read, Reply, Request, Stat};
 
 use super::connection::Connection;
 use super::paths::OWN;
 use super::scope::{Scope, placeholder};
-use super::tree::{Tree, find, next_child};
+use super::tree::{Tree, find};
 use crate::failure::{Code, Failure};
 use crate::ui::progress::Progress;
 

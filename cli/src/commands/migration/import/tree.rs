@@ -1,10 +1,8 @@
 //! The nodes of either source, under the kernel's paths.
 
-use std::collections::HashMap;
-
 use folkmoot_proto::import::{CopiedNode, ZXID_MAX, floor_above};
-use folkmoot_proto::{WallTime, Zxid, split_last};
-use folkmoot_zookeeper::saved::{self, Kind};
+use folkmoot_proto::{WallTime, Zxid};
+use folkmoot_zookeeper::saved::{self, Kind, next_children};
 use serde::Serialize;
 
 use super::scope::{Scope, placeholder};
@@ -110,19 +108,12 @@ impl Tree {
         if top.is_none_or(|top| top.ephemeral_owner != 0) {
             return Err(scope.missing());
         }
-        let mut children: HashMap<String, u32> = HashMap::new();
-        for (parent, _) in saved.nodes.keys().filter_map(|path| split_last(path)) {
-            match children.get_mut(parent) {
-                Some(count) => *count += 1,
-                None => _ = children.insert(parent.to_owned(), 1),
-            }
-        }
         let mut tree = Self::at(saved.zxid);
         for (path, model) in scope.ancestors() {
             let model = saved.nodes.get(model).ok_or_else(|| scope.missing())?;
             tree.ancestors.push(placeholder(path, model.acl.clone()));
         }
-        for (path, node) in saved.nodes {
+        for (next, (path, node)) in next_children(&saved.nodes).into_iter().zip(saved.nodes) {
             let Some(target) = scope.target(&path) else {
                 tree.see_time(node.mzxid, node.mtime.cast_unsigned());
                 continue;
@@ -131,8 +122,6 @@ impl Tree {
                 tree.ephemeral.push(target);
                 continue;
             }
-            let children = children.get(&path).copied().unwrap_or_default();
-            let next = next_child(node.cversion.cast_unsigned(), children);
             tree.push(node.into_copy(target, next));
         }
         Ok(tree)
@@ -144,12 +133,6 @@ pub(super) fn find<'a>(nodes: &'a [CopiedNode], path: &str) -> Option<&'a Copied
     nodes.get(nodes.binary_search_by(|node| (*node.path).cmp(path)).ok()?)
 }
 
-/// Returns the number of a node's next sequential child. ZooKeeper stores this number, and shows
-/// twice as much, less the number of children, as `cversion`.
-pub(super) fn next_child(cversion: u32, children: u32) -> u32 {
-    cversion.wrapping_add(children) / 2
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,7 +141,7 @@ mod tests {
     fn the_next_number_survives_a_wrapped_cversion() {
         let imported = |stored: i32, children: i32| {
             let cversion = stored.wrapping_mul(2).wrapping_sub(children);
-            next_child(cversion.cast_unsigned(), children.cast_unsigned()).cast_signed()
+            saved::next_child(cversion.cast_unsigned(), children.cast_unsigned()).cast_signed()
         };
         for (stored, children) in [(0, 1), (7, 3), (1 << 30, 0), (i32::MAX, 5)] {
             assert_eq!(imported(stored, children), stored);

@@ -24,7 +24,7 @@ use folkmoot_proto::zookeeper::{
 use folkmoot_proto::{NodePath, WallTime, Zxid};
 
 pub use self::settings::Setting;
-use super::{Kind, Node, Replay, Tree, parent};
+use super::{Kind, Node, Replay, Tree, next_children, parent};
 use crate::records::{client_path, kernel_path};
 
 /// The number of epochs by which ZooKeeper begins above the cluster. It refuses a client that has seen
@@ -336,15 +336,8 @@ fn first_zxid(cluster: Zxid, zookeeper: i64) -> Result<i64, ExportError> {
 
 /// Converts each `cversion` from the number that clients see.
 fn stored(mut nodes: BTreeMap<String, Node>) -> Stored {
-    let mut children = BTreeMap::<_, i32>::new();
-    for parent in nodes.keys().filter_map(|path| parent(path)) {
-        *children.entry(parent.to_owned()).or_default() += 1;
-    }
-    for (path, node) in &mut nodes {
-        let twice = node
-            .cversion
-            .wrapping_add(children.get(path).copied().unwrap_or(0));
-        node.cversion = (twice.cast_unsigned() / 2).cast_signed();
+    for (next, node) in next_children(&nodes).into_iter().zip(nodes.values_mut()) {
+        node.cversion = next.cast_signed();
     }
     nodes
 }
