@@ -38,13 +38,8 @@ pub(super) fn merge(
 ) -> Present {
     let (old, new) = (here.history, node.history);
     let mut merged = Present {
-        has_same_value: true,
-        has_same_acl: true,
-        is_ephemeral: false,
-        acl_version: node.acl_version,
-        history: new,
-        life: node.life.unwrap_or_default(),
         next_child: node.next_child.unwrap_or(here.next_child),
+        ..node.as_present()
     };
     let history = &mut merged.history;
     history.pzxid = new.pzxid.max(old.pzxid);

@@ -108,12 +108,7 @@ impl Ledger {
         for (record, written) in records(view) {
             let marks = view.node(&format!("{}/{MARKS}", record.path()));
             let marks = marks.and_then(|node| serde_json::from_slice(node.data).ok());
-            ledger.insert(Entry {
-                record,
-                marks: marks.unwrap_or_default(),
-                written,
-                is_same_source: false,
-            });
+            ledger.insert(record, marks.unwrap_or_default(), written, false);
         }
         ledger
     }
@@ -180,26 +175,21 @@ impl Ledger {
         };
         let marks = rest.iter().find(|node| node.path.ends_with(MARKS));
         let marks = marks.and_then(|node| serde_json::from_slice(&node.data).ok());
-        self.insert(Entry {
-            record,
-            marks: marks.unwrap_or_default(),
-            written: first.stat.mzxid,
-            is_same_source: false,
-        });
+        self.insert(record, marks.unwrap_or_default(), first.stat.mzxid, false);
     }
 
     /// Takes over the record that this import has completed by the zxid `written`.
     pub fn update(&mut self, record: Record, marks: &[u64], written: Zxid) {
-        let marks = marks.iter().copied().collect();
-        self.insert(Entry {
-            record,
-            marks,
-            written,
-            is_same_source: true,
-        });
+        self.insert(record, marks.to_vec(), written, true);
     }
 
-    fn insert(&mut self, entry: Entry) {
+    fn insert(&mut self, record: Record, marks: Vec<u64>, written: Zxid, is_same_source: bool) {
+        let entry = Entry {
+            record,
+            marks: BTreeSet::from_iter(marks),
+            written,
+            is_same_source,
+        };
         self.entries
             .retain(|other| other.record.id != entry.record.id);
         let place = self
