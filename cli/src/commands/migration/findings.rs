@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use folkmoot_zookeeper::client_path;
 use folkmoot_zookeeper::saved::Kind;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::args::Format;
 use crate::failure::{Code, Failure, report_json};
@@ -41,7 +41,13 @@ struct Refused<'a, T> {
     failure: &'a Failure,
     #[serde(flatten)]
     more: T,
-    findings: Vec<&'a Finding>,
+    findings: &'a Findings,
+}
+
+impl Serialize for Findings {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.values())
+    }
 }
 
 impl Findings {
@@ -96,7 +102,7 @@ impl Findings {
             report_json(&Refused {
                 failure: &failure,
                 more,
-                findings: self.list(),
+                findings: self,
             });
             failure.message.clear();
         }

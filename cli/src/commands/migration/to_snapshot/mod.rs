@@ -18,7 +18,7 @@ use serde::Serialize;
 
 pub(crate) use self::args::ToSnapshot;
 use super::files::Ensemble;
-use super::findings::{Finding, Findings};
+use super::findings::Findings;
 use super::import::transfer;
 use crate::args::Global;
 use crate::commands::backup;
@@ -51,7 +51,7 @@ struct Exported<'a> {
     /// The number of those that were left out.
     ephemeral_nodes: usize,
     settings: Vec<Setting>,
-    findings: Vec<&'a Finding>,
+    findings: Findings,
     dry_run: bool,
     closed: bool,
 }
@@ -59,14 +59,6 @@ struct Exported<'a> {
 #[derive(Serialize)]
 struct Reopened<'a> {
     path: &'a str,
-}
-
-/// An export whose findings the options accept.
-struct Prepared {
-    export: Export,
-    findings: Findings,
-    zxid: Zxid,
-    merged_zxid: Option<i64>,
 }
 
 pub(crate) async fn run(
@@ -80,39 +72,19 @@ pub(crate) async fn run(
     let route = Route::new(path, options.to.as_deref()).map_err(failure)?;
     directory::check_empty(directory)?;
     directory::check_writable(directory)?;
-    let closed = options.close && !options.dry_run;
     if options.close {
         transfer(session, Transfer::new(path, None)).await?;
     }
-    if closed {
+    if options.close && !options.dry_run {
         // A refusal must not disturb an application that still runs.
-        prepare(global, session, route, options, out).await?;
+        prepare(global, session, route, directory, options, out).await?;
         transfer(session, Transfer::new(path, Some(Side::ZooKeeper))).await?;
         note(format!(
             "closed {path} to clients: `folkmoot export {path} --reopen` opens it again"
         ));
     }
-    let Prepared {
-        export,
-        findings,
-        zxid,
-        merged_zxid,
-    } = prepare(global, session, route, options, out).await?;
-    findings.warn();
-    let exported = Exported {
-        zxid,
-        snapshot_zxid: export.zxid,
-        merged_zxid,
-        path,
-        to: route.to(),
-        directory: directory.display().to_string(),
-        nodes: export.exported,
-        ephemeral_nodes: findings.count(Kind::Ephemeral),
-        settings: export.settings(),
-        findings: findings.list(),
-        dry_run: options.dry_run,
-        closed,
-    };
+    let (export, exported) = prepare(global, session, route, directory, options, out).await?;
+    exported.findings.warn();
     if !options.dry_run {
         directory::write(directory, export.zxid, &export.encode()).await?;
     }
@@ -130,13 +102,15 @@ pub(crate) async fn reopen(session: &Session, path: &str, out: Output) -> Result
     out.print(&format!("clients can write to {path}"), &Reopened { path })
 }
 
-async fn prepare(
+/// Returns an export and its report, if the options accept the findings.
+async fn prepare<'a>(
     global: &Global,
     session: &Session,
-    route: Route<'_>,
+    route: Route<'a>,
+    directory: &Path,
     options: &ToSnapshot,
     out: Output,
-) -> Result<Prepared, Failure> {
+) -> Result<(Export, Exported<'a>), Failure> {
     let ensemble = Ensemble::find(&options.merge, &[], &options.data_log_dir)?;
     let merged = ensemble.paths();
     let changed = || Vec::from_iter(merged.iter().map(|path| directory::last_change(path)));
@@ -192,15 +166,24 @@ async fn prepare(
         } else {
             findings.loss("export", accepted)
         };
-    match refused {
-        Some(failure) => Err(findings.refusal(failure, (), out)),
-        None => Ok(Prepared {
-            export,
-            findings,
-            zxid,
-            merged_zxid,
-        }),
+    if let Some(failure) = refused {
+        return Err(findings.refusal(failure, (), out));
     }
+    let exported = Exported {
+        zxid,
+        snapshot_zxid: export.zxid,
+        merged_zxid,
+        path: route.from,
+        to: route.to,
+        directory: directory.display().to_string(),
+        nodes: export.exported,
+        ephemeral_nodes: findings.count(Kind::Ephemeral),
+        settings: export.settings(),
+        findings,
+        dry_run: options.dry_run,
+        closed: options.close && !options.dry_run,
+    };
+    Ok((export, exported))
 }
 
 impl Exported<'_> {

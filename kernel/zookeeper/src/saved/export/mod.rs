@@ -58,9 +58,10 @@ pub enum ExportError {
 
 /// The top of a subtree in the cluster, and its path in ZooKeeper.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct Route<'a> {
-    from: &'a str,
-    to: &'a str,
+    pub from: &'a str,
+    pub to: &'a str,
 }
 
 impl<'a> Route<'a> {
@@ -75,11 +76,6 @@ impl<'a> Route<'a> {
             return Err(ExportError::BadTarget(to.to_owned()));
         }
         Ok(Self { from, to })
-    }
-
-    #[must_use]
-    pub fn to(&self) -> &'a str {
-        self.to
     }
 
     /// Returns the cluster's path for one within ZooKeeper's subtree.
