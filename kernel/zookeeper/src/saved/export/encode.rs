@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 
-use folkmoot_proto::zookeeper::{AclEntry, Life};
+use folkmoot_proto::zookeeper::Life;
 
 use super::{Export, Node};
+use crate::acl;
 use crate::jute::Write as _;
 use crate::saved::checksum;
 use crate::saved::snapshot::OPEN;
@@ -49,30 +50,19 @@ impl Export {
                 return OPEN;
             }
             let next = known.len() as i64 + 1;
-            *known
-                .entry(encode_acl(&node.acl))
-                .or_insert_with_key(|list: &Vec<u8>| {
-                    lists.long(next);
-                    lists.extend_from_slice(list);
-                    next
-                })
+            let mut list = Vec::new();
+            acl::write(&node.acl, true, &mut list);
+            *known.entry(list).or_insert_with_key(|list: &Vec<u8>| {
+                lists.long(next);
+                lists.extend_from_slice(list);
+                next
+            })
         };
         let numbers = self.nodes.values().map(number).collect();
         out.count(known.len());
         out.append(&mut lists);
         numbers
     }
-}
-
-fn encode_acl(acl: &[AclEntry]) -> Vec<u8> {
-    let mut out = Vec::new();
-    out.count(acl.len());
-    for entry in acl {
-        out.int(entry.permissions.cast_signed());
-        out.text(&entry.identity.scheme);
-        out.text(&entry.identity.id);
-    }
-    out
 }
 
 fn owner(node: &Node) -> i64 {
