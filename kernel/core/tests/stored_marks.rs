@@ -65,6 +65,19 @@ fn an_unfinished_import_keeps_its_mark() {
 }
 
 #[test]
+fn each_subtree_of_one_run_keeps_its_record() {
+    let mut ledger = ImportLedger::default();
+    for root in ["/zk/a", "/zk/b", "/zk/a"] {
+        let mut survey = survey(&[]);
+        survey.root = root;
+        let plan = survey.plan(&ledger);
+        ledger.update(plan.record, &[], Zxid(12));
+    }
+    let roots = Vec::from_iter(ledger.records().map(|record| record.root.as_str()));
+    assert_eq!(roots, ["/zk/a", "/zk/b"]);
+}
+
+#[test]
 fn copied_nodes_keep_their_marks() {
     let timed = Life::TimeToLive { millis: 1000 };
     for (acl_version, life, marks) in [

@@ -168,7 +168,7 @@ pub struct Seen {
     serde::Deserialize,
 )]
 pub struct Record {
-    /// The `run` of the first import.
+    /// The name of the node, which the first import chooses.
     pub id: u64,
     /// The session of the last import.
     pub run: u64,

@@ -255,7 +255,7 @@ impl Ledger {
         let zxid = survey.zxid.min(floor);
         self.entries.push(Entry {
             record: Record {
-                id: survey.run,
+                id: survey.new_id(),
                 run: survey.run,
                 root: survey.root.to_owned(),
                 begun: zxid,

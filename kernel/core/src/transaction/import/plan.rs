@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::import::{CopiedNode, History, MARKS_MAX, Present, Record, Step, floor_above};
 use folkmoot_proto::zookeeper::{GATEWAY_NODES, Life};
 use folkmoot_proto::{WallTime, Zxid, split_last};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::apply::{is_ahead, later, merge};
 use super::ledger::{Ledger, Mark, has_children_after, is_same_node, upwards};
@@ -109,6 +110,11 @@ impl Plan {
 }
 
 impl Survey<'_> {
+    /// Returns the id for a new record. One run can import several subtrees.
+    pub(super) fn new_id(&self) -> u64 {
+        xxh3_64_with_seed(self.root.as_bytes(), self.run)
+    }
+
     pub(super) fn pairs(&self) -> impl Iterator<Item = (&CopiedNode, Option<Present>)> {
         self.nodes.iter().zip(self.here.iter().copied())
     }
@@ -449,7 +455,7 @@ impl<'a> Planner<'a> {
             .find(|entry| entry.record.root == survey.root);
         let begun = ledger.own(survey.root).map(|entry| entry.record.begun);
         let record = Record {
-            id: former.map_or(survey.run, |entry| entry.record.id),
+            id: former.map_or(survey.new_id(), |entry| entry.record.id),
             run: survey.run,
             root: survey.root.to_owned(),
             begun: begun.fold(survey.zxid, Zxid::max),
