@@ -234,7 +234,7 @@ const (
 	ErrMigrationFailed Code = "migration-failed"
 	// The replay decided differently: read its report.
 	ErrDecisionsDiffer Code = "decisions-differ"
-	// No server may stop now: wait, or repair the named ones.
+	// No server may stop now, or the cluster is not healthy: wait, or repair what is named.
 	ErrNotReady Code = "not-ready"
 	// The change has not ended: see `cluster status`.
 	ErrInProgress Code = "in-progress"

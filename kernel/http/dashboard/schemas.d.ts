@@ -548,6 +548,7 @@ export type ServerProblem = {
 export type ServerReport = {
   applied_index: number;
   applied_zxid: number | string;
+  can_restart?: boolean;
   cluster: string;
   commit: string | null;
   commit_index: number;
@@ -566,6 +567,7 @@ export type ServerReport = {
   last_term?: number;
   last_zxid?: number | string;
   leader: number | null;
+  links?: Array<number>;
   nodes: number;
   peers: Array<{
     applied_index: number | null;
