@@ -121,7 +121,7 @@ pub(crate) fn check_open(draft: &TransactionBuilder) -> Result<(), Refusal> {
             && !mutation::is_on(Mutation::ClosedSubtreeWritable)
         {
             let text = format!(
-                "{path} has moved to ZooKeeper: write there, or open its subtree with `folkmoot export --reopen`"
+                "the node {path} has moved to ZooKeeper: write there, or open its subtree with `folkmoot export --reopen`"
             );
             return Err(Denial::new(text).into());
         }
