@@ -38,7 +38,7 @@ fn r73_a_restored_cluster_shows_its_wait_until_an_operator_ends_it() {
     let [lock, call, create] = commands.map(|command| cli.start(&words(command)));
     for process in [&lock, &call, &create] {
         process.note("its wait", |line| {
-            line.contains("waiting: this cluster has replaced")
+            line.starts_with("waiting: ") && line.contains("this cluster has replaced")
         });
     }
     cli.run_ok(&words("cluster end-wait"));

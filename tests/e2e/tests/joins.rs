@@ -174,7 +174,14 @@ fn a_server_without_a_leader_calls_no_token_used() {
     for id in [2, 3] {
         let _ = cluster.kill(id);
     }
-    cluster.wait_for_problem(1, "unfit", true);
+    let read = || {
+        cluster
+            .cli_of(1)
+            .run(&words("get /folkmoot/limits"))
+            .to_string()
+    };
+    let is_stale = || read().contains("stale").then_some(());
+    wait_until("the loss of the leader", is_stale, read);
     let again = words("join copy.join --directory second --only-files --timeout 1");
     let ran = cluster.cli().run(&again);
     ran.failed(3, "no-server-reachable", "cannot check yet");

@@ -51,18 +51,18 @@ fn a_lost_service_is_missing_until_it_returns_or_is_retired() {
 
 #[test]
 fn a_successor_must_have_the_services_of_the_replaced_server() {
-    let mut cluster = Cluster::new(4);
+    let mut cluster = Cluster::new(5);
     cluster.raise_feature_level();
     change(&mut cluster, |all| {
         let new = all.servers.last_mut().expect("a server");
         (new.role, new.replaces) = (ServerRole::Learner, Some(server(3)));
     });
     configure(&mut cluster, 3, &[Backups, Http]);
-    configure(&mut cluster, 4, &[Http]);
+    configure(&mut cluster, 5, &[Http]);
     // No time passes from here on, so this leader must get the successor's report at once.
     cluster.change_leader(server(2));
     change(&mut cluster, |all| {
-        *all = all.promoted(&[server(4)]).expect("a change")
+        *all = all.promoted(&[server(5)]).expect("a change")
     });
     change(&mut cluster, |all| *all = all.settled().expect("a change"));
     assert_eq!(missing(&cluster), [(Backups, 1)]);
