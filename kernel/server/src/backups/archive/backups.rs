@@ -25,8 +25,8 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(1800);
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause after a failure. Each attempt reads the state.
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// The time between two checks that the last backup still exists.
-const CHECK_EVERY: Duration = Duration::from_secs(600);
+/// The time between two checks that the last backup and the log after it still exist.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 const WRITE: &str = "write a backup";
 const LIST: &str = "list the backups";
@@ -100,16 +100,16 @@ impl KeptBackups<'_> {
         let _ = tokio::time::timeout(due, gap).await;
     }
 
-    /// Waits until the store no longer has a backup, because its disk was replaced for example.
+    /// Waits until the store has lost a backup or the log after it, to a cleanup job for example.
     async fn until_lost(&self, newest: BackupName) {
         loop {
             let _ = tokio::time::timeout(CHECK_EVERY, self.shared.recovered.notified()).await;
             let list = async || {
                 self.shared.store.create().await?;
-                self.written().await
+                self.shared.has_all_from(newest.index).await
             };
-            let written = self.shared.reporter.insist(LIST, 0, list).await;
-            if !written.iter().any(|backup| backup.index == newest.index) {
+            if !self.shared.reporter.insist(LIST, 0, list).await {
+                tracing::warn!("the last backup or the log after it is gone: writing a new backup");
                 return;
             }
         }

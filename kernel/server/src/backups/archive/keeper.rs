@@ -1,16 +1,19 @@
 //! Writes the archive of a server, as `server.toml` configures it. It has a thread of its own, for
 //! which no other thread waits, and none of its failures stops the server.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use folkmoot_proto::ClusterId;
+use folkmoot_proto::{ClusterId, LogIndex};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, Notify, watch};
 
 use super::backups::KeptBackups;
+use super::files::{BackupName, LogName};
 use super::log::{Log, LogProgress};
 use crate::config::{Backups, ServerConfig};
+use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
 use crate::store::{LogFeed, Queue, Reporter, Store, StoreError, supervise};
@@ -31,6 +34,8 @@ pub(super) struct Shared {
     pub(super) store: Store,
     pub(super) reporter: Reporter,
     pub(super) log: watch::Sender<LogProgress>,
+    /// The first entry of each file of the log that the store should have.
+    pub(super) log_files: std::sync::Mutex<BTreeSet<LogIndex>>,
     /// Signals that the store works again after a failure, in which it may have lost its files.
     pub(super) recovered: Notify,
     /// Held for deletions in the log. During a merge, a file has more entries than the name of the
@@ -44,9 +49,33 @@ impl Shared {
             store,
             reporter,
             log: watch::Sender::default(),
+            log_files: std::sync::Mutex::default(),
             recovered: Notify::new(),
             deleting: Mutex::new(()),
         }
+    }
+
+    /// Returns whether the store still has the last backup, and each file of the log after it.
+    pub(super) async fn has_all_from(&self, backup: LogIndex) -> Result<bool, StoreError> {
+        let _deleting = self.deleting.lock().await;
+        // Read before the listing, which can lack a file that is written meanwhile.
+        let mut needed = self.log_files_from(backup.next());
+        let names = self.store.list().await?.files;
+        for log in names.iter().filter_map(|name| LogName::parse(name)) {
+            needed.remove(&log.first);
+        }
+        let mut backups = names.iter().filter_map(|name| BackupName::parse(name));
+        Ok(needed.is_empty() && backups.any(|found| found.index == backup))
+    }
+
+    /// Returns the files with the entries from `first` on, and drops the record of earlier ones.
+    fn log_files_from(&self, first: LogIndex) -> BTreeSet<LogIndex> {
+        let is_archived = first < self.log.borrow().next;
+        let mut files = lock(&self.log_files);
+        let containing = files.range(..=first).next_back().copied();
+        let from = containing.filter(|_| is_archived).unwrap_or(first);
+        files.retain(|file| *file >= from);
+        files.clone()
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::files::{LogName, decode_log, encode_entries, log_file};
 use super::keeper::Shared;
+use crate::lock::lock;
 use crate::store::{Queue, StoreError};
 
 /// The size from which a part of the log is complete.
@@ -114,6 +115,7 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
         // Damaged entries are written again if the server still receives them.
         let intact = file.run_from(last.first).last();
         self.after_gap = intact.is_none() && last.after_gap;
+        lock(&self.shared.log_files).extend(logs.clone().map(|log| log.first));
         let begin = logs.find(|log| log.after_gap);
         self.shared.log.send_replace(LogProgress {
             begins: begin.map_or(LogIndex::ZERO, |log| log.first),
@@ -160,6 +162,7 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
             };
             let write = encode_entries(&now.to_vec());
             self.store(name, log_file([&write])).await;
+            lock(&self.shared.log_files).insert(name.first);
             let next = LogIndex(first.index.0 + count as u64);
             self.shared.log.send_modify(|log| log.next = next);
             // A large file needs no merge.
@@ -205,17 +208,21 @@ async fn merge(shared: &Shared, part: Part) {
         store, reporter, ..
     } = shared;
     let content = log_file(part.iter().map(|(_, write)| write));
-    let names: Vec<_> = part.into_iter().map(|(name, _)| name.to_string()).collect();
+    let names: Vec<_> = part.into_iter().map(|(name, _)| name).collect();
     let Some((first, others)) = names.split_first() else {
         return;
     };
     let _deleting = shared.deleting.lock().await;
     let merged = async {
         let bytes = content.len();
-        let replace = store.replace(first, content);
+        let file = first.to_string();
+        let replace = store.replace(&file, content);
         reporter.watch(WHAT, bytes, replace).await?;
+        lock(&shared.log_files).insert(first.first);
         for name in others {
-            reporter.watch(WHAT, 0, store.delete(name)).await?;
+            lock(&shared.log_files).remove(&name.first);
+            let file = name.to_string();
+            reporter.watch(WHAT, 0, store.delete(&file)).await?;
         }
         Ok::<_, StoreError>(())
     };

@@ -377,6 +377,33 @@ async fn small_files_are_merged() {
     assert_eq!(folder.archived(), [(1..=files).collect(), vec![files + 1]]);
 }
 
+#[tokio::test]
+async fn a_deleted_backup_or_log_after_it_is_found() {
+    let folder = Folder::new();
+    let shared = folder.shared(&Problems::default());
+    let (feed, mut queue) = LogFeed::new();
+    let mut progress = shared.log.subscribe();
+    let server = async move {
+        // The gap causes a merge, whose deletions are no loss.
+        for index in [1, 2, 3, 5] {
+            commit(&feed, index);
+            progress.wait_for(|log| log.next.0 > index).await.unwrap();
+        }
+    };
+    let log = Log::new(&shared, Duration::ZERO, || LogIndex::ZERO);
+    tokio::join!(log.keep(&mut queue), server);
+    let log_path = |first: u64| folder.server(1).join(format!("{first:020}-after-gap.log"));
+    let last = folder.backup(1, 5);
+    for (backup, deleted) in [(1, log_path(1)), (4, log_path(5)), (5, last)] {
+        if backup < 5 {
+            folder.backup(1, backup);
+        }
+        assert!(shared.has_all_from(LogIndex(backup)).await.unwrap());
+        fs::remove_file(deleted).unwrap();
+        assert!(!shared.has_all_from(LogIndex(backup)).await.unwrap());
+    }
+}
+
 /// Entries can be missing although no later one arrives, for example after a snapshot.
 #[tokio::test]
 async fn a_gap_at_the_end_of_the_log_is_found() {
