@@ -138,7 +138,8 @@ impl ClusterStatus {
             .servers()
             .filter_map(|own| Some((own.last_backup_ms?, own.server)));
         let Some((ms, server)) = backups.min() else {
-            let text = "no server makes backups: see [backups] in server.toml";
+            let text = "no reachable server has a backup yet: only those with [backups] in \
+                        server.toml write one";
             return (self.endpoints.len() > 1).then(|| text.to_owned());
         };
         let age = age(ms);
@@ -234,8 +235,9 @@ fn describe(problem: &Problem) -> Option<String> {
         return Some(format!("{message} [{code}, {count}]"));
     }
     let ago = age(problem.age_ms);
+    // Any part of the message can advise a step, which is now needless or harmful.
     (problem.age_ms < RECENT_MS && code != CLIENT_EXPIRY)
-        .then(|| format!("ended {ago} ago: {message} [{code}, {count}]"))
+        .then(|| format!("a problem ended {ago} ago [{code}, {count}]"))
 }
 
 fn age(ms: u64) -> String {
@@ -318,6 +320,17 @@ mod tests {
     }
 
     #[test]
+    fn an_ended_problem_advises_no_step() {
+        let mut problem = Problem::default();
+        (problem.code, problem.count) = ("restart".to_owned(), 1);
+        problem.message = "repair its files: run `folkmoot rebuild`".to_owned();
+        let ended = describe(&problem).unwrap();
+        assert_eq!(ended, "a problem ended 0 s ago [restart, once]");
+        problem.is_present = true;
+        assert!(describe(&problem).unwrap().contains(&problem.message));
+    }
+
+    #[test]
     fn the_most_recent_backup_is_reported() {
         let line = |minutes: &[Option<u64>]| {
             let mut status = ClusterStatus::default();
@@ -331,7 +344,8 @@ mod tests {
             status.last_backup()
         };
         assert_eq!(line(&[None]), None);
-        assert!(line(&[None, None]).unwrap().contains("[backups]"));
+        let none = line(&[None, None]).unwrap();
+        assert!(none.contains("has a backup yet") && none.contains("[backups]"));
         assert_eq!(
             line(&[Some(300), None, Some(119)]).unwrap(),
             "the last backup is 119 min old, on server 3"

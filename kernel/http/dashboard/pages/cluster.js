@@ -259,8 +259,8 @@ function server(status, isLive, id, trail) {
         findings(
           problems.map((problem) => [
             problem.present ? 'bad' : 'quiet',
-            message(problem.message),
-            `${problem.code}, ${count(problem.count, 'time')}, last ${duration(problem.age_ms)} ago${problem.present ? '' : '. It has ended.'}`,
+            message(problem.present ? problem.message : 'a problem has ended'),
+            `${problem.code}, ${count(problem.count, 'time')}, last ${duration(problem.age_ms)} ago`,
           ]),
         ),
       ),
