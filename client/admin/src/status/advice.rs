@@ -48,7 +48,13 @@ impl ClusterStatus {
         let mut all = Vec::new();
         let mut add = |topic, message| all.push(Advice { topic, message });
         for endpoint in &self.former {
-            let text = "no server has this address; remove it from the context file";
+            let text = match self.missing().is_empty() {
+                true => "no server has this address; remove it from the context file",
+                false => {
+                    "the cluster does not know this address: if a missing server has moved there, \
+                     run `folkmoot cluster move`"
+                }
+            };
             add(Topic::FormerEndpoint, format!("{endpoint}: {text}"));
         }
         for Endpoint { endpoint, answer } in &self.endpoints {
@@ -354,5 +360,14 @@ mod tests {
             line(&[Some(120)]).unwrap(),
             "the last backup is 2 h old, on server 1"
         );
+    }
+
+    #[test]
+    fn an_unknown_address_is_kept_while_a_server_is_missing() {
+        for (answering, expected) in [(3, "remove it"), (2, "cluster move")] {
+            let mut status = cluster(&["voter"; 3], |id, _| id <= answering);
+            status.former.push("127.0.0.1:1".to_owned());
+            assert!(status.advice()[0].message.contains(expected));
+        }
     }
 }

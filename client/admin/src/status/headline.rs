@@ -113,7 +113,7 @@ impl ClusterStatus {
         let (code, attention) = match outage {
             Outage::Unreachable | Outage::Declined => (Code::NoServerReachable, None),
             Outage::SeveralClusters(_) => (Code::OtherCluster, None),
-            Outage::Empty | Outage::Electing => (Code::NoLeader, None),
+            Outage::Empty | Outage::Unlinked | Outage::Electing => (Code::NoLeader, None),
             Outage::CutOff | Outage::TooFew | Outage::LostMajority(_) => {
                 (Code::NoLeader, self.best_survivor())
             }
@@ -198,6 +198,11 @@ impl ClusterStatus {
             Outage::TooFew => no_leader(&format!(
                 "{absent}. Start what is down, and delete no data."
             )),
+            Outage::Unlinked => no_leader(
+                "The servers answer, but do not reach each other. Check their network and their \
+                 certificates. If their addresses have changed, list the new ones under [moved] in \
+                 each server.toml, restart them, and run `folkmoot cluster move`.",
+            ),
             Outage::Electing => no_leader(
                 "An election is in progress. If it does not end, check the servers' logs, and the \
                  connections between them.",
@@ -353,5 +358,26 @@ mod tests {
         });
         let attention = wiped.headline(LogIndex(0)).attention.concat();
         assert!(attention.contains("waiting does not help"), "{attention}");
+    }
+
+    #[test]
+    fn servers_without_links_hold_no_election() {
+        for (is_linked, lead) in [(false, "[moved]"), (true, "An election")] {
+            let status = cluster(&["voter"; 3], |id, own| {
+                let mut health = ServerHealth::default();
+                health.set_links(
+                    (1..=3)
+                        .filter(|it| is_linked && *it != id)
+                        .map(ServerId)
+                        .collect(),
+                );
+                health.state_bytes_max = 100;
+                (own.role, own.health) = ("candidate".into(), Some(health));
+                true
+            });
+            let headline = status.headline(LogIndex(10));
+            assert!(headline.lead.contains(lead), "{headline:?}");
+            assert!(status.awaits_leader());
+        }
     }
 }

@@ -26,6 +26,8 @@ pub(super) enum Outage<'a> {
     LostMajority(&'a Server),
     /// An election needs servers that have not answered.
     TooFew,
+    /// Enough servers answer, but none receives the messages of another.
+    Unlinked,
     Electing,
 }
 
@@ -43,6 +45,7 @@ impl ClusterStatus {
             return State::Led(leader);
         }
         let is_empty = |own: &Server| own.is_recovering() && own.last_index == LogIndex(0);
+        let is_alone = |own: &Server| self.links_at(own.server).is_some_and(|it| it.is_empty());
         // Before the first election, there is no data to lose.
         let has_begun = !best.is_recovering() && best.term > Term(0);
         let lost = self.without_vote(best).len();
@@ -52,6 +55,8 @@ impl ClusterStatus {
             Outage::CutOff
         } else if has_begun && lost > 0 && 2 * lost >= best.voters.len() {
             Outage::LostMajority(best)
+        } else if self.can_elect() && best.voters.len() > 1 && self.servers().all(is_alone) {
+            Outage::Unlinked
         } else if self.can_elect() || self.missing().is_empty() {
             Outage::Electing
         } else {
@@ -66,7 +71,9 @@ impl ClusterStatus {
         };
         match outage {
             // The first start of a cluster can look like a loss.
-            Outage::Electing | Outage::Declined | Outage::LostMajority(_) => true,
+            Outage::Electing | Outage::Unlinked | Outage::Declined | Outage::LostMajority(_) => {
+                true
+            }
             Outage::Empty => self.all_answer(),
             // The followers of a leader that has failed name it until their timeout.
             Outage::CutOff => self.can_elect(),
