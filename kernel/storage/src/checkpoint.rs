@@ -111,6 +111,13 @@ impl FjallStore {
         self.inventory.add(self.directory.join(Pointer::CURRENT));
         self.inventory.add(self.directory.join(&new.name));
         self.current = Some(new);
+        self.list_tables();
+    }
+
+    fn list_tables(&self) {
+        if let Some(database) = self.current.as_ref().and_then(|it| it.database.as_ref()) {
+            self.inventory.set_tree(&database.tree);
+        }
     }
 
     fn remove_unnamed(&self) -> Result<(), CheckpointError> {
@@ -242,6 +249,8 @@ impl CheckpointStore for FjallStore {
         };
         current.write(&self.directory, &meta, changes)?;
         current.meta = meta;
+        // The write may have opened the database again.
+        self.list_tables();
         Ok(())
     }
 

@@ -7,8 +7,9 @@ use std::io;
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use fjall::{AbstractTree as _, AnyTree};
 use rustix::fs::{AtFlags, statat};
 use rustix::io::Errno;
 
@@ -28,6 +29,8 @@ struct Files {
     all: BTreeMap<PathBuf, u64>,
     /// The file that is being written, and its inode. Some file systems renumber closed files.
     open: Option<(PathBuf, u64)>,
+    /// The tables of the checkpoint, while its database is open.
+    tree: Weak<AnyTree>,
 }
 
 /// A file that a start would not find. The worse case is the greater one.
@@ -50,11 +53,28 @@ impl Inventory {
     /// Returns the worst change that the owner of the files has not made. Needs no file descriptor.
     #[must_use]
     pub fn missing(&self) -> Option<Missing> {
+        // First, so that the files below explain a table whose directory was only moved.
+        let table = self.missing_table();
         // A write must not wait for this check, so the lock is not held during a system call.
         let all = self.lock().all.clone();
         all.into_iter()
             .filter_map(|(path, bytes)| self.check(path, bytes))
             .max()
+            .or(table)
+    }
+
+    fn missing_table(&self) -> Option<Missing> {
+        let tree = self.lock().tree.clone();
+        // A compaction deletes a table only after the last version with it was dropped.
+        let version = tree.upgrade()?.current_version();
+        let mut paths = version.iter_tables().map(|table| table.path.to_path_buf());
+        let path = paths.find(|path| matches!(path.try_exists(), Ok(false)))?;
+        // The store closes a database before it removes the files.
+        (tree.strong_count() > 0).then_some(Missing::Gone(path))
+    }
+
+    pub(crate) fn set_tree(&self, tree: &Arc<AnyTree>) {
+        self.lock().tree = Arc::downgrade(tree);
     }
 
     fn check(&self, path: PathBuf, bytes: u64) -> Option<Missing> {

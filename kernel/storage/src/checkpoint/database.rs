@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fjall::compaction::filter::Factory;
 use fjall::config::{CompressionPolicy, FilterPolicy};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{AnyTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use folkmoot_core::checkpoint::CheckpointError;
 use folkmoot_core::log::{decode_state_meta, encode_state_meta};
 use folkmoot_proto::record::{RecordChange, StateMeta};
@@ -41,6 +41,7 @@ const POSITION_KEY: &[u8] = &[0];
 const RECORD_TAG: u8 = 1;
 
 pub(super) struct StateDatabase {
+    pub(super) tree: Arc<AnyTree>,
     database: Database,
     keyspace: Keyspace,
     tables: Tables,
@@ -68,6 +69,7 @@ impl StateDatabase {
             let keyspace = database.keyspace("state", options)?;
             tables.locate(&keyspace);
             Ok(Self {
+                tree: Arc::new(keyspace.tree.clone()),
                 database,
                 keyspace,
                 tables,
@@ -248,5 +250,28 @@ mod tests {
         let table = state.tables.newest().expect("a table");
         assert!(table.metadata().unwrap().len() >= 200_000);
         state.tables.sync_newest().unwrap();
+    }
+
+    #[test]
+    fn a_deleted_table_is_missing_but_a_compacted_one_is_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDatabase::open(&directory.path().join("state")).unwrap();
+        let inventory = crate::Inventory::open(directory.path()).unwrap();
+        inventory.set_tree(&state.tree);
+        for value in [1_u8, 2] {
+            let mut ingestion = state.keyspace.start_ingestion().unwrap();
+            ingestion.write(tagged(b"a"), vec![value]).unwrap();
+            ingestion.finish().unwrap();
+        }
+        state.keyspace.major_compact().unwrap();
+        assert_eq!(inventory.missing(), None);
+        fs::rename(
+            state.keyspace.path().join("tables"),
+            directory.path().join("aside"),
+        )
+        .unwrap();
+        assert!(matches!(inventory.missing(), Some(crate::Missing::Gone(_))));
+        drop(state);
+        assert_eq!(inventory.missing(), None);
     }
 }
