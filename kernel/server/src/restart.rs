@@ -5,6 +5,8 @@
 
 use std::error::Error;
 use std::fs::{File, Metadata};
+use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::time::{Duration, Instant};
 
@@ -13,10 +15,11 @@ use folkmoot_storage::{Inventory, Missing, lacks_files};
 
 use crate::config::ServerConfig;
 use crate::data::{bootstrap, directory};
-use crate::error::RunError;
+use crate::error::{RunError, StartError};
 use crate::listeners::zookeeper;
 use crate::options::ConfigSource;
 use crate::parts::Parts;
+use crate::problems::ProblemKind;
 use crate::services::Services;
 use crate::tls::http::HttpCertificates;
 use crate::tls::{Identity, LOOK_EVERY};
@@ -37,6 +40,7 @@ pub(crate) struct RestartThread {
     data: [Inventory; 2],
     /// The last check that has passed. It verifies signatures, and visits each file of the data.
     passed: Option<(Instant, Inputs)>,
+    unfinished_move: Option<String>,
     services: Services,
 }
 
@@ -48,6 +52,7 @@ impl RestartThread {
             incarnation: parts.data.directory.incarnation(),
             data: [parts.data.log.inventory(), parts.data.store.inventory()],
             passed: None,
+            unfinished_move: None,
             services: services.clone(),
         }
     }
@@ -90,6 +95,7 @@ impl RestartThread {
             Some(source) => source.next_config(self.config.id)?,
             None => self.config.clone(),
         };
+        self.check_recorded(&config)?;
         let files = named_files(&config);
         // A second read of a pipe finds nothing, or waits forever.
         if files.iter().any(|it| it.file_type().is_fifo()) {
@@ -105,9 +111,39 @@ impl RestartThread {
             .filter(|(at, _)| at.elapsed() < READ_EVERY);
         if recent.is_none_or(|(_, known)| *known != inputs) {
             self.read_files(&inputs.0)?;
+            check_listeners(&self.config, &inputs.0)?;
             self.passed = Some((Instant::now(), inputs));
         }
         Ok(())
+    }
+
+    /// Checks that the others would find this server after a restart of all. As at the first start,
+    /// only `advertise` counts: behind NAT or a proxy, `listen` says nothing.
+    fn check_recorded(&mut self, config: &ServerConfig) -> Result<(), String> {
+        let (id, advertised) = (config.id, &config.peer.advertise);
+        let servers = self.services.ensemble.get().servers;
+        let own = servers
+            .iter()
+            .find(|it| it.id == id && it.peer_address != *advertised);
+        let message = own.filter(|_| servers.len() > 1).map(|own| {
+            format!(
+                "peer.advertise is {advertised}, but the cluster has recorded {}: run `folkmoot \
+                 cluster move {id} HOST:PEER/CLIENT`, or correct server.toml",
+                own.peer_address
+            )
+        });
+        // With `[moved]`, a restart works, but the move is still unfinished.
+        let is_bridged = config.moved.servers().any(|it| it == id);
+        let unfinished = message.clone().filter(|_| is_bridged);
+        if unfinished != self.unfinished_move {
+            let problems = &self.services.problems;
+            match &unfinished {
+                Some(message) => problems.begin(ProblemKind::Setting, "moved", message),
+                None => problems.end(ProblemKind::Setting, "moved"),
+            };
+            self.unfinished_move = unfinished;
+        }
+        message.filter(|_| !is_bridged).map_or(Ok(()), Err)
     }
 
     /// Reads the files that a start reads before it loads the data. Changes none.
@@ -125,6 +161,44 @@ impl RestartThread {
         }
         Ok(())
     }
+}
+
+/// Binds for a moment each address that is new in the `next` configuration.
+fn check_listeners(running: &ServerConfig, next: &ServerConfig) -> Result<(), StartError> {
+    let held = listeners(running);
+    for (what, address) in listeners(next).into_iter().filter(|it| !held.contains(it)) {
+        let mut probe = address;
+        // A restart frees this server's own ports, so only their IP address is tried.
+        if held.iter().any(|(_, own)| own.port() == address.port()) {
+            probe.set_port(0);
+        }
+        let error = match what {
+            "peer" | "client" => UdpSocket::bind(probe).err(),
+            _ => TcpListener::bind(probe).err(),
+        };
+        // A start may survive other errors, with further privileges or by falling back to IPv4.
+        if let Some(error) = error.filter(|it| matches!(it.kind(), AddrInUse | AddrNotAvailable)) {
+            return Err(StartError::listening(what, address, error));
+        }
+    }
+    Ok(())
+}
+
+fn listeners(config: &ServerConfig) -> Vec<(&'static str, SocketAddr)> {
+    let mut all = vec![
+        ("peer", config.peer.listen),
+        ("client", config.client.listen),
+    ];
+    all.extend(config.monitor.iter().map(|it| ("monitor", it.listen)));
+    if let Some(http) = &config.http {
+        all.extend(http.listen.map(|it| ("http", it)));
+        all.extend(http.tls.iter().map(|it| ("http.tls", it.listen)));
+    }
+    if let Some(gateway) = &config.zookeeper {
+        all.extend(gateway.listen.map(|it| ("zookeeper", it)));
+        all.extend(gateway.tls.iter().map(|it| ("zookeeper.tls", it.listen)));
+    }
+    all
 }
 
 /// Returns those files of a configuration that exist.

@@ -117,9 +117,19 @@ fn the_manual_starts_a_cluster_whose_addresses_have_all_changed() {
         .strip_prefix("export FOLKMOOT_ENDPOINTS=");
     let cli = cluster.cli().with("FOLKMOOT_ENDPOINTS", endpoints.unwrap());
     assert_eq!(cli.value("/kept"), "before");
+    let wait_for = |command: &str, text: &str| {
+        let run = || cli.run(&words(command)).to_string();
+        wait_until(text, || run().contains(text).then_some(()), run);
+    };
+    wait_for("cluster status", "cluster move 1 HOST");
+    cluster.configure(1, |config| drop(config.remove("moved")));
+    wait_for("cluster upgrade-check", "could not start again");
     for line in lines {
         cli.run_ok(&words(line)[1..]);
     }
+    let check = || cli.run(&["cluster", "upgrade-check"]);
+    let passes = || (check().code == Some(0)).then_some(());
+    wait_until("the recorded move", passes, || check().to_string());
 
     for id in 1..=3 {
         cluster.kill(id);

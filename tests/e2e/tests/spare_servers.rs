@@ -1,6 +1,7 @@
 //! A server may stop only if the others reach each other, and if it could start again.
 
 use std::fs;
+use std::net::TcpListener;
 
 use folkmoot_e2e::Cluster;
 use rustix::fs::{CWD, Mode, mkfifoat};
@@ -88,6 +89,22 @@ fn r72_a_server_stops_when_its_data_is_gone() {
             .ended(id)
             .failed(1, "server-ended", "the server stopped because");
     }
+}
+
+#[test]
+fn r72_a_server_reports_a_new_listener_whose_port_is_taken() {
+    let cluster = Cluster::start(1);
+    let listen_at = |address: String| {
+        let table: toml::Table = format!("monitor.listen = '{address}'").parse().unwrap();
+        cluster.configure(1, |config| config.extend(table));
+    };
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    listen_at(taken.local_addr().unwrap().to_string());
+    let message = cluster.wait_for_problem(1, "restart", true);
+    assert!(message.contains("monitor.listen"), "{message}");
+    // The server itself holds this port, and would yield it.
+    listen_at(cluster.endpoint(1));
+    cluster.wait_for_problem(1, "restart", false);
 }
 
 #[test]
