@@ -215,6 +215,8 @@ pub enum RaiseError {
     Unknown { name: String },
     #[error("the limit {name} is {present}, and cannot be lowered, because data can depend on it")]
     Lower { name: String, present: u64 },
+    #[error("the minimum {name} is {present}, and can only fall, because clients can depend on it")]
+    Higher { name: String, present: u64 },
     #[error("the limit {name} cannot be as high as {value}: choose a lower value")]
     TooHigh { name: String, value: u64 },
     #[error(transparent)]
@@ -226,7 +228,8 @@ impl Limits {
     ///
     /// # Errors
     ///
-    /// The name is unknown, a maximum would fall, or the result fails [`Limits::check`].
+    /// The name is unknown, a maximum would fall, a minimum would rise, or the result fails
+    /// [`Limits::check`].
     pub fn raised(&self, name: &str, value: u64) -> Result<Self, RaiseError> {
         // A refusal with the name is logged, so it must be short.
         let name = format!("{name:.64}");
@@ -235,8 +238,11 @@ impl Limits {
             return Err(RaiseError::Unknown { name });
         };
         let present = field.as_u64().unwrap_or_default();
-        // The only minimum applies when a session opens, so nothing depends on it.
-        if value < present && name != "session_timeout_min_ms" {
+        let is_minimum = name.contains("_min");
+        if value > present && is_minimum {
+            return Err(RaiseError::Higher { name, present });
+        }
+        if value < present && !is_minimum {
             return Err(RaiseError::Lower { name, present });
         }
         *field = value.into();
@@ -349,20 +355,24 @@ mod tests {
     }
 
     #[test]
-    fn each_limit_can_rise_and_no_maximum_can_fall() {
+    fn a_maximum_can_only_rise_and_a_minimum_only_fall() {
         let limits = Limits::default();
         let fields = serde_json::to_value(&limits).unwrap();
         for (name, present) in fields.as_object().unwrap() {
             let present = present.as_u64().unwrap();
             let with = |value: u64| limits.raised(name, value);
             let mut expected = fields.clone();
-            expected[name] = (present + 1).into();
+            let (wider, narrower) = match name.contains("_max") {
+                true => (present + 1, present - 1),
+                false => (present - 1, present + 1),
+            };
+            expected[name] = wider.into();
             assert_eq!(
-                serde_json::to_value(with(present + 1).unwrap()).unwrap(),
+                serde_json::to_value(with(wider).unwrap()).unwrap(),
                 expected
             );
             assert_eq!(with(present).unwrap(), limits);
-            assert_eq!(with(present - 1).is_ok(), name == "session_timeout_min_ms");
+            assert!(with(narrower).is_err(), "{name}");
             assert_eq!(with(1 << 32).is_ok(), name == "components_bytes_max");
         }
     }

@@ -145,7 +145,7 @@ pub(crate) enum Cluster {
         #[arg(value_name = "HOST:PEER/CLIENT")]
         to: Addresses,
     },
-    /// Raise a limit of bootstrap.json, without a restart. You cannot lower it again.
+    /// Raise a maximum of bootstrap.json, or lower a minimum, without a restart. You cannot undo it.
     RaiseLimit {
         /// Name of the limit, as in `folkmoot get /folkmoot/limits`.
         name: String,
