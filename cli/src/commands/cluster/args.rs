@@ -95,8 +95,8 @@ pub(crate) struct ClusterOptions {
 pub(crate) enum Cluster {
     /// Show the status of each server. Works without a leader.
     ///
-    /// Waits out an election or a busy server within --timeout. The exit code is 0 if the cluster
-    /// has a leader.
+    /// Waits within --timeout if no server answers, one is busy, or an election runs. The exit code
+    /// is 0 if the cluster has a leader.
     Status {
         /// Exit with 1 if the cluster has a leader, but needs attention.
         #[arg(long)]

@@ -72,7 +72,7 @@ impl Observation {
 impl Admin<'_> {
     /// Asks all servers for their status, and waits out an election or a busy server within the
     /// timeout. Followers then get the time `settle` to catch up, usually [`SETTLE`]. It does not
-    /// wait for a server whose port is closed, or that has long been silent.
+    /// wait for a server whose port is closed, or that has long been silent, unless none answers.
     pub async fn observe(&self, settle: Duration) -> Result<Observation, Failure> {
         let ask = |within: Duration| {
             let mut config = self.config.clone();
@@ -97,8 +97,12 @@ async fn wait_out<F: Future<Output = Result<Observation, Failure>>>(
     let left = || timeout.saturating_sub(began.elapsed());
     let (mut steady_since, mut has_explained) = (None::<Instant>, false);
     let mut last = ask(timeout).await?;
+    // Servers open their ports only after they have loaded their data, and not all at once.
+    let may_be_starting = last.status.servers().count() == 0;
     while left() > 2 * LOOK_EVERY {
-        if let Some(awaited) = last.awaited() {
+        let is_starting = may_be_starting && last.status.leader().is_none();
+        let start = is_starting.then(|| "the servers".to_owned());
+        if let Some(awaited) = last.awaited().or(start) {
             steady_since = None;
             if began.elapsed() >= EXPLAIN_AFTER && !has_explained {
                 note(format!("waiting for {awaited} until the timeout"));
@@ -231,7 +235,8 @@ mod tests {
             ((2, true, silent), 60, "Server 3 cannot be reached", 9),
             ((2, true, None), 1, "Server 3 cannot be reached", 0),
             ((1, false, None), 1, "Server 1 cannot reach a leader", 0),
-            ((0, false, None), 1, "No server can be reached", 0),
+            ((0, false, None), 4, "The cluster is healthy", 4),
+            ((0, false, None), 60, "No server can be reached", 9),
             (
                 (0, false, declines),
                 60,
