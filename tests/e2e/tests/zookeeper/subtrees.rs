@@ -149,6 +149,14 @@ fn several_subtrees_move_and_then_the_rest() {
     );
     assert_eq!(cli.children("/zk"), ["a", "b", "c", "zookeeper"]);
     assert_eq!(cli.value("/zk/a"), "moved");
+
+    cli.run_ok(&["set", "/zk/b", "moved"]);
+    let all = "--subtree /a --subtree /b --subtree /c";
+    let line = format!("import --verify --from-zookeeper {} {all}", sources[0]);
+    let ran = cli.run(&Vec::from_iter(line.split(' ')));
+    assert_eq!(ran.code, Some(5), "{ran}");
+    assert_eq!(ran.stdout.matches(r#""differences""#).count(), 3, "{ran}");
+    assert_eq!(ran.stdout.matches(r#""differs""#).count(), 2, "{ran}");
 }
 
 #[test]

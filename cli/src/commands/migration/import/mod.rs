@@ -88,10 +88,14 @@ pub(crate) async fn run(
             run_part(global, session, &part, &mut growth, out).await?;
         }
     }
+    let mut verdict = Ok(());
     for part in &parts {
-        run_part(global, session, part, &mut growth, out).await?;
+        match run_part(global, session, part, &mut growth, out).await {
+            Err(failure) if failure.code == Code::TreesDiffer => verdict = Err(failure),
+            result => result?,
+        }
     }
-    Ok(())
+    verdict
 }
 
 async fn run_part(
