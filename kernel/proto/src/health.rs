@@ -6,6 +6,9 @@ use crate::{Digest, ServerId, Term, Zxid};
 pub const CLIENT_EXPIRY: &str = "client-expiry";
 /// The code of the [`Problem`] of a server that could not start again from its files.
 pub const RESTART: &str = "restart";
+/// The code of a leader's notice about the peers that have not answered in its term. Its age is the
+/// shortest of their silences.
+pub const UNANSWERED: &str = "unanswered";
 
 /// The part of a server's report that [`ServerStatus`](crate::client::ServerStatus) lacks.
 #[derive(

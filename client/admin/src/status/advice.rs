@@ -1,7 +1,7 @@
 //! The conclusions from a status, and what to do if something is wrong.
 
 use folkmoot_client::{LogIndex, PeerStatus, Problem, ServerHealth, ServerId};
-use folkmoot_proto::health::CLIENT_EXPIRY;
+use folkmoot_proto::health::{CLIENT_EXPIRY, UNANSWERED};
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, ClusterStatus, Endpoint, Listed, Reported, Server, ServerRole};
@@ -184,7 +184,9 @@ impl Server {
     /// Returns the time for which this leader has certainly had no answer from a server.
     pub(super) fn silent_ms(&self, server: ServerId) -> u64 {
         let peer = self.progress(server);
-        peer.and_then(|peer| peer.last_contact_ms).unwrap_or(0)
+        let notice = self.pending.iter().find(|it| it.code == UNANSWERED);
+        let awaited_ms = notice.map_or(0, |it| it.age_ms);
+        peer.map_or(0, |peer| peer.last_contact_ms.unwrap_or(awaited_ms))
     }
 
     /// Returns whether this leader has had no recent answer from a server.
@@ -334,6 +336,18 @@ mod tests {
         assert_eq!(ended, "a problem ended 0 s ago [restart, once]");
         problem.is_present = true;
         assert!(describe(&problem).unwrap().contains(&problem.message));
+    }
+
+    #[test]
+    fn a_server_that_has_never_answered_has_the_silence_of_the_notice() {
+        let (mut leader, mut notice) = (leader_of(&["voter"; 3]), Problem::default());
+        (notice.code, notice.age_ms) = (UNANSWERED.to_owned(), GONE_MS);
+        leader.pending.push(notice);
+        leader.peers[0].status.last_contact_ms = None;
+        assert_eq!(
+            [2, 3].map(|id| leader.silent_ms(ServerId(id))),
+            [GONE_MS, 0]
+        );
     }
 
     #[test]

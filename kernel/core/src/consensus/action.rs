@@ -291,8 +291,10 @@ pub struct PeerProgress {
     /// The last entry known to be durable on the peer.
     pub match_index: LogIndex,
     /// Milliseconds since the leader sent the newest heartbeat or append that the peer has answered
-    /// in this term. After a minute without any answer, the length of that wait.
+    /// in this term.
     pub last_contact_ms: Option<u64>,
+    /// Without such a contact, the milliseconds for which the leader has waited for an answer.
+    pub awaited_ms: Option<u64>,
     /// The last entry that the peer has applied, as it reported in its last answer to a heartbeat.
     pub applied_index: Option<LogIndex>,
 }

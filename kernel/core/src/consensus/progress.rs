@@ -106,14 +106,10 @@ impl Progress {
         self.contact.unwrap_or(since).max(since)
     }
 
-    /// Returns the age of the last contact, for operators. A former leader that has failed never has
-    /// one, so a long wait for it takes its place.
-    pub(super) fn silence_ms(&self, now: Tick) -> Option<u64> {
-        /// A shorter wait could pass for a recent contact.
-        const WAITED_MS_MIN: u64 = 60_000;
-        let waited_ms = now.millis_since(self.answered_at.unwrap_or(self.since));
-        let contact_ms = self.contact.map(|contact| now.millis_since(contact));
-        contact_ms.or((waited_ms >= WAITED_MS_MIN).then_some(waited_ms))
+    /// Returns the length of the wait for a peer without a contact, such as a failed former leader.
+    pub(super) fn awaited_ms(&self, now: Tick) -> Option<u64> {
+        let since = self.answered_at.unwrap_or(self.since);
+        self.contact.is_none().then(|| now.millis_since(since))
     }
 
     /// Returns whether the peer has not answered as a voting server for this time. `led_since` is

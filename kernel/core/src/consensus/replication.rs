@@ -157,7 +157,8 @@ impl Leadership {
         let describe = |(server, progress): (&ServerId, &Progress)| PeerProgress {
             server: *server,
             match_index: progress.match_index,
-            last_contact_ms: progress.silence_ms(now),
+            last_contact_ms: progress.contact.map(|contact| now.millis_since(contact)),
+            awaited_ms: progress.awaited_ms(now),
             applied_index: progress.applied,
         };
         self.peers.iter().map(describe).collect()

@@ -159,8 +159,7 @@ pub struct PeerStatus {
     pub server: ServerId,
     /// The last entry that the server has acknowledged as durable.
     pub match_index: LogIndex,
-    /// Milliseconds since its last answer; `None` if it has not answered in this term. Once the leader
-    /// has waited a minute for that answer, the length of the wait, which is a lower bound.
+    /// Milliseconds since its last answer; `None` if it has not answered in this term.
     pub last_contact_ms: Option<u64>,
     /// The last entry that the server has applied to its state. It stays behind `match_index` if
     /// execution is slow there. `None` if the server has not reported it in this term.

@@ -7,7 +7,7 @@ use folkmoot_proto::client::{
     ControlReply, DetectorStatus, ListedServer, PeerStatus, ServerStatus,
 };
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::health::{Problem, ServerHealth};
+use folkmoot_proto::health::{Problem, ServerHealth, UNANSWERED};
 use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, FEATURE_LEVEL, ServerRecord};
 
 use super::{Loop, NetworkStage};
@@ -75,6 +75,9 @@ impl NetworkStage {
         health.problems = self.services.problems.list();
         let hold = hold_notice(self.own.offered_level, health.feature_level);
         health.problems.extend(hold);
+        let peers = self.consensus.status().peers;
+        let waits_ms = peers.iter().filter_map(|peer| peer.awaited_ms);
+        health.problems.extend(silence_notice(waits_ms));
         for mut pending in self.services.pending.list() {
             pending.count = 0;
             health
@@ -146,6 +149,15 @@ impl NetworkStage {
     }
 }
 
+/// Gives a length to the silence of peers whose `last_contact_ms` is `None`.
+fn silence_notice(waits_ms: impl Iterator<Item = u64>) -> Option<Problem> {
+    let age_ms = waits_ms.min().filter(|ms| *ms >= 60_000)?;
+    let mut notice = Problem::default();
+    (notice.code, notice.age_ms) = (UNANSWERED.to_owned(), age_ms);
+    notice.message = "this leader has waited over a minute for a server's first answer".into();
+    Some(notice)
+}
+
 /// Describes a hold of the feature level. It is not a present problem, because a cluster with a hold is
 /// healthy.
 fn hold_notice(offered: u32, in_use: u32) -> Option<Problem> {
@@ -192,5 +204,18 @@ pub(super) fn role(status: &ConsensusStatus) -> ConsensusRole {
         Role::Leader => ConsensusRole::Leader,
         Role::Follower => ConsensusRole::Follower,
         Role::PreCandidate | Role::Candidate => ConsensusRole::Candidate,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_notice_overstates_no_silence() {
+        let age = |waits: &[u64]| silence_notice(waits.iter().copied()).map(|it| it.age_ms);
+        assert_eq!(age(&[]), None);
+        assert_eq!(age(&[900_000, 59_999]), None);
+        assert_eq!(age(&[900_000, 60_000]), Some(60_000));
     }
 }

@@ -556,8 +556,8 @@ pub(super) fn a_silence_from_before_the_election_gets_a_length() -> Result<(), S
         machine.acknowledge(machine.consensus.status().last_index);
         machine.pass(50);
         let peers = machine.consensus.status().peers;
-        let silence_ms = peers.last().and_then(|peer| peer.last_contact_ms);
-        if silence_ms != (millis >= 60_000).then_some(millis) {
+        let silence_ms = peers.last().map(|it| (it.last_contact_ms, it.awaited_ms));
+        if silence_ms != Some((None, Some(millis))) {
             return Err(format!("after {millis} ms, the leader reports {peers:?}"));
         }
     }
