@@ -15,6 +15,7 @@ use base64::prelude::BASE64_STANDARD;
 use folkmoot_io::certificate::{JOIN_SUBJECT, OWN_SCHEME};
 use folkmoot_io::{pem, text};
 use folkmoot_proto::ServerId;
+use folkmoot_proto::access::ROOT;
 use folkmoot_proto::handshake::{CLIENT_NAME, SERVER_NAME, server_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -145,17 +146,22 @@ impl Authority {
         identity: Option<&str>,
         expires: Option<Duration>,
     ) -> Result<Credentials, Failure> {
-        let Some(identity) = identity else {
-            return self
-                .issue_client_with_notes(params("client", vec![CLIENT_NAME.to_owned()])?, expires);
+        let mut params = match identity {
+            None => params("client", vec![CLIENT_NAME.to_owned()])?,
+            // With the name of the shared certificate, earlier releases would give it all rights.
+            Some(identity) => {
+                let name = identity.get(..COMMON_NAME_MAX).unwrap_or(identity);
+                let mut params = params(name, Vec::new())?;
+                let uri = format!("{OWN_SCHEME}{identity}").try_into();
+                params.subject_alt_names = vec![SanType::URI(uri.map_err(not_created)?)];
+                params
+            }
         };
-        // With the name of the shared certificate, earlier releases would give it all rights.
-        let mut params = params(
-            identity.get(..COMMON_NAME_MAX).unwrap_or(identity),
-            Vec::new(),
-        )?;
-        let uri = format!("{OWN_SCHEME}{identity}").try_into();
-        params.subject_alt_names = vec![SanType::URI(uri.map_err(not_created)?)];
+        // Root needs no warning of its expiry, and must reach servers whose clocks are far behind.
+        if let Some(expires) = expires.filter(|_| identity != Some(ROOT)) {
+            let begins = since_epoch().min(expires).saturating_sub(BACKDATED);
+            params.not_before = date_time_ymd(1970, 1, 1) + Duration::from_secs(begins.as_secs());
+        }
         self.issue_client_with_notes(params, expires)
     }
 
@@ -174,10 +180,7 @@ impl Authority {
         expires: Option<Duration>,
     ) -> Result<Credentials, Failure> {
         if let Some(expires) = expires {
-            let at =
-                |time: Duration| date_time_ymd(1970, 1, 1) + Duration::from_secs(time.as_secs());
-            params.not_before = at(since_epoch().min(expires).saturating_sub(BACKDATED));
-            params.not_after = at(expires);
+            params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expires.as_secs());
         }
         self.issue(params, &[ExtendedKeyUsagePurpose::ClientAuth])
     }
@@ -383,6 +386,22 @@ mod tests {
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         (params.self_signed(&key).unwrap().into(), key)
+    }
+
+    #[test]
+    fn root_and_join_tokens_work_at_a_server_whose_clock_is_days_behind() {
+        let (own, key) = foreign(|_| {});
+        let authority = Authority::new(vec![own], key.serialize_pem()).unwrap();
+        let now = since_epoch();
+        for (issued, works) in [
+            (authority.client_until(Some(ROOT), Some(now)), true),
+            (authority.join(ServerId(4), now), true),
+            (authority.client_until(Some("pay"), Some(now)), false),
+        ] {
+            let chain = pem::certificates(issued.unwrap().certificate.as_bytes()).unwrap();
+            let behind = UnixTime::since_unix_epoch(now.saturating_sub(BACKDATED * 4));
+            assert_eq!(authority.verify(&chain[0], behind).is_ok(), works);
+        }
     }
 
     #[test]
