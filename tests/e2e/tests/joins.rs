@@ -182,6 +182,8 @@ fn a_server_without_a_leader_calls_no_token_used() {
     };
     let is_stale = || read().contains("stale").then_some(());
     wait_until("the loss of the leader", is_stale, read);
+    let copy = cluster.folder().with_file_name("copy.join");
+    fs::write(copy, token.to_string()).unwrap();
     let again = words("join copy.join --directory second --only-files --timeout 1");
     let ran = cluster.cli().run(&again);
     ran.failed(3, "no-server-reachable", "cannot check yet");

@@ -243,6 +243,10 @@ fn describe(problem: &Problem) -> Option<String> {
         return Some(format!("{message} [{code}, {count}]"));
     }
     let ago = age(problem.age_ms);
+    // A gap or a change in the audit log remains.
+    if code == "audit" && problem.age_ms < RECENT_MS {
+        return Some(format!("{ago} ago: {message} [{code}, {count}]"));
+    }
     // Any part of the message can advise a step, which is now needless or harmful.
     (problem.age_ms < RECENT_MS && code != CLIENT_EXPIRY)
         .then(|| format!("a problem ended {ago} ago [{code}, {count}]"))
@@ -334,8 +338,10 @@ mod tests {
         problem.message = "repair its files: run `folkmoot rebuild`".to_owned();
         let ended = describe(&problem).unwrap();
         assert_eq!(ended, "a problem ended 0 s ago [restart, once]");
-        problem.is_present = true;
-        assert!(describe(&problem).unwrap().contains(&problem.message));
+        for (code, is_present) in [("restart", true), ("audit", false)] {
+            (problem.code, problem.is_present) = (code.to_owned(), is_present);
+            assert!(describe(&problem).unwrap().contains(&problem.message));
+        }
     }
 
     #[test]
