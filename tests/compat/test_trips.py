@@ -40,8 +40,8 @@ class Folkmoot(NamedTuple):
         self.run("export", *arguments, *options, "--dry-run")
         self.run("export", *arguments, *options)
 
-    def copy(self, *source: str | Path, options: tuple[str, ...] = ()) -> None:
-        self.run("import", *source, *options)
+    def copy(self, *source: str | Path) -> None:
+        self.run("import", *source)
         self.run("import", *source, "--verify")
 
 
@@ -134,6 +134,6 @@ def test_subtree(seed: int, tmp_path: Path) -> None:
         source = ["--from-snapshot", str(merged), "--subtree", "/app"]
         folkmoot.copy(*source, "--to", "/zk/again")
         tree.check_copy(folkmoot.address, "/again")
-        folkmoot.copy(*source, "--to", f"/zk{top}", options=("--overwrite", "--delete"))
+        folkmoot.copy(*source, "--to", f"/zk{top}")
         tree.move(folkmoot.address, top)
         settled.check_same()

@@ -27,6 +27,7 @@ pub enum Kind {
     ZookeeperRuns,
     StaleFiles,
     OldFiles,
+    MissingExport,
     UnfinishedImport,
     DeletedThere,
     BadLife,
@@ -54,6 +55,7 @@ pub enum Kind {
     Removed,
     OtherPath,
     Unhashed,
+    Unasked,
 }
 
 impl FromStr for Kind {
@@ -150,8 +152,8 @@ impl Kind {
                  so that it would become permanent: use --from-snapshot"
             }
             Self::StillRunning => {
-                "the subtree has ephemeral nodes, so its application can still write: stop it, \
-                 and wait until its sessions have ended"
+                "the subtree has ephemeral nodes or writes of open sessions, so its application can \
+                 still write: stop it, and wait until its sessions have ended"
             }
             Self::ClosedAncestor => {
                 "a new parent of the subtree admits fewer clients than its original, whose access \
@@ -214,6 +216,14 @@ impl Kind {
             Self::Unhashed => {
                 "an import below feature level 4 records no hash, so the way back can miss \
                  ZooKeeper's changes of access control lists"
+            }
+            Self::MissingExport => {
+                "the files of --merge lack the export of these closed subtrees: pass that export to \
+                 --merge, unless they have moved to another ensemble"
+            }
+            Self::Unasked => {
+                "the command could not ask whether ZooKeeper runs: check that all its servers are \
+                 stopped, or also pass its zoo.cfg to --merge"
             }
             Self::OnlyHere => "nodes exist only here: pass --delete to delete them",
         }

@@ -25,6 +25,7 @@ pub struct Replay {
     owned: BTreeMap<i64, BTreeSet<String>>,
     applied: i64,
     logged: Option<(i64, i64)>,
+    written: BTreeMap<i64, BTreeSet<String>>,
 }
 
 impl Replay {
@@ -69,6 +70,7 @@ impl Replay {
             owned,
             applied,
             logged: None,
+            written: BTreeMap::new(),
         }
     }
 
@@ -99,11 +101,35 @@ impl Replay {
             self.check_gap(transaction.zxid)?;
             self.state.sessions.insert(transaction.session);
             self.logged = self.logged.max(Some((transaction.zxid, transaction.time)));
+            self.note_writes(&transaction);
             if transaction.zxid > self.applied {
                 self.apply(transaction);
             }
             Ok(())
         })
+    }
+
+    /// Removes and returns the paths that each open session has written in the logs so far.
+    pub fn take_written(&mut self) -> BTreeMap<i64, BTreeSet<String>> {
+        let mut written = std::mem::take(&mut self.written);
+        written.retain(|session, _| self.state.timeouts.contains_key(session));
+        written
+    }
+
+    fn note_writes(&mut self, transaction: &Transaction) {
+        for change in &transaction.changes {
+            match change {
+                Change::Create { path, .. }
+                | Change::Delete(path)
+                | Change::SetData { path, .. }
+                | Change::SetAcl { path, .. } => {
+                    let paths = self.written.entry(transaction.session).or_default();
+                    paths.insert(path.clone());
+                }
+                Change::CloseSession => drop(self.written.remove(&transaction.session)),
+                Change::OpenSession { .. } => {}
+            }
+        }
     }
 
     /// Each leader counts from 1 in the lower half of the zxid. Nothing records where it stopped.

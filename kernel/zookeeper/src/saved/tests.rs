@@ -95,3 +95,16 @@ fn a_node_with_an_unknown_list_does_not_become_open() {
     let result = snapshot_of(7, &[("/a", 3, 0)]).finish();
     assert!(matches!(result, Err(Error::UnknownAcl { path, .. }) if path == "/a"));
 }
+
+#[test]
+fn a_session_is_a_writer_until_it_ends() {
+    let mut path = Vec::new();
+    path.text("/a");
+    for (last, expected) in [(kind::CHECK, vec!["/a"]), (kind::CLOSE_SESSION, vec![])] {
+        let mut replay = snapshot_of(7, &[("/a", -1, 0)]);
+        let log = log_of(&[(2, kind::DELETE, &path), (3, last, &[])]);
+        replay.log(2, &mut &log[..]).unwrap();
+        let written = replay.take_written().into_values().flatten();
+        assert_eq!(Vec::from_iter(written), expected);
+    }
+}

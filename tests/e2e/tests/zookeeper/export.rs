@@ -26,7 +26,9 @@ fn an_export_keeps_everything_or_reports_it() {
     let temporary = tempfile::tempdir().unwrap();
     let [whole, merged, refused] = ["whole", "merged", "refused"]
         .map(|name| temporary.path().join(name).display().to_string());
-    let report = cli.ask(&["export", "/zk", "--to-snapshot", &whole]);
+    let export = ["export", "/zk", "--to-snapshot", &whole];
+    cli.run(&export).failed(1, "import-loses", "=still-running");
+    let report = cli.ask(&[&export[..], &["--accept-loss=still-running"]].concat());
     assert_eq!(report["nodes"], 6);
     assert_eq!(
         report["settings"][0]["setting"],
@@ -133,4 +135,51 @@ fn an_export_is_rehearsed_and_closes_its_subtree() {
         .failed(1, "access-denied", "--reopen");
     cli.run_ok(&["export", "/zk/app", "--reopen"]);
     assert_eq!(write(), Ok(()));
+}
+
+#[test]
+fn a_closed_subtree_belongs_to_the_descendants_of_its_export() {
+    let ((cluster, gateways), (other, _)) = (start(1, ""), start(1, ""));
+    let mut client = session(&gateways[0]);
+    for path in ["/a", "/a/gone", "/b"] {
+        client.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    let temporary = tempfile::tempdir().unwrap();
+    let [old, first, second, later, config] = ["old", "first", "second", "later", "zoo.cfg"]
+        .map(|name| temporary.path().join(name).display().to_string());
+    let (cli, zookeeper) = (cluster.cli(), other.cli());
+    let open = cli.run(&["export", "/zk", "--to-snapshot", &old, "--accept-loss"]);
+    assert!(open.stderr.contains("only --close"), "{open}");
+    cli.run_ok(&["set", "/zk/a", "1"]);
+    let close = ["export", "/zk/a", "--close", "--overwrite", "--to-snapshot"];
+    cli.run_ok(&[&close[..], &[first.as_str(), "--merge", &old]].concat());
+
+    let next = [
+        "export",
+        "/zk/b",
+        "--close",
+        "--dry-run",
+        "--to-snapshot",
+        &second,
+        "--merge",
+    ];
+    let [stale, chained, installed] =
+        [&old, &first, &config].map(|it| [&next[..], &[it.as_str()]].concat());
+    cli.run(&stale).failed(1, "import-loses", "=missing-export");
+    assert_eq!(cli.ask(&chained)["findings"], json!([]));
+    std::fs::write(format!("{first}/myid"), "3").unwrap();
+    assert_eq!(cli.ask(&chained)["findings"][0]["kind"], "unasked");
+    let servers = [1, 2, 3].map(|id| format!("server.{id}=127.0.0.1:1:2\n"));
+    std::fs::write(&config, format!("{}dataDir={first}", servers.concat())).unwrap();
+    cli.run(&installed)
+        .failed(1, "import-loses", "=stale-files");
+
+    zookeeper.run_ok(&["import", "--subtree", "/a", "--from-snapshot", &first]);
+    zookeeper.run_ok(&["set", "/zk/a", "2"]);
+    zookeeper.run_ok(&["delete", "/zk/a/gone"]);
+    zookeeper.run_ok(&["export", "/zk/a", "--close", "--to-snapshot", &later]);
+    cli.run(&["import", "--subtree", "/a", "--from-snapshot", &old])
+        .failed(1, "import-conflicts", "install that export");
+    cli.run_ok(&["import", "--subtree", "/a", "--from-snapshot", &later]);
+    assert!(cli.children("/zk/a").is_empty());
 }

@@ -1,5 +1,6 @@
 //! Finds, opens and decompresses the snapshots and transaction logs of a ZooKeeper.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -36,6 +37,8 @@ pub(crate) struct Report {
     pub(crate) findings: Vec<(Kind, String)>,
     /// The zxid and the time of the last transaction in the logs.
     pub(crate) logged: Option<(i64, i64)>,
+    /// The paths that each open session has written in the logs.
+    pub(crate) written: BTreeMap<i64, BTreeSet<String>>,
     /// Whether ZooKeeper has written to the files while they were read.
     pub(crate) has_changed: bool,
     /// The evidence that the last transactions are missing.
@@ -123,6 +126,7 @@ fn read_listed(
         }
     }
     let (logged, latest) = (replay.logged(), replay.latest());
+    let written = replay.take_written();
     let tree = replay.finish();
     let tree = tree.map_err(|error| failed(directory, error, &warnings))?;
     let end = logged.map_or(0, |(zxid, _)| zxid);
@@ -143,6 +147,7 @@ fn read_listed(
     let report = Report {
         findings,
         logged,
+        written,
         has_changed: false,
         lost_end: missing.or(lost_end),
     };

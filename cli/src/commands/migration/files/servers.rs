@@ -177,8 +177,9 @@ impl Ensemble {
                 Some(Role { address, .. }) => Some(format!(
                     "{address} has later transactions than {reached:#x}"
                 )),
-                // An unused export has no log, and is the same on all servers.
-                None if running.iter().any(|role| role.leads) || report.logged.is_none() => None,
+                None if running.iter().any(|role| role.leads) || self.is_serverless(&report) => {
+                    None
+                }
                 None => self.minority(&tree),
             };
             report
@@ -188,6 +189,20 @@ impl Ensemble {
             report.findings.extend(running.iter().map(runs));
             return Ok((tree, report, servers));
         }
+    }
+
+    /// Returns whether nothing shows a server, as in a fresh export. An installed one can also lack a
+    /// log, while the other servers have written.
+    fn is_serverless(&self, report: &Report) -> bool {
+        let has_id = |data: &Path| resolved(&inner(data)).with_file_name("myid").exists();
+        report.logged.is_none()
+            && self.voters == 0
+            && !self.directories.iter().any(|(data, _)| has_id(data))
+    }
+
+    /// Returns whether the files can be those of a running server whose address is unknown.
+    pub(crate) fn is_unasked(&self, report: &Report) -> bool {
+        self.addresses.is_empty() && !(self.is_serverless(report) && report.is_whole())
     }
 
     /// Returns the evidence that a majority can have written without these servers.

@@ -9,6 +9,7 @@ mod check;
 mod connection;
 mod live;
 mod paths;
+mod returning;
 mod scope;
 mod source;
 mod target;
@@ -113,6 +114,7 @@ async fn run_part(
         out,
         config: connect::config(global)?,
         copied: BTreeSet::new(),
+        returning: BTreeSet::new(),
         writer: Writer::new(session, options.root()),
         earlier: Tree::default(),
         records_transfer: false,
@@ -198,6 +200,8 @@ struct Copier<'a> {
     writer: Writer<'a>,
     /// The nodes that were copied while following. They are deleted with their originals.
     copied: BTreeSet<String>,
+    /// The closed nodes, which belong to the source and thus have no conflicts.
+    returning: BTreeSet<String>,
     /// The source at the beginning of following, so that later passes read only its changes.
     earlier: Tree,
     records_transfer: bool,
@@ -317,6 +321,15 @@ impl Copier<'_> {
         tree.has_changed &= is_last;
         let last = tree.last();
         let mut pass = self.examine(tree).await?;
+        let (closed, descends) = returning::closed(self.session, &pass).await?;
+        // After the first pass, the copy is no longer the exported one.
+        if descends || !self.returning.is_empty() {
+            self.returning = closed;
+        } else if !self.options.load.overwrite {
+            let failure = Code::from("import-conflicts").because(returning::NOT_INSTALLED);
+            let findings = &pass.checked.findings;
+            return Err(findings.refusal(failure.and(&last.text), &last, self.out));
+        }
         let surplus = Vec::from_iter(pass.extra().filter(|it| pass.can_delete(it)).cloned());
         let (checked, target) = (&mut pass.checked, &pass.target);
         add_own_node(checked, target);
@@ -363,7 +376,8 @@ impl Copier<'_> {
     }
 
     fn fate(&self, surplus: &str, is_last: bool) -> Fate {
-        match (self.options.delete && is_last) || self.copied.contains(surplus) {
+        let is_owned = self.copied.contains(surplus) || self.returning.contains(surplus);
+        match (self.options.delete && is_last) || is_owned {
             true => Fate::Deleted,
             false if self.options.delete => Fate::DeletedLater,
             false => Fate::Kept,
@@ -397,7 +411,9 @@ impl Copier<'_> {
                 false => (path.clone(), Fate::Kept),
             });
             let (extra, target) = (Vec::from_iter(extra), &pass.target);
-            let plan = self.writer.plan(&pass.checked, target, extra, true).await?;
+            let mut plan = self.writer.plan(&pass.checked, target, extra, true).await?;
+            plan.conflicts
+                .retain(|path, _| !self.returning.contains(path));
             let outdated = plan.outdated.iter().rev().filter(|it| pass.can_delete(it));
             let outdated = Vec::from_iter(outdated.map(|path| shown(path).to_owned()));
             let checked = &mut pass.checked;

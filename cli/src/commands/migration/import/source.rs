@@ -212,10 +212,20 @@ impl Import {
     fn read_files(&self) -> Result<Tree, Failure> {
         let ensemble = Ensemble::find(&self.from_snapshot, &self.from_config, &self.data_log_dir)?;
         let (tree, report, servers) = ensemble.read()?;
-        let mut tree = Tree::cut(tree, &self.scope())?;
+        let scope = self.scope();
+        let mut tree = Tree::cut(tree, &scope)?;
         (tree.findings, tree.servers) = (report.findings, servers);
+        let answers = tree.findings.iter().any(|it| it.0 == Kind::ZookeeperRuns);
+        if (answers || report.has_changed) && !self.verify {
+            for (session, paths) in &report.written {
+                if let Some(path) = paths.iter().find(|path| scope.target(path).is_some()) {
+                    let text = format!("the open session {session:#x} has written {path}");
+                    tree.findings.push((Kind::StillRunning, text));
+                }
+            }
+        }
         // Other applications keep writing while a part moves.
-        let is_part = self.scope().from != "/" || !self.exclude.is_empty();
+        let is_part = scope.from != "/" || !self.exclude.is_empty();
         if is_part || self.verify {
             tree.findings
                 .retain(|(kind, _)| !matches!(kind, Kind::Running | Kind::ZookeeperRuns));

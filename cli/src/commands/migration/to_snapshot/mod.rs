@@ -13,7 +13,7 @@ use folkmoot_client::{Session, WallTime, Zxid};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::import::{Side, Transfer};
 use folkmoot_zookeeper::saved::Kind;
-use folkmoot_zookeeper::saved::export::{Export, ExportError, Route, Setting};
+use folkmoot_zookeeper::saved::export::{Export, ExportError, Route, Setting, closed};
 use serde::Serialize;
 
 pub(crate) use self::args::ToSnapshot;
@@ -34,6 +34,8 @@ const REPLACE: &str = "while all ZooKeeper servers stay stopped, move version-2 
                        and dataLogDir, and copy the new one into dataDir";
 const BEGIN: &str = "the directory has only these nodes, so use it only as the dataDir of a new \
                      ensemble: for an existing one, export again with --merge";
+const NOT_CLOSED: &str =
+    "warning: the export cannot see every running client: only --close excludes later writes";
 const SAME: &str =
     "give all servers this same export: ZooKeeper does not notice if two exports differ";
 
@@ -85,6 +87,9 @@ pub(crate) async fn run(
     }
     let (export, exported) = prepare(global, session, route, directory, options, out).await?;
     exported.findings.warn();
+    if !options.close {
+        note(NOT_CLOSED);
+    }
     if !options.dry_run {
         directory::write(directory, export.zxid, &export.encode()).await?;
     }
@@ -128,6 +133,9 @@ async fn prepare<'a>(
             "ZooKeeper's last zxid is {:#x}, written at {when}",
             tree.zxid
         ));
+        if ensemble.is_unasked(&report) {
+            findings.add_for_all(Kind::Unasked);
+        }
         for (kind, text) in report.findings {
             match kind {
                 // ZooKeeper keeps its settings.
@@ -146,6 +154,16 @@ async fn prepare<'a>(
     }
     let (zxid, merged_zxid) = (state.zxid(), zookeeper.as_ref().map(|tree| tree.zxid));
     let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    if let Some(tree) = &zookeeper {
+        for top in closed::missing_exports(&state, route.from, tree) {
+            findings.add_for_all(Kind::MissingExport).paths.push(top);
+        }
+    }
+    if !options.close {
+        for path in closed::in_use(&state, route.from) {
+            findings.add_for_all(Kind::StillRunning).paths.push(path);
+        }
+    }
     let mut export = Export::new(&state, route, zookeeper, now).map_err(failure)?;
     drop(state);
     for (finding, paths) in std::mem::take(&mut export.findings) {

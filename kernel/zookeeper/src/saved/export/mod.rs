@@ -4,6 +4,7 @@
 //! `recorded` finds the changes that this would undo, `settings` lists what ZooKeeper needs for the
 //! result, and `encode` produces the bytes.
 
+pub mod closed;
 mod encode;
 mod recorded;
 mod settings;
