@@ -128,9 +128,12 @@ def test_subtree(seed: int, tmp_path: Path) -> None:
         with ensemble(second, merged) as [address]:
             staying.check_same(address)
             tree.check_same(address)
+            # An import never replaces the ephemeral nodes of an open session.
+            left.close()
+            # ZooKeeper has kept the export's marker, and a chroot does not hide it.
+            live = ["--from-zookeeper", f"{address}/app", "--auth", SUPERUSER, "--dry-run"]
+            folkmoot.run("import", *live, "--to", f"/zk{top}", "--accept-loss")
 
-        # An import never replaces the ephemeral nodes of an open session.
-        left.close()
         source = ["--from-snapshot", str(merged), "--subtree", "/app"]
         folkmoot.copy(*source, "--to", "/zk/again")
         tree.check_copy(folkmoot.address, "/again")

@@ -141,7 +141,7 @@ fn an_export_is_rehearsed_and_closes_its_subtree() {
 fn a_closed_subtree_belongs_to_the_descendants_of_its_export() {
     let ((cluster, gateways), (other, _)) = (start(1, ""), start(1, ""));
     let mut client = session(&gateways[0]);
-    for path in ["/a", "/a/gone", "/b"] {
+    for path in ["/a", "/a/in", "/a/in/gone", "/b"] {
         client.ask(wire::CREATE, body().node(path, 0)).unwrap();
     }
     let temporary = tempfile::tempdir().unwrap();
@@ -175,11 +175,30 @@ fn a_closed_subtree_belongs_to_the_descendants_of_its_export() {
         .failed(1, "import-loses", "=stale-files");
 
     zookeeper.run_ok(&["import", "--subtree", "/a", "--from-snapshot", &first]);
-    zookeeper.run_ok(&["set", "/zk/a", "2"]);
-    zookeeper.run_ok(&["delete", "/zk/a/gone"]);
-    zookeeper.run_ok(&["export", "/zk/a", "--close", "--to-snapshot", &later]);
-    cli.run(&["import", "--subtree", "/a", "--from-snapshot", &old])
+    zookeeper.run_ok(&["set", "/zk/a/in", "2"]);
+    zookeeper.run_ok(&["delete", "/zk/a/in/gone"]);
+    let part = ["export", "/zk/a/in", "--close", "--overwrite", "--merge"];
+    zookeeper.run_ok(&[&part[..], &[first.as_str(), "--to-snapshot", &later]].concat());
+    let refuse = |top: &str, files: &str| {
+        cli.run(&[
+            "import",
+            "--to=/zk/a",
+            "--subtree",
+            top,
+            "--from-snapshot",
+            files,
+        ])
         .failed(1, "import-conflicts", "install that export");
-    cli.run_ok(&["import", "--subtree", "/a", "--from-snapshot", &later]);
-    assert!(cli.children("/zk/a").is_empty());
+    };
+    refuse("/a", &old);
+    refuse("/b", &later);
+
+    // A repeated closing keeps its id, but a part that was open gets a new one.
+    cli.run_ok(&[&close[..], &["repeated"]].concat());
+    cli.run_ok(&["import", "--subtree", "/a/in", "--from-snapshot", &later]);
+    assert!(cli.children("/zk/a/in").is_empty());
+    cli.run_ok(&[&close[..], &["nested"]].concat());
+    refuse("/a", &later);
+    cli.run_ok(&["import", "--subtree", "/a", "--from-snapshot", "nested"]);
+    cli.run_ok(&["set", "/zk/a/in", "3"]);
 }

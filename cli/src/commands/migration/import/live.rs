@@ -10,6 +10,7 @@ use folkmoot_core::state::is_within;
 use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, Identity};
+use folkmoot_zookeeper::saved::export::closed::Markers;
 use folkmoot_zookeeper::saved::next_child;
 use folkmoot_zookeeper::source::{Error, Found, Read, Reply, Request, Stat};
 
@@ -181,9 +182,21 @@ impl Live {
             return Err(self.scope.missing());
         }
         tree.ancestors = self.read_ancestors().await?;
+        tree.markers = self.read_markers().await?;
         tree.has_changed = tree.nodes.iter().any(|node| is_later(node, began))
             || tree.gone.iter().any(|path| !known.contains(path));
         Ok(tree.sorted())
+    }
+
+    /// A chroot does not hide them, because only the scope applies it.
+    async fn read_markers(&mut self) -> Result<Markers, Failure> {
+        let request = Request::Read(Read::Data, Markers::PATH);
+        let reply = self.connection.ask(request).await?;
+        match Reply::parse(&reply).and_then(|mut reply| reply.found(Read::Data)) {
+            Ok(Found::Data(value, _)) => Ok(Markers::decode(value.as_deref())),
+            Ok(Found::Children(_)) | Err(Error::NoNode | Error::NoAuth) => Ok(Markers::default()),
+            Err(error) => Err(failed(&format!("cannot read {}", Markers::PATH), error)),
+        }
     }
 
     async fn read_ancestors(&mut self) -> Result<Vec<CopiedNode>, Failure> {

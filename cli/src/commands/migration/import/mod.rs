@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::pin::{Pin, pin};
 
 use folkmoot_client::{ClientConfig, Session, Watch, WatchOptions};
-use folkmoot_core::import_plan::{Fate, Plan};
+use folkmoot_core::import_plan::{Conflict, Fate, Plan};
 use folkmoot_core::import_sides::original;
 use folkmoot_core::state::is_within;
 use folkmoot_proto::client::ChangeKind;
@@ -200,7 +200,7 @@ struct Copier<'a> {
     writer: Writer<'a>,
     /// The nodes that were copied while following. They are deleted with their originals.
     copied: BTreeSet<String>,
-    /// The closed nodes, which belong to the source and thus have no conflicts.
+    /// The closed nodes, which belong to the source.
     returning: BTreeSet<String>,
     /// The source at the beginning of following, so that later passes read only its changes.
     earlier: Tree,
@@ -320,12 +320,11 @@ impl Copier<'_> {
     ) -> Result<(Pass, Changes), Failure> {
         tree.has_changed &= is_last;
         let last = tree.last();
+        let markers = std::mem::take(&mut tree.markers);
         let mut pass = self.examine(tree).await?;
-        let (closed, descends) = returning::closed(self.session, &pass).await?;
-        // After the first pass, the copy is no longer the exported one.
-        if descends || !self.returning.is_empty() {
-            self.returning = closed;
-        } else if !self.options.load.overwrite {
+        let (closed, lacks_export) = returning::closed(self.session, &pass, &markers).await?;
+        self.returning = closed;
+        if lacks_export && !self.options.load.overwrite {
             let failure = Code::from("import-conflicts").because(returning::NOT_INSTALLED);
             let findings = &pass.checked.findings;
             return Err(findings.refusal(failure.and(&last.text), &last, self.out));
@@ -412,8 +411,9 @@ impl Copier<'_> {
             });
             let (extra, target) = (Vec::from_iter(extra), &pass.target);
             let mut plan = self.writer.plan(&pass.checked, target, extra, true).await?;
+            // An interrupted return can have copied a later state with the same marker.
             plan.conflicts
-                .retain(|path, _| !self.returning.contains(path));
+                .retain(|path, it| *it == Conflict::Newer || !self.returning.contains(path));
             let outdated = plan.outdated.iter().rev().filter(|it| pass.can_delete(it));
             let outdated = Vec::from_iter(outdated.map(|path| shown(path).to_owned()));
             let checked = &mut pass.checked;

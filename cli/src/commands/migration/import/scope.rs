@@ -8,6 +8,7 @@ use folkmoot_proto::import::CopiedNode;
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, ROOT};
 use folkmoot_zookeeper::kernel_path;
+use folkmoot_zookeeper::saved::export::closed::Markers;
 
 use super::paths::{OWN, shown};
 use crate::failure::{Code, Failure};
@@ -49,8 +50,9 @@ impl Scope {
 
     /// Returns the cluster's path for one of ZooKeeper, if the node is part of the copy.
     pub(super) fn target(&self, path: &str) -> Option<String> {
-        // ZooKeeper's own nodes have a meaning only below the root.
-        let is_misplaced = self.to != ROOT && is_within(path, shown(OWN));
+        // ZooKeeper's own nodes have a meaning only below the root, and the markers only in ZooKeeper.
+        let is_misplaced =
+            (self.to != ROOT && is_within(path, shown(OWN))) || is_within(path, Markers::PATH);
         let below = path.strip_prefix(self.from.trim_end_matches('/'))?;
         let target = join(&self.to, below);
         (is_within(path, &self.from) && !is_misplaced && !self.excludes(&target)).then_some(target)
@@ -146,6 +148,7 @@ mod tests {
             ("", "/", None, "/", Some("/zk")),
             ("", "/", None, "/zookeeper", Some("/zk/zookeeper")),
             ("", "/", Some("/zk/b"), "/zookeeper/quota", None),
+            ("", "/", None, Markers::PATH, None),
             ("", "/", Some("/zk/b"), "/a", Some("/zk/b/a")),
             ("", "/app/", None, "/app/a", Some("/zk/app/a")),
             ("", "/app", None, "/app2", None),

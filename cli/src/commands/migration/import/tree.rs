@@ -2,6 +2,7 @@
 
 use folkmoot_proto::import::{CopiedNode, ZXID_MAX, floor_above};
 use folkmoot_proto::{WallTime, Zxid};
+use folkmoot_zookeeper::saved::export::closed::Markers;
 use folkmoot_zookeeper::saved::{self, Kind, next_children};
 use serde::Serialize;
 
@@ -37,6 +38,7 @@ pub(super) struct Tree {
     pub(super) nodes: Vec<CopiedNode>,
     /// Placeholders for the nodes above the copy, parents first.
     pub(super) ancestors: Vec<CopiedNode>,
+    pub(super) markers: Markers,
     pub(super) ephemeral: Vec<String>,
     pub(super) unreadable: Vec<String>,
     /// Nodes that were listed or reported, and do not exist any more.
@@ -109,6 +111,7 @@ impl Tree {
             return Err(scope.missing());
         }
         let mut tree = Self::at(saved.zxid);
+        tree.markers = Markers::read(&saved);
         for (path, model) in scope.ancestors() {
             let model = saved.nodes.get(model).ok_or_else(|| scope.missing())?;
             tree.ancestors.push(placeholder(path, model.acl.clone()));

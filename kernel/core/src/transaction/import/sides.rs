@@ -18,26 +18,35 @@ use crate::state::{LEVEL_OF_TRANSFERS, View, is_within};
 use crate::transaction::revocations::check_level;
 use crate::transaction::{TransactionBuilder, groups, tree};
 
-/// The tops of the subtrees that have another side than their parents. The node exists only while
+/// The tops of the subtrees that have another closing than their parents. The node exists only while
 /// one is closed, because each write below [`ROOT`] decodes it.
-const SIDES: &str = "/folkmoot/imports/sides";
+pub const SIDES: &str = "/folkmoot/imports/sides";
 /// The parent of a node for each imported top, with the [`Transfer`] of its last import.
 const ORIGINALS: &str = "/folkmoot/imports/originals";
 /// The nodes of ZooKeeper and of the gateway themselves, which never move.
 const OWN: &str = "/zk/zookeeper";
 
-type Sides = BTreeMap<String, Side>;
+/// The zxid and the time at which a subtree was closed. The time tells clusters apart.
+pub type Closing = (u64, u64);
+/// The value of [`SIDES`]. An open subtree has no closing.
+pub type Sides = BTreeMap<String, Option<Closing>>;
 
-fn sides(view: &impl View) -> Sides {
-    let sides = view
-        .node(SIDES)
-        .and_then(|node| serde_json::from_slice(node.data).ok());
+#[must_use]
+pub fn decode_sides(value: Option<&[u8]>) -> Sides {
+    let sides = value.and_then(|value| serde_json::from_slice(value).ok());
     sides.unwrap_or_default()
 }
 
-fn side_at(sides: &Sides, path: &str) -> Side {
-    let nearest = upwards(path).find_map(|path| sides.get(path).copied());
-    nearest.unwrap_or(Side::Cluster)
+#[must_use]
+pub fn sides(view: &impl View) -> Sides {
+    decode_sides(view.node(SIDES).map(|node| node.data))
+}
+
+/// Returns the closing since which no client has written to a path.
+#[must_use]
+pub fn closing_at(sides: &Sides, path: &str) -> Option<Closing> {
+    let nearest = upwards(path).find_map(|path| sides.get(path).copied())?;
+    nearest.filter(|_| !is_within(path, OWN))
 }
 
 /// Returns the last transfer with an original for each imported top.
@@ -71,18 +80,17 @@ pub(crate) fn transfer(draft: &mut TransactionBuilder, call: Transfer) -> Result
     };
     let before = sides(draft.view());
     let mut wanted = before.clone();
-    wanted
-        .retain(|top, _| !is_within(top, root) || call.except.iter().any(|it| is_within(top, it)));
-    wanted.insert(root.to_owned(), to);
-    wanted.extend(
-        call.except
-            .iter()
-            .map(|top| (top.clone(), side_at(&before, top))),
-    );
+    for top in call.except.iter().chain([&call.root]) {
+        wanted.insert(top.clone(), closing_at(&before, top));
+    }
+    let now = (draft.stamp().zxid.0, draft.stamp().wall_time.0);
     let mut after = Sides::new();
-    for (top, side) in wanted {
-        if side_at(&after, &top) != side {
-            after.insert(top, side);
+    for (top, mut closing) in wanted {
+        if is_within(&top, root) && !call.except.iter().any(|it| is_within(&top, it)) {
+            closing = (to == Side::ZooKeeper).then_some(closing.unwrap_or(now));
+        }
+        if closing_at(&after, &top) != closing && !is_within(&top, OWN) {
+            after.insert(top, closing);
         }
     }
     if !after.is_empty() {
@@ -116,8 +124,7 @@ pub(crate) fn check_open(draft: &TransactionBuilder) -> Result<(), Refusal> {
         | Effect::DeleteNode { path, .. }
         | Effect::SetAttributes { path, .. } = effect
             && is_within(path, ROOT)
-            && !is_within(path, OWN)
-            && side_at(decoded.get_or_insert_with(|| sides(draft.view())), path) == Side::ZooKeeper
+            && closing_at(decoded.get_or_insert_with(|| sides(draft.view())), path).is_some()
             && !mutation::is_on(Mutation::ClosedSubtreeWritable)
         {
             let text = format!(

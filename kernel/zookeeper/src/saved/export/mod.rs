@@ -24,6 +24,7 @@ use folkmoot_proto::zookeeper::{
 };
 use folkmoot_proto::{NodePath, WallTime, Zxid};
 
+use self::closed::Markers;
 pub use self::settings::Setting;
 use super::{Kind, Node, Replay, Tree, next_children, parent};
 use crate::records::{client_path, kernel_path};
@@ -119,6 +120,7 @@ impl Export {
     ) -> Result<Self, ExportError> {
         let is_merge = zookeeper.is_some();
         let tree = zookeeper.unwrap_or_else(new_tree);
+        let markers = Markers::read(&tree).after(cluster, route);
         let mut export = Self {
             zxid: first_zxid(cluster.zxid(), tree.zxid)?,
             exported: 0,
@@ -126,6 +128,7 @@ impl Export {
             nodes: stored(tree.nodes),
             sessions: tree.sessions,
         };
+        export.nodes.remove(Markers::PATH);
         export.check_imports(cluster, route, Zxid(tree.zxid.cast_unsigned()));
         let mut subtree = export.read(cluster, route)?;
         export.exported = subtree
@@ -155,6 +158,11 @@ impl Export {
             }
         }
         export.nodes.append(&mut subtree);
+        if let Some(node) = markers {
+            // As with ZooKeeper's own nodes, the parent does not count the creation.
+            export.nodes.entry(OWN.to_owned()).or_default();
+            export.nodes.insert(Markers::PATH.to_owned(), node);
+        }
         for path in settings::with_rare_digests(&export.nodes) {
             export.report(Kind::MixedDigests, &path);
         }
