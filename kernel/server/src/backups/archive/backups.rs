@@ -29,7 +29,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 const WRITE: &str = "write a backup";
-const LIST: &str = "list the backups";
+pub(super) const LIST: &str = "list the backups";
 const DELETE: &str = "delete old backups";
 
 /// The reason a regular backup was not written.
@@ -104,11 +104,7 @@ impl KeptBackups<'_> {
     async fn until_lost(&self, newest: BackupName) {
         loop {
             let _ = tokio::time::timeout(CHECK_EVERY, self.shared.recovered.notified()).await;
-            let list = async || {
-                self.shared.store.create().await?;
-                self.shared.has_all_from(newest.index).await
-            };
-            if !self.shared.reporter.insist(LIST, 0, list).await {
+            if self.shared.has_all_from(newest.index).await == Some(false) {
                 tracing::warn!("the last backup or the log after it is gone: writing a new backup");
                 return;
             }

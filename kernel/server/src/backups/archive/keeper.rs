@@ -9,7 +9,7 @@ use folkmoot_proto::{ClusterId, LogIndex};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, Notify, watch};
 
-use super::backups::KeptBackups;
+use super::backups::{KeptBackups, LIST};
 use super::files::{BackupName, LogName};
 use super::log::{Log, LogProgress};
 use crate::config::{Backups, ServerConfig};
@@ -56,16 +56,31 @@ impl Shared {
     }
 
     /// Returns whether the store still has the last backup, and each file of the log after it.
-    pub(super) async fn has_all_from(&self, backup: LogIndex) -> Result<bool, StoreError> {
+    /// Returns none after a failure, which it reports.
+    pub(super) async fn has_all_from(&self, backup: LogIndex) -> Option<bool> {
+        // Not watched, because the many requests of a merge take long in a healthy store too.
         let _deleting = self.deleting.lock().await;
         // Read before the listing, which can lack a file that is written meanwhile.
         let mut needed = self.log_files_from(backup.next());
-        let names = self.store.list().await?.files;
+        let list = async {
+            self.store.create().await?;
+            self.store.list().await
+        };
+        let names = self.reporter.attempt(LIST, 0, list).await?.files;
         for log in names.iter().filter_map(|name| LogName::parse(name)) {
             needed.remove(&log.first);
         }
+        // A loss counts once, and is a gap from then on. Otherwise a server whose state stays
+        // behind its archive would write the same backup again and again.
+        if let Some(lost) = needed.last() {
+            let mut files = lock(&self.log_files);
+            files.retain(|file| file > lost);
+            self.log.send_modify(|log| {
+                log.begins = log.begins.max(files.first().copied().unwrap_or(log.next));
+            });
+        }
         let mut backups = names.iter().filter_map(|name| BackupName::parse(name));
-        Ok(needed.is_empty() && backups.any(|found| found.index == backup))
+        Some(needed.is_empty() && backups.any(|found| found.index == backup))
     }
 
     /// Returns the files with the entries from `first` on, and drops the record of earlier ones.

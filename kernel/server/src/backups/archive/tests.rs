@@ -401,7 +401,22 @@ async fn a_deleted_backup_or_log_after_it_is_found() {
         assert!(shared.has_all_from(LogIndex(backup)).await.unwrap());
         fs::remove_file(deleted).unwrap();
         assert!(!shared.has_all_from(LogIndex(backup)).await.unwrap());
+        // The same backup again would not replace the lost log.
+        let again = shared.has_all_from(LogIndex(backup)).await;
+        assert_eq!(again, Some(backup < 5));
     }
+    assert_eq!(shared.log.borrow().begins, LogIndex(6));
+}
+
+#[tokio::test]
+async fn the_wait_for_a_merge_is_no_failure_of_the_store() {
+    let (folder, problems) = (Folder::new(), Problems::default());
+    let mut shared = folder.shared(&problems);
+    shared.reporter.patience = Duration::from_millis(1);
+    let _merging = shared.deleting.lock().await;
+    let check = shared.has_all_from(LogIndex(1));
+    let waited = tokio::time::timeout(20 * shared.reporter.patience, check).await;
+    assert!(waited.is_err() && problems.list().is_empty());
 }
 
 /// Entries can be missing although no later one arrives, for example after a snapshot.
