@@ -4,6 +4,7 @@ use folkmoot_client::{LogIndex, PeerStatus, Problem, ServerHealth, ServerId};
 use folkmoot_proto::health::{CLIENT_EXPIRY, UNANSWERED};
 use serde::{Deserialize, Serialize};
 
+use super::checks::MOMENTARY;
 use super::{Answer, ClusterStatus, Endpoint, Listed, Reported, Server, ServerRole};
 
 /// Milliseconds without an answer after which a server counts as failed.
@@ -243,8 +244,8 @@ fn describe(problem: &Problem) -> Option<String> {
         return Some(format!("{message} [{code}, {count}]"));
     }
     let ago = age(problem.age_ms);
-    // A gap or a change in the audit log remains.
-    if code == "audit" && problem.age_ms < RECENT_MS {
+    // These end at once, but their cause or their damage remains.
+    if (code == "audit" || MOMENTARY.contains(&code.as_str())) && problem.age_ms < RECENT_MS {
         return Some(format!("{ago} ago: {message} [{code}, {count}]"));
     }
     // Any part of the message can advise a step, which is now needless or harmful.
@@ -338,7 +339,12 @@ mod tests {
         problem.message = "repair its files: run `folkmoot rebuild`".to_owned();
         let ended = describe(&problem).unwrap();
         assert_eq!(ended, "a problem ended 0 s ago [restart, once]");
-        for (code, is_present) in [("restart", true), ("audit", false)] {
+        for (code, is_present) in [
+            ("restart", true),
+            ("audit", false),
+            ("buffers", false),
+            ("internal-error", false),
+        ] {
             (problem.code, problem.is_present) = (code.to_owned(), is_present);
             assert!(describe(&problem).unwrap().contains(&problem.message));
         }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{ClusterStatus, Server};
 
 /// The problems that end at once, and the milliseconds for which they count.
-const MOMENTARY: [&str; 2] = ["internal-error", "buffers"];
+pub(super) const MOMENTARY: [&str; 2] = ["internal-error", "buffers"];
 const MOMENTARY_COUNT_MS: u64 = 10 * 60_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
