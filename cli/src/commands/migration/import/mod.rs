@@ -8,6 +8,7 @@ mod changes;
 mod check;
 mod connection;
 mod live;
+mod pass;
 mod paths;
 mod returning;
 mod scope;
@@ -35,8 +36,8 @@ use tokio::task::unconstrained;
 use self::changes::Changes;
 use self::check::{Checked, LeftOut, add_own_node, check};
 use self::live::{Live, Marks};
-use self::paths::{OWN, QUOTA, is_reserved, shown};
-use self::scope::Scope;
+use self::pass::Pass;
+use self::paths::{OWN, shown};
 use self::source::RETRY;
 pub(crate) use self::source::{Import, Load};
 pub(super) use self::target::transfer;
@@ -207,32 +208,6 @@ struct Copier<'a> {
     records_transfer: bool,
     /// In a dry run, it includes the earlier subtrees, which the cluster does not count yet.
     growth: &'a mut Growth,
-}
-
-/// Both trees.
-struct Pass {
-    scope: Scope,
-    checked: Checked,
-    left_out: LeftOut,
-    target: Target,
-}
-
-impl Pass {
-    /// Returns the cluster's nodes that are not among the copies, in the order of their paths.
-    fn extra(&self) -> impl Iterator<Item = &String> {
-        let is_own = |path: &str| [OWN, QUOTA].contains(&path) || is_reserved(path);
-        let paths = self.target.nodes.keys();
-        paths.filter(move |path| !self.checked.has(path) && !is_own(path))
-    }
-
-    /// Returns whether the source lacks an extra node, so that it is not merely left out.
-    fn is_surplus(&self, path: &str) -> bool {
-        !self.left_out.covers(path) && !self.scope.excludes(path)
-    }
-
-    fn can_delete(&self, path: &str) -> bool {
-        self.is_surplus(path) && !self.target.is_needed(path)
-    }
 }
 
 impl Copier<'_> {

@@ -7,7 +7,7 @@ use folkmoot_core::import_sides::{SIDES, closing_at, decode_sides};
 use folkmoot_proto::import::IMPORTS;
 use folkmoot_zookeeper::saved::export::closed::Markers;
 
-use super::Pass;
+use super::pass::Pass;
 use crate::failure::Failure;
 
 pub(super) const NOT_INSTALLED: &str = "the subtree is closed, and the source does not continue from its export: \
