@@ -194,6 +194,7 @@ fn a_closed_subtree_belongs_to_the_descendants_of_its_export() {
     refuse("/b", &later);
 
     // A repeated closing keeps its id, but a part that was open gets a new one.
+    let close = ["export", "/zk/a", "--close", "--to-snapshot"];
     cli.run_ok(&[&close[..], &["repeated"]].concat());
     cli.run_ok(&["import", "--subtree", "/a/in", "--from-snapshot", &later]);
     assert!(cli.children("/zk/a/in").is_empty());
