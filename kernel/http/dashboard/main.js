@@ -37,8 +37,12 @@ function draw() {
   const showsVerdict = first === 'cluster' && parts.length === 0;
   const [me, content, verdict] = tracking(() =>
     isSigningIn
-      ? [undefined, signIn(), false]
-      : [read.whoami().data, (PAGES.get(first) ?? unknown)({ parts, query }), !showsVerdict && verdictBanner()],
+      ? [undefined, signIn(), undefined]
+      : [
+          read.whoami().data,
+          (PAGES.get(first) ?? unknown)({ parts, query }),
+          showsVerdict ? undefined : verdictBanner(),
+        ],
   );
   const stale = store.paused ? undefined : staleness();
   const tab = (/** @type {string} */ tab) =>

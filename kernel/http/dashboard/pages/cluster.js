@@ -49,7 +49,7 @@ export function cluster({ parts: [id] }) {
 export function verdictBanner() {
   const resource = read.status();
   const headline = isCurrent(resource) && resource.data?.headline;
-  if (!headline || headline.verdict === 'healthy') return false;
+  if (!headline || headline.verdict === 'healthy') return undefined;
   const attributes = { key: 'verdict', class: VERDICTS[headline.verdict] ?? 'bad' };
   return h('p', attributes, h('strong', {}, `${headline.title}.`), ' ', link(page([]), 'See why.'));
 }
