@@ -259,7 +259,11 @@ function server(status, isLive, id, trail) {
         findings(
           problems.map((problem) => [
             problem.present ? 'bad' : 'quiet',
-            message(problem.present || /^(audit|buffers|internal-error)$/.test(problem.code) ? problem.message : 'a problem has ended'),
+            message(
+              problem.present || /^(audit|buffers|internal-error)$/.test(problem.code)
+                ? problem.message
+                : 'a problem has ended',
+            ),
             `${problem.code}, ${count(problem.count, 'time')}, last ${duration(problem.age_ms)} ago`,
           ]),
         ),
