@@ -18,6 +18,10 @@ const TESTS: [&str; 4] = [
 ];
 const PYTHON: &str = "client/python";
 const GO: &str = "client/go";
+/// These tests require that a denial ends a cache and `Run`, which the changelog lists as corrected.
+/// The working tree has them under the same names, with the right result.
+const CORRECTED: &str =
+    "-skip=^(TestACacheAgesUntilItHasReadItsSubtreeAgain|TestOnlyCurableErrorsRepeatTheWork)$";
 const HAS_PYTEST: &str =
     "import sys, pytest; sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
 
@@ -52,7 +56,7 @@ impl Libraries {
         let (mut python, mut go) = (self.python(), self.go());
         // Only an installed package has the entry point of the plugin.
         python.args(["-m", "pytest", "-q", "-p", "folkmoot.pytest_plugin"]);
-        go.args(["test", "-count=1", "-vet=off", "./..."]);
+        go.args(["test", "-count=1", "-vet=off", CORRECTED, "./..."]);
         let mut failures = Vec::new();
         for (language, mut tests) in [("Python", python), ("Go", go)] {
             println!("Running the {language} tests of release {RELEASE}");
