@@ -84,7 +84,7 @@ fn r72_a_server_stops_when_its_data_is_gone() {
         let aside = gone.with_extension("aside");
         fs::rename(&gone, &aside).unwrap();
         fs::remove_dir_all(aside).unwrap();
-        // The log can notice it first, if it is just creating a segment.
+        // The log can fail first, while it creates a segment.
         cluster
             .ended(id)
             .failed(1, "server-ended", "the server stopped because");
