@@ -1,6 +1,6 @@
 //! The first state of a cluster that succeeds another one, and its wait for former leases (rule R73).
 
-use std::time::Duration;
+use core::time::Duration;
 
 use folkmoot_proto::LogTime;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
