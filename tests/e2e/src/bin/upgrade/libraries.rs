@@ -21,7 +21,10 @@ const GO: &str = "client/go";
 /// These tests require that a denial ends a cache and `Run`, which the changelog lists as corrected.
 /// The working tree has them under the same names, with the right result.
 const CORRECTED: &str =
-    "-skip=^(TestACacheAgesUntilItHasReadItsSubtreeAgain|TestOnlyCurableErrorsRepeatTheWork)$";
+    "TestACacheAgesUntilItHasReadItsSubtreeAgain|TestOnlyCurableErrorsRepeatTheWork";
+/// This test counts all goroutines of its process. Another one never closes its client, whose shared
+/// session thus stays open.
+const ALONE: &str = "TestNoGoroutineOutlivesClose";
 const HAS_PYTEST: &str =
     "import sys, pytest; sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
 
@@ -53,12 +56,20 @@ impl Libraries {
 
     /// Runs the tests of both languages, even if the first ones fail.
     pub(crate) fn check(&self, folkmoot: &Path) -> Result<()> {
-        let (mut python, mut go) = (self.python(), self.go());
+        let mut python = self.python();
         // Only an installed package has the entry point of the plugin.
         python.args(["-m", "pytest", "-q", "-p", "folkmoot.pytest_plugin"]);
-        go.args(["test", "-count=1", "-vet=off", CORRECTED, "./..."]);
+        let filters = [
+            format!("-skip=^({CORRECTED}|{ALONE})$"),
+            format!("-run=^{ALONE}$"),
+        ];
+        let [go, alone] = filters.map(|filter| {
+            let mut go = self.go();
+            go.args(["test", "-count=1", "-vet=off", &filter, "./..."]);
+            go
+        });
         let mut failures = Vec::new();
-        for (language, mut tests) in [("Python", python), ("Go", go)] {
+        for (language, mut tests) in [("Python", python), ("Go", go), ("remaining Go", alone)] {
             println!("Running the {language} tests of release {RELEASE}");
             if let Err(error) = run(tests.env("FOLKMOOT_PROGRAM", folkmoot)) {
                 failures.push(format!(
