@@ -63,6 +63,13 @@ fn a_syntax_error_in_the_context_is_named() {
     let whoami = cli.run(&["auth", "whoami", "--authority", folder.to_str().unwrap()]);
     let notes = whoami.succeeded().stderr;
     assert!(notes.contains("line 1 (endpoints)"), "{notes}");
+    cli.run(&[
+        "cluster",
+        "end-wait",
+        "--authority",
+        folder.to_str().unwrap(),
+    ])
+    .failed(2, "configuration", "line 1 (endpoints)");
 
     fs::write(folder.join("context.toml"), "endpoints = oops").unwrap();
     let mut arguments = words("certificate client --name app --out app --authority");

@@ -13,7 +13,7 @@ use folkmoot_proto::access::{ROOT, Right, Rights, Target};
 
 use crate::args::{Format, Global};
 use crate::commands::audit::print_document;
-use crate::commands::cluster::certificate::{as_root, authority_directory};
+use crate::commands::cluster::certificate::{as_root_despite_context, authority_directory};
 use crate::commands::session::{shortened, time};
 use crate::connect::{self, Interrupts};
 use crate::failure::{Failure, REFUSED};
@@ -97,7 +97,7 @@ async fn connected<T>(
     auth: &Auth,
     body: impl AsyncFnOnce(&Admin<'_>, &Session) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let config = connect::config(&as_root(global, auth.authority.as_deref())?)?;
+    let config = connect::config(&as_root_despite_context(global, auth.authority.as_deref())?)?;
     let admin = Admin {
         config: config.clone(),
         context: None,

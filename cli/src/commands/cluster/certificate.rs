@@ -97,7 +97,19 @@ fn endpoints(global: &Global, authority: &Path) -> Result<Vec<String>, Failure> 
 }
 
 /// Returns the options with which a command acts as `root`, if the operator has named an authority.
+/// Fails for a broken context, which can name another cluster than the authority's.
 pub(crate) fn as_root(global: &Global, authority: Option<&Path>) -> Result<Global, Failure> {
+    if let Some(authority) = authority {
+        endpoints(global, authority)?;
+    }
+    as_root_despite_context(global, authority)
+}
+
+/// Like [`as_root`], but only warns of a broken context, because scripts with `auth` can rely on that.
+pub(crate) fn as_root_despite_context(
+    global: &Global,
+    authority: Option<&Path>,
+) -> Result<Global, Failure> {
     let mut chosen = global.clone();
     if let Some(authority) = authority {
         let endpoints = match endpoints(global, authority) {
