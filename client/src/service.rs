@@ -92,6 +92,7 @@ impl Client {
             let opened = tokio::select! {
                 biased;
                 () = &mut shutdown => return Ok(()),
+                error = self.shared.until_closed() => Err(error),
                 opened = opening => opened,
             };
             (is_repeat, was_denied) = (true, false);

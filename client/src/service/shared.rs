@@ -13,6 +13,8 @@ use crate::{Attempt, AttemptError, Client, ConnectError, Session, SessionState};
 
 /// The time for which a caller waits to learn whether a session without a lease still lives.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest wait for a close. A session can outlive its lease, and still hold its locks.
+const CLOSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// An attempt to open a session, and later its result.
 type Opening = watch::Receiver<Option<Result<Session, ConnectError>>>;
@@ -132,7 +134,7 @@ impl SharedSession {
             let lease = session
                 .state_changes()
                 .time_until(SessionState::LeaseExpired);
-            let _ = timeout(lease, session.close()).await;
+            let _ = timeout(lease.max(CLOSE_TIMEOUT_MIN), session.close()).await;
         }
         let successor = self.state().successor.take();
         if let Some(links) = successor {
@@ -176,4 +178,42 @@ fn closed() -> ConnectError {
     let error = AttemptError::Failed { reason };
     let attempts = vec![Attempt { endpoint, error }];
     ConnectError::NoServerReachable { attempts }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::session::tests::without_lease;
+    use crate::transport::connector::Connector;
+    use crate::transport::connector::tests::credentials;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_session_without_a_lease_gets_time_to_close() {
+        let (session, _commands) = without_lease(None);
+        let shared = SharedSession::default();
+        shared.state().opening = Some(watch::channel(Some(Ok(session))).1);
+        let began = Instant::now();
+        shared.close().await;
+        assert_eq!(began.elapsed().as_secs(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_service_ends_as_soon_as_its_client_closes() {
+        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mut config = credentials();
+        config.endpoints = vec![silent.local_addr().unwrap().to_string()];
+        let client = Client {
+            links: Links::Cluster(Arc::new(Connector::new(config).unwrap())),
+            shared: SharedSession::default(),
+        };
+        let service = client.run(std::future::pending::<()>(), |_, _| async { Ok(()) });
+        let mut service = Box::pin(service);
+        let outage = timeout(Duration::from_secs(60), &mut service).await;
+        assert!(outage.is_err(), "{outage:?}");
+        client.shared.close().await;
+        let ended = timeout(Duration::ZERO, service).await.expect("it ends");
+        assert!(ended.unwrap_err().is::<ConnectError>());
+    }
 }
