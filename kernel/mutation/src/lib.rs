@@ -645,6 +645,8 @@ mutations! {
     SpareFormerVoters = "R72",
     /// A voter is removed although the remaining ones cannot reach each other.
     RemoveWithoutLinks = "R72",
+    /// A learner gets its vote although the cluster then survives fewer failures.
+    VoteWithoutLinks = "R72",
     /// Only the writes of clients record the log clock.
     ClockUnlogged = "R9",
     /// The leader records the log clock although no deadline is pending.

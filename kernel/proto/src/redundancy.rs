@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use folkmoot_mutation::{Mutation, is_on};
 
 use crate::ServerId;
-use crate::servers::ChangeRefused;
+use crate::servers::{ChangeRefused, Servers};
 
 /// The voters of a cluster, and the links of those that work.
 #[derive(Clone, Debug)]
@@ -126,6 +126,57 @@ impl Redundancy {
             (false, false) => is_on(Mutation::CutIsLink),
             _ => is_on(Mutation::OneWayIsLink),
         }
+    }
+}
+
+/// The votes that learners get now.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Promotion {
+    /// The servers with these votes, if there are any.
+    pub servers: Option<Servers>,
+    /// The missing links for which further votes wait.
+    pub awaited: Vec<(ServerId, ServerId)>,
+}
+
+impl Promotion {
+    /// Promotes learners that have caught up, unless the cluster would survive fewer failures. Taking the
+    /// place of a dead voter never has that effect. Nothing waits while a working voter reports no `links`.
+    pub fn new(
+        servers: &Servers,
+        caught_up: &[ServerId],
+        works: impl Fn(ServerId) -> bool,
+        links: impl Fn(ServerId) -> Option<Vec<ServerId>>,
+    ) -> Self {
+        let count = |it: &Servers| Redundancy::new(it.voters(), it.voters(), &works, &links);
+        let harmful_cuts = |next: &Servers| {
+            let (before, after) = (count(servers), count(next));
+            let is_worse = before.working.values().all(Option::is_some)
+                && after.failures_survived() < before.failures_survived();
+            match is_worse && !is_on(Mutation::VoteWithoutLinks) {
+                true => after.cuts(),
+                false => Vec::new(),
+            }
+        };
+        let all = servers.promoted(caught_up);
+        let awaited = all.as_ref().map(harmful_cuts).unwrap_or_default();
+        if awaited.is_empty() {
+            return Self {
+                servers: all,
+                awaited,
+            };
+        }
+        // One learner must not hold up the others, which get their votes alone or in pairs.
+        let alone = caught_up.iter().map(|one| vec![*one]);
+        let pairs = caught_up.iter().flat_map(|one| {
+            let later = caught_up.iter().filter(move |other| one < *other);
+            later.map(move |other| vec![*one, *other])
+        });
+        let mut fewer = alone
+            .chain(pairs)
+            .filter_map(|some| servers.promoted(&some));
+        let servers = fewer.find(|next| harmful_cuts(next).is_empty());
+        Self { servers, awaited }
     }
 }
 

@@ -224,7 +224,7 @@ impl Server {
             ),
             (Reported::Known(Learner), Some(0)) => format!(
                 "server {server} has received all data, and votes as soon as the number of voters \
-                 remains odd"
+                 remains odd and it reaches them"
             ),
             (Reported::Known(Learner), Some(behind)) => {
                 format!("server {server} does not vote yet: it lacks {behind} entries")

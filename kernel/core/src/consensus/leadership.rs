@@ -77,6 +77,16 @@ impl Consensus {
         Some(self.membership.redundancy(self.leading()?, links))
     }
 
+    /// Records the links of the servers, and returns the missing ones for which a promotion waits.
+    pub(crate) fn review_promotion(
+        &mut self,
+        links: impl Fn(ServerId) -> Option<Vec<ServerId>>,
+    ) -> Vec<(ServerId, ServerId)> {
+        self.membership.set_links(links);
+        let leading = self.leading();
+        leading.map_or_else(Vec::new, |it| self.membership.promotion(it).awaited)
+    }
+
     fn leading(&self) -> Option<Leading<'_>> {
         let RoleState::Leader(leader) = &self.role else {
             return None;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::peer::ConsensusMessage;
-use folkmoot_proto::redundancy::Redundancy;
+use folkmoot_proto::redundancy::{Promotion, Redundancy};
 use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRecord, ServerRole, Servers};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Tick};
 
@@ -36,6 +36,8 @@ pub(super) struct Membership {
     configurations: Configurations,
     /// The highest feature level that each peer supports.
     feature_levels: BTreeMap<ServerId, u32>,
+    /// The servers whose messages arrive at each one that reports them.
+    links: BTreeMap<ServerId, Vec<ServerId>>,
 }
 
 /// The facts on which a leader decides about a change.
@@ -65,6 +67,7 @@ impl Membership {
             config: config.clone(),
             configurations: Configurations::default(),
             feature_levels: BTreeMap::new(),
+            links: BTreeMap::new(),
         };
         if log.bootstrap.is_empty() && log.wiped {
             return Ok((membership, Vec::new()));
@@ -181,6 +184,20 @@ impl Membership {
         self.feature_levels.insert(peer, level);
     }
 
+    pub(super) fn set_links(&mut self, links: impl Fn(ServerId) -> Option<Vec<ServerId>>) {
+        let all = self.servers().servers.iter();
+        self.links = all.filter_map(|it| Some((it.id, links(it.id)?))).collect();
+    }
+
+    pub(super) fn promotion(&self, leading: Leading) -> Promotion {
+        Promotion::new(
+            self.servers(),
+            &self.learners_caught_up(leading),
+            |server| self.is_up(leading, server),
+            |server| self.links.get(&server).cloned(),
+        )
+    }
+
     pub(super) fn redundancy(
         &self,
         leading: Leading,
@@ -232,7 +249,7 @@ impl Membership {
         }
         settled
             .or_else(|| self.with_new_directory(leading))
-            .or_else(|| servers.promoted(&self.learners_caught_up(leading)))
+            .or_else(|| self.promotion(leading).servers)
             .or_else(|| self.without_absent(leading))
             .map(|next| self.with_own_directory(next))
             // The servers stay the same, so that founders are still admitted by rule R21.

@@ -179,12 +179,24 @@ impl Health {
         }
     }
 
+    /// Passes the links to consensus, and returns the missing ones for which a promotion waits (rule R72).
+    pub fn review_promotion(
+        &self,
+        now: Tick,
+        consensus: &mut Consensus,
+    ) -> Vec<(ServerId, ServerId)> {
+        consensus.review_promotion(|server| self.links_at(server, now))
+    }
+
     fn redundancy(&self, now: Tick, consensus: &Consensus) -> Option<Redundancy> {
-        let links = |server: ServerId| match server == self.own {
+        consensus.redundancy(|server| self.links_at(server, now))
+    }
+
+    fn links_at(&self, server: ServerId, now: Tick) -> Option<Vec<ServerId>> {
+        match server == self.own {
             true => Some(self.peers.links.own(now)),
             false => self.peers.links.reported_by(server, now),
-        };
-        consensus.redundancy(links)
+        }
     }
 
     fn judge(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) -> (Verdict, Succession) {

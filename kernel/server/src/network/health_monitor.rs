@@ -120,6 +120,7 @@ impl HealthMonitor {
         }
         if let Some(report) = verdict.report {
             self.review_links(now, consensus.servers(), peers);
+            self.review_promotion(now, consensus);
             peers.report(report, &self.health.peers.links.own(now));
         }
         self.publish(verdict);
@@ -150,6 +151,23 @@ impl HealthMonitor {
             )
         });
         self.services.problems.update(ProblemKind::Link, message);
+    }
+
+    fn review_promotion(&self, now: Tick, consensus: &mut Consensus) {
+        let awaited = self.health.review_promotion(now, consensus).into_iter();
+        let named = awaited.map(|(one, other)| format!("between servers {one} and {other}"));
+        let named = Vec::from_iter(named).join(", and ");
+        if named.is_empty() {
+            self.services.pending.end(ProblemKind::Link, "");
+            return;
+        }
+        let message = format!(
+            "a new server waits for its vote, because there is no link {named}: if that lasts, \
+             allow UDP in both directions"
+        );
+        if self.services.pending.begin(ProblemKind::Link, "", &message) {
+            tracing::info!(target: LOG_TARGET, "{message}");
+        }
     }
 
     fn publish(&mut self, verdict: Verdict) {

@@ -1,9 +1,10 @@
 //! The servers that may stop while links are missing. Server 0 leads.
 
 use folkmoot_proto::ServerId;
-use folkmoot_proto::redundancy::Redundancy;
+use folkmoot_proto::redundancy::{Promotion, Redundancy};
+use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 
-use crate::world::stops::{Plan, remove_each, run};
+use crate::world::stops::{Plan, remove_each, replacement_waits, run};
 
 fn check(voters: u64, cuts: &[(u64, u64)], spare: &[u64], survived: u32) -> Result<(), String> {
     let plan = Plan {
@@ -90,6 +91,59 @@ pub(super) fn a_permitted_stop_survives_a_replacement() -> Result<(), String> {
         match run(&plan) {
             Ok((spare, _)) if spare.ends_with(&[2, 3]) && spare.contains(&0) == spares_leader => {}
             other => return Err(format!("{plan:?} has {other:?}")),
+        }
+    }
+    Ok(())
+}
+
+/// Server 3 takes the place of server 2.
+pub(super) fn a_vote_waits_for_its_links() -> Result<(), String> {
+    for (cuts, expected) in [(vec![(1, 3), (3, 1)], true), (vec![], false)] {
+        let plan = Plan {
+            voters: 3,
+            cuts,
+            replaced: Some(2),
+            ..Plan::default()
+        };
+        match replacement_waits(&plan) {
+            Ok(waits) if waits == expected => {}
+            other => return Err(format!("{plan:?} has {other:?}")),
+        }
+    }
+    Ok(())
+}
+
+/// Servers 0 to 2 vote. Of the learners, 3 and 4 reach only the leader, and 7 replaces server 2.
+pub(super) fn only_a_harmful_vote_waits() -> Result<(), String> {
+    let ids = |ids: &[u64]| Vec::from_iter(ids.iter().copied().map(ServerId));
+    let mut servers = Servers::default();
+    servers.servers.extend((0..8).map(|id| ServerRecord {
+        id: ServerId(id),
+        peer_address: String::new(),
+        client_address: String::new(),
+        role: if id < 3 {
+            ServerRole::Voter
+        } else {
+            ServerRole::Learner
+        },
+        incarnation: None,
+        replaces: (id == 7).then_some(ServerId(2)),
+    }));
+    for (caught_up, all_report, expected) in [
+        (ids(&[3, 4]), true, None),
+        (ids(&[3, 4]), false, Some(ids(&[0, 1, 2, 3, 4]))),
+        (ids(&[3, 4, 5]), true, Some(ids(&[0, 1, 2, 3, 5]))),
+        (ids(&[3, 4, 7]), true, Some(ids(&[0, 1, 7]))),
+    ] {
+        let links = |server: ServerId| match server.0 {
+            1 if !all_report => None,
+            3 | 4 => Some(ids(&[0])),
+            _ => Some(Vec::from_iter((0..8).map(ServerId))),
+        };
+        let found = Promotion::new(&servers, &caught_up, |_| true, links);
+        let names_cut = found.awaited.contains(&(ServerId(1), ServerId(3)));
+        if found.servers.as_ref().map(Servers::voters) != expected || names_cut != all_report {
+            return Err(format!("{caught_up:?} gives {found:?}"));
         }
     }
     Ok(())

@@ -36,6 +36,9 @@ pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {
         ..Symptoms::default()
     };
     let verdict = health.review(now, consensus, symptoms);
+    if ctx.votes_need_links && verdict.report.is_some() {
+        health.review_promotion(now, consensus);
+    }
     let links = health.peers.links.own(now);
     for peer in consensus.servers().servers.iter().filter(|it| it.id != own) {
         let version = ctx.network.version(own).min(ctx.network.version(peer.id));

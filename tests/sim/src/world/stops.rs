@@ -99,6 +99,29 @@ pub(crate) fn remove_each(plan: &Plan) -> Result<Vec<u64>, Violation> {
     Ok(removed)
 }
 
+/// Returns whether the replacement of a running voter waits. It must end once that voter is dead.
+pub(crate) fn replacement_waits(plan: &Plan) -> Result<bool, Violation> {
+    let mut trial = Trial::before_replacement(plan)?;
+    trial.world.ctx.votes_need_links = true;
+    trial.pass(SETTLE_MS)?;
+    let former = trial.id(plan.replaced.expect("the plan replaces a voter"));
+    trial.add_successor(former)?;
+    trial.pass(PATIENCE_MS)?;
+    let waits = trial
+        .world
+        .ctx
+        .checks
+        .servers
+        .committed()
+        .get(former)
+        .is_some();
+    if waits {
+        trial.world.crash(former, CrashKind::Process);
+        trial.wait_until_removed(former)?;
+    }
+    Ok(waits)
+}
+
 struct Trial {
     voters: u64,
     world: World,
@@ -108,6 +131,14 @@ struct Trial {
 impl Trial {
     /// Returns a cluster whose faults have lasted for a while.
     fn begin(plan: &Plan) -> Result<Self, Violation> {
+        let mut trial = Self::before_replacement(plan)?;
+        if let Some(former) = plan.replaced.map(|number| trial.id(number)) {
+            trial.replace(former, plan.is_joint)?;
+        }
+        Ok(trial)
+    }
+
+    fn before_replacement(plan: &Plan) -> Result<Self, Violation> {
         let options = Options {
             seconds: 0,
             layers: Layers::Consensus,
@@ -153,9 +184,6 @@ impl Trial {
             trial.world.crash(dead, CrashKind::Process);
         }
         trial.pass(SETTLE_MS)?;
-        if let Some(former) = plan.replaced.map(|number| trial.id(number)) {
-            trial.replace(former, plan.is_joint)?;
-        }
         Ok(trial)
     }
 
@@ -168,7 +196,7 @@ impl Trial {
         leader.change_servers(ctx, change).map(drop)
     }
 
-    fn replace(&mut self, former: ServerId, only_begin: bool) -> Checked {
+    fn add_successor(&mut self, former: ServerId) -> Checked {
         let new = self.id(self.voters);
         let change = ServerChange::Add {
             peer_address: format!("server-{new}:1"),
@@ -179,6 +207,11 @@ impl Trial {
         self.change(&change)
             .map_err(|refusal| violation!("changes", "{change:?} gives {refusal:?}"))?;
         self.world.servers[place(new)].start(&mut self.world.ctx)?;
+        Ok(())
+    }
+
+    fn replace(&mut self, former: ServerId, only_begin: bool) -> Checked {
+        self.add_successor(former)?;
         self.wait_for("the new server gets no vote", |trial| {
             trial
                 .leader()?
