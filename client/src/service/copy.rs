@@ -94,6 +94,17 @@ impl Origin {
         }
     }
 
+    /// Waits before the next attempt, unless the client closes.
+    async fn pause(&self, pauses: &mut Pauses) {
+        let Self::Client(client) = self else {
+            return pauses.wait().await;
+        };
+        tokio::select! {
+            () = pauses.wait() => {}
+            _ = client.shared.until_closed() => {}
+        }
+    }
+
     fn has_ended(&self, error: &CacheError) -> bool {
         match self {
             Self::Session(_) => error.kind() == ErrorKind::SessionEnded,
@@ -178,7 +189,7 @@ impl<V: Send + Sync + 'static> LocalCopy<V> {
                 }
                 Err(error) => return Err(error),
             }
-            pauses.wait().await;
+            origin.pause(&mut pauses).await;
         };
         let (sender, view) = watch::channel(first);
         let health = watch::Sender::new(Health::new(session));
@@ -224,7 +235,7 @@ async fn keep<F: Feed>(
             health.send_modify(|health| health.reported = Some(error));
             view.send_modify(|_| {});
         }
-        pauses.wait().await;
+        origin.pause(&mut pauses).await;
         // In a box, because most copies never need its memory.
         let resuming = Box::pin(origin.resume::<F>(&name, &view, &health));
         error = origin.until_closed(resuming).await;
@@ -235,6 +246,24 @@ async fn keep<F: Feed>(
 mod tests {
     use super::*;
     use crate::session::tests::{unattended, without_lease};
+    use crate::transport::connector::Connector;
+    use crate::transport::connector::tests::credentials;
+    use crate::transport::links::Links;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_ends_when_its_client_closes() {
+        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mut config = credentials();
+        config.endpoints = vec![silent.local_addr().unwrap().to_string()];
+        let client = Client {
+            links: Links::Cluster(Arc::new(Connector::new(config).unwrap())),
+            shared: Default::default(),
+        };
+        let (origin, mut pauses) = (Origin::Client(client.clone()), Pauses::new());
+        let began = tokio::time::Instant::now();
+        tokio::join!(origin.pause(&mut pauses), client.shared.close());
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
 
     #[tokio::test]
     async fn a_view_ages_from_the_loss_of_its_lease_or_its_watch() {
