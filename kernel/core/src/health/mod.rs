@@ -185,7 +185,12 @@ impl Health {
         now: Tick,
         consensus: &mut Consensus,
     ) -> Vec<(ServerId, ServerId)> {
-        consensus.review_promotion(|server| self.links_at(server, now))
+        let awaited = consensus.review_promotion(|server| self.links_at(server, now));
+        // Each join waits for a moment, which must not fail a check of the status.
+        match self.peers.links.are_forming(now) {
+            true => Vec::new(),
+            false => awaited,
+        }
     }
 
     fn redundancy(&self, now: Tick, consensus: &Consensus) -> Option<Redundancy> {
