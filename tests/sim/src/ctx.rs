@@ -122,8 +122,6 @@ pub(crate) struct Ctx {
     pub(crate) departures: Departures,
     /// What each running server does with its clients.
     pub(crate) services: BTreeMap<ServerId, folkmoot_core::health::Service>,
-    /// Whether promotions wait for links. Otherwise, they also happen across cuts.
-    pub(crate) votes_need_links: bool,
     /// When a ZooKeeper client last got the lock.
     pub(crate) visitor_locked_at: Moment,
     pub(crate) dice: Dice,

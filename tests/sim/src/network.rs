@@ -109,6 +109,10 @@ impl Network {
             true => Version::OLDEST,
             false => Version::NEWEST,
         };
+        self.set_version(server, version);
+    }
+
+    pub(crate) fn set_version(&mut self, server: ServerId, version: Version) {
         self.versions.insert(server, version);
     }
 

@@ -143,7 +143,6 @@ impl World {
                 exchanges: Exchanges::new(seed, heal_at),
                 departures: Departures::default(),
                 services: BTreeMap::new(),
-                votes_need_links: false,
                 visitor_locked_at: Moment::START,
                 dice,
                 ambushes: Ambushes::new(seed),

@@ -1,6 +1,7 @@
 //! The servers that may stop while links are missing. Server 0 leads.
 
 use folkmoot_proto::ServerId;
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::redundancy::{Promotion, Redundancy};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 
@@ -86,6 +87,8 @@ pub(super) fn a_permitted_stop_survives_a_replacement() -> Result<(), String> {
             cuts: vec![(1, cut_off), (cut_off, 1)],
             replaced: Some(2),
             is_joint,
+            // It reports no links, so the vote does not wait for them.
+            outdated: Some((2, Version::V4)),
             ..Plan::default()
         };
         match run(&plan) {
@@ -98,14 +101,20 @@ pub(super) fn a_permitted_stop_survives_a_replacement() -> Result<(), String> {
 
 /// Server 3 takes the place of server 2.
 pub(super) fn a_vote_waits_for_its_links() -> Result<(), String> {
-    for (cuts, expected) in [(vec![(1, 3), (3, 1)], true), (vec![], false)] {
+    for (cuts, outdated, repairs, expected) in [
+        (vec![(1, 3), (3, 1)], None, true, true),
+        (vec![(1, 3), (3, 1)], None, false, true),
+        (vec![], None, false, false),
+        (vec![], Some((3, Version::V3)), false, false),
+    ] {
         let plan = Plan {
+            outdated,
             voters: 3,
             cuts,
             replaced: Some(2),
             ..Plan::default()
         };
-        match replacement_waits(&plan) {
+        match replacement_waits(&plan, repairs) {
             Ok(waits) if waits == expected => {}
             other => return Err(format!("{plan:?} has {other:?}")),
         }

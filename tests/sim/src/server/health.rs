@@ -3,6 +3,7 @@
 use folkmoot_core::consensus::Action;
 use folkmoot_core::driver::drain;
 use folkmoot_core::health::{Health, Symptoms};
+use folkmoot_proto::handshake::Version;
 
 use super::gateway_thread::ToGateway;
 use super::{Process, Server};
@@ -36,7 +37,16 @@ pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {
         ..Symptoms::default()
     };
     let verdict = health.review(now, consensus, symptoms);
-    if ctx.votes_need_links && verdict.report.is_some() {
+    if verdict.report.is_some() {
+        for peer in consensus.servers().servers.iter().filter(|it| it.id != own) {
+            // Such a follower sends nothing regularly, so its connection has to suffice.
+            if ctx.network.version(own).min(ctx.network.version(peer.id)) < Version::V4
+                && ctx.services.contains_key(&peer.id)
+                && !ctx.network.is_cut(own, peer.id)
+            {
+                health.peers.links.received(peer.id, now);
+            }
+        }
         health.review_promotion(now, consensus);
     }
     let links = health.peers.links.own(now);

@@ -1,6 +1,7 @@
 //! Worlds with lasting cuts between servers. Whenever the status permits stopping a server, stopping it
 //! must leave a cluster that commits (rule R72).
 
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::redundancy::Redundancy;
 use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 
@@ -22,6 +23,8 @@ pub(crate) struct Plan {
     /// The senders and receivers between which no message passes.
     pub(crate) cuts: Vec<(u64, u64)>,
     pub(crate) dead: Option<u64>,
+    /// A server that speaks an earlier protocol.
+    pub(crate) outdated: Option<(u64, Version)>,
     /// Whether a leader hands over before it stops.
     pub(crate) is_graceful: bool,
     /// The voter whose place a new server takes, which has the next number.
@@ -99,27 +102,26 @@ pub(crate) fn remove_each(plan: &Plan) -> Result<Vec<u64>, Violation> {
     Ok(removed)
 }
 
-/// Returns whether the replacement of a running voter waits. It must end once that voter is dead.
-pub(crate) fn replacement_waits(plan: &Plan) -> Result<bool, Violation> {
+/// Returns whether the replacement of a running voter waits. It must end once the links are repaired, or
+/// else once that voter is dead.
+pub(crate) fn replacement_waits(plan: &Plan, repairs: bool) -> Result<bool, Violation> {
     let mut trial = Trial::before_replacement(plan)?;
-    trial.world.ctx.votes_need_links = true;
-    trial.pass(SETTLE_MS)?;
     let former = trial.id(plan.replaced.expect("the plan replaces a voter"));
     trial.add_successor(former)?;
     trial.pass(PATIENCE_MS)?;
-    let waits = trial
-        .world
-        .ctx
-        .checks
-        .servers
-        .committed()
-        .get(former)
-        .is_some();
-    if waits {
-        trial.world.crash(former, CrashKind::Process);
-        trial.wait_until_removed(former)?;
+    let ctx = &mut trial.world.ctx;
+    if ctx.checks.servers.committed().get(former).is_none() {
+        return Ok(false);
     }
-    Ok(waits)
+    if repairs {
+        for (at, parcel) in ctx.network.open_all(ctx.now) {
+            ctx.queue.push(at, Happening::Parcel(parcel));
+        }
+    } else {
+        trial.world.crash(former, CrashKind::Process);
+    }
+    trial.wait_until_removed(former)?;
+    Ok(true)
 }
 
 struct Trial {
@@ -179,6 +181,10 @@ impl Trial {
         for (from, to) in &plan.cuts {
             let (from, to) = (trial.id(*from), trial.id(*to));
             trial.world.ctx.network.block(from, to);
+        }
+        if let Some((number, version)) = plan.outdated {
+            let server = trial.id(number);
+            trial.world.ctx.network.set_version(server, version);
         }
         if let Some(dead) = plan.dead.map(|number| trial.id(number)) {
             trial.world.crash(dead, CrashKind::Process);
