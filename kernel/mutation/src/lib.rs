@@ -104,6 +104,8 @@ mutations! {
     ClosedSubtreeWritable = "R75",
     /// An export takes any subtree of ZooKeeper for the one that was imported.
     ExportIgnoresHash = "R75",
+    /// The marker of an earlier export counts for a subtree that was opened and closed again.
+    MarkerOfAnyClosing = "R75",
     /// A merged range keeps the token of one of its parts.
     MergeKeepsToken = "R66",
     /// The leader merges ranges without a move, even if their owners differ.

@@ -152,8 +152,9 @@ impl Kind {
                  so that it would become permanent: use --from-snapshot"
             }
             Self::StillRunning => {
-                "the subtree has ephemeral nodes or writes of open sessions, so its application can \
-                 still write: stop it, and wait until its sessions have ended"
+                "open sessions can have used the subtree, so its application can still write: stop \
+                 it and wait until its sessions have ended, or exclude the sessions of other \
+                 applications with `export --close` or `import --from-config`"
             }
             Self::ClosedAncestor => {
                 "a new parent of the subtree admits fewer clients than its original, whose access \
@@ -223,7 +224,7 @@ impl Kind {
             }
             Self::Unasked => {
                 "the command could not ask whether ZooKeeper runs: check that all its servers are \
-                 stopped, or also pass its zoo.cfg to --merge"
+                 stopped, or also pass its zoo.cfg"
             }
             Self::OnlyHere => "nodes exist only here: pass --delete to delete them",
         }

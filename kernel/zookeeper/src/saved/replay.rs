@@ -26,6 +26,8 @@ pub struct Replay {
     applied: i64,
     logged: Option<(i64, i64)>,
     written: BTreeMap<i64, BTreeSet<String>>,
+    /// The sessions of the snapshot whose beginning no log has shown yet.
+    untraced: BTreeSet<i64>,
 }
 
 impl Replay {
@@ -66,6 +68,7 @@ impl Replay {
             }
         }
         Self {
+            untraced: state.timeouts.keys().copied().collect(),
             state,
             owned,
             applied,
@@ -109,6 +112,24 @@ impl Replay {
         })
     }
 
+    /// Returns whether an open session can have written in earlier logs than those so far.
+    #[must_use]
+    pub fn has_older_sessions(&self) -> bool {
+        self.untraced
+            .iter()
+            .any(|it| self.state.timeouts.contains_key(it))
+    }
+
+    /// Notes the writes of open sessions in a log from before the snapshot, and applies nothing.
+    pub fn trace(&mut self, input: &mut dyn Read) -> Result<Option<Incomplete>, Error> {
+        log::read(input, |transaction| {
+            if self.state.timeouts.contains_key(&transaction.session) {
+                self.note_writes(&transaction);
+            }
+            Ok(())
+        })
+    }
+
     /// Removes and returns the paths that each open session has written in the logs so far.
     pub fn take_written(&mut self) -> BTreeMap<i64, BTreeSet<String>> {
         let mut written = std::mem::take(&mut self.written);
@@ -127,7 +148,7 @@ impl Replay {
                     paths.insert(path.clone());
                 }
                 Change::CloseSession => drop(self.written.remove(&transaction.session)),
-                Change::OpenSession { .. } => {}
+                Change::OpenSession { .. } => _ = self.untraced.remove(&transaction.session),
             }
         }
     }

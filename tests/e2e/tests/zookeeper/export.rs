@@ -5,6 +5,9 @@ use serde_json::{Value, json};
 
 use super::start;
 
+/// Lets a closed subtree return from files on which no ZooKeeper has run.
+const UNUSED: &str = "--accept-loss=stale-files";
+
 #[test]
 fn an_export_keeps_everything_or_reports_it() {
     let ((cluster, gateways), (other, copies)) = (start(3, ""), start(1, ""));
@@ -71,6 +74,7 @@ fn an_export_keeps_everything_or_reports_it() {
             one,
             "--merge",
             two,
+            "--accept-loss=still-running",
         ]);
         assert!(newest["merged_zxid"].as_i64() > report["snapshot_zxid"].as_i64());
     }
@@ -118,7 +122,10 @@ fn an_export_is_rehearsed_and_closes_its_subtree() {
     assert_eq!(write(), Ok(()));
     assert!(cli.text(&export).contains("a new ensemble"));
     assert_eq!(write(), Err(-102));
-    cli.run_ok(&["import", "--from-snapshot", "back", "--subtree", "/app"]);
+    let import = ["import", "--from-snapshot", "back", "--subtree", "/app"];
+    cli.run(&import).failed(1, "import-loses", "=stale-files");
+    assert_eq!(write(), Err(-102));
+    cli.run_ok(&[&import[..], &[UNUSED]].concat());
     assert_eq!(write(), Ok(()));
 
     let merged = cli.ask(&[
@@ -196,10 +203,24 @@ fn a_closed_subtree_belongs_to_the_descendants_of_its_export() {
     // A repeated closing keeps its id, but a part that was open gets a new one.
     let close = ["export", "/zk/a", "--close", "--to-snapshot"];
     cli.run_ok(&[&close[..], &["repeated"]].concat());
-    cli.run_ok(&["import", "--subtree", "/a/in", "--from-snapshot", &later]);
+    cli.run_ok(&[
+        "import",
+        "--subtree",
+        "/a/in",
+        "--from-snapshot",
+        &later,
+        UNUSED,
+    ]);
     assert!(cli.children("/zk/a/in").is_empty());
     cli.run_ok(&[&close[..], &["nested"]].concat());
     refuse("/a", &later);
-    cli.run_ok(&["import", "--subtree", "/a", "--from-snapshot", "nested"]);
+    cli.run_ok(&[
+        "import",
+        "--subtree",
+        "/a",
+        "--from-snapshot",
+        "nested",
+        UNUSED,
+    ]);
     cli.run_ok(&["set", "/zk/a/in", "3"]);
 }

@@ -248,6 +248,7 @@ fn a_node_that_is_created_again_during_its_read_gets_its_own_list() {
         "import",
         "--once",
         "--accept-loss",
+        "--subtree=/app",
         "--from-zookeeper",
         &from.endpoints(),
     ]);

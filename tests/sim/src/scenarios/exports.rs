@@ -1,12 +1,13 @@
 //! Scenarios of an export to ZooKeeper.
 
 use folkmoot_core::state::View as _;
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::codec::Compact as _;
+use folkmoot_proto::import::{Side, Transfer};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::ROOT;
-use folkmoot_proto::{WallTime, Zxid};
-use folkmoot_zookeeper::saved::export::{Export, Route};
+use folkmoot_proto::{SessionId, WallTime, Zxid};
+use folkmoot_zookeeper::saved::export::{Export, Route, closed};
 use folkmoot_zookeeper::saved::{Kind, Replay};
 
 use super::leader::{Leader, create};
@@ -42,5 +43,57 @@ pub(super) fn an_export_repeats_no_token() -> Result<(), String> {
     match export(Some(tree))?.findings.contains_key(&Kind::Newer) {
         true => Ok(()),
         false => Err("ZooKeeper issues a sequence number again".to_owned()),
+    }
+}
+
+/// Clients can have written between two closings (rule R75).
+pub(super) fn a_marker_proves_only_its_own_closing() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    leader.raise_feature_level()?;
+    let mut client = leader.open(1)?;
+    let give = |to| {
+        Operation::from(KernelOperation::TransferSubtree(Box::new(Transfer::new(
+            "/zk/a",
+            Some(to),
+        ))))
+    };
+    for operation in [
+        create(ROOT, false),
+        create("/zk/a", false),
+        give(Side::ZooKeeper),
+    ] {
+        leader.call_ok(&mut client, operation)?;
+    }
+    let export = Route::new("/zk/a", None)
+        .and_then(|route| Export::new(leader.state(), route, None, WallTime(0)))
+        .map_err(|error| error.to_string())?;
+    let tree = Replay::from_snapshot(export.zxid, &mut export.encode().as_slice())
+        .and_then(Replay::finish)
+        .map_err(|error| error.to_string())?;
+    for (side, count) in [
+        (Side::ZooKeeper, 0),
+        (Side::Cluster, 0),
+        (Side::ZooKeeper, 1),
+    ] {
+        leader.call_ok(&mut client, give(side))?;
+        let missing = closed::missing_exports(leader.state(), "/zk/b", &tree);
+        if missing.len() != count {
+            return Err(format!("expected {count} missing exports: {missing:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// A later write to another subtree does not hide a writer (rule R75).
+pub(super) fn an_export_finds_each_possible_writer() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    for path in [ROOT, "/zk/a", "/zk/b"] {
+        leader.call_ok(&mut client, create(path, false))?;
+    }
+    let used = closed::in_use(leader.state(), "/zk/a", SessionId(u64::MAX));
+    match used == ["/zk/a"] {
+        true => Ok(()),
+        false => Err(format!("the nodes in use are {used:?}")),
     }
 }

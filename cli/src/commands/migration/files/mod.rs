@@ -11,4 +11,5 @@ mod settings;
 mod tests;
 
 pub(crate) use self::config::is_config;
+pub(crate) use self::roles::clients;
 pub(crate) use self::servers::{Ensemble, Server};

@@ -126,6 +126,19 @@ fn read_listed(
         }
     }
     let (logged, latest) = (replay.logged(), replay.latest());
+    for log in files.logs.iter().rev().skip(files.logs_after(base).len()) {
+        let mut quiet = Progress {
+            done: 0,
+            total: 0,
+            report: &mut |_, _| {},
+        };
+        // The tree does not need these logs, so a damaged one counts as purged.
+        if !replay.has_older_sessions()
+            || !open(log, &mut quiet).is_ok_and(|mut input| replay.trace(&mut input).is_ok())
+        {
+            break;
+        }
+    }
     let written = replay.take_written();
     let tree = replay.finish();
     let tree = tree.map_err(|error| failed(directory, error, &warnings))?;

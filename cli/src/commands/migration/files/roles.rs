@@ -13,6 +13,7 @@ pub(super) struct Role {
     pub(super) leads: bool,
     /// `None` during an election, and behind TLS.
     pub(super) zxid: Option<i64>,
+    clients: usize,
 }
 
 pub(super) fn ask(address: &str) -> Option<Role> {
@@ -29,6 +30,18 @@ pub(super) fn ask(address: &str) -> Option<Role> {
     (!text.to_lowercase().contains("folkmoot")).then(|| Role {
         address: address.to_owned(),
         leads: matches!(field("Mode: "), Some("leader" | "standalone")),
+        // The question has a connection, too.
+        clients: field("Connections: ")
+            .and_then(|it| it.parse::<usize>().ok()?.checked_sub(1))
+            .unwrap_or(0),
         zxid: field("Zxid: 0x").and_then(|digits| i64::from_str_radix(digits, 16).ok()),
     })
+}
+
+/// Returns the number of connections that these servers report.
+pub(crate) fn clients(addresses: impl Iterator<Item = String>) -> usize {
+    addresses
+        .filter_map(|it| ask(&it))
+        .map(|role| role.clients)
+        .sum()
 }

@@ -205,6 +205,15 @@ impl Ensemble {
         self.addresses.is_empty() && !(self.is_serverless(report) && report.is_whole())
     }
 
+    /// Returns why ZooKeeper can be ahead of files that have an export's marker. The export's own
+    /// directory has it, too.
+    pub(crate) fn doubt_of_return(&self, report: &Report) -> Option<(Kind, &'static str)> {
+        self.addresses.is_empty().then(|| match self.is_serverless(report) {
+            true => (Kind::StaleFiles, "no ZooKeeper has run on these files: if the export was never installed, use `folkmoot export --reopen`"),
+            false => (Kind::Unasked, "the import opens a closed subtree"),
+        })
+    }
+
     /// Returns the evidence that a majority can have written without these servers.
     fn minority(&self, tree: &Tree) -> Option<String> {
         let saved = tree

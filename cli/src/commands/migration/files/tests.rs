@@ -318,3 +318,14 @@ fn other_logs_than_those_beside_the_snapshots_are_a_loss() {
     edit(&data, "log.69", |bytes| bytes[30] ^= 1);
     assert!(said().starts_with("MissingLogs "), "{}", said());
 }
+
+#[test]
+fn a_snapshot_hides_no_write_of_an_open_session() {
+    let written = |files: &[&str]| {
+        let (_, report) = read(copy("3.9.5", files).path(), None, &mut |_, _| {}).unwrap();
+        report.written
+    };
+    let all = written(&["log.1", "log.33", "log.69"]);
+    assert_eq!(written(&["log.1", "log.33", "snapshot.68", "log.69"]), all);
+    assert_ne!(written(&["snapshot.68", "log.69"]), all);
+}

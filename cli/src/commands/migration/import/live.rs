@@ -431,11 +431,7 @@ fn is_later(node: &CopiedNode, zxid: i64) -> bool {
 /// Opens a session with the first server that accepts one.
 async fn open(servers: &str, auth: Option<&str>) -> Result<Connection, Failure> {
     let mut errors = Vec::new();
-    for server in servers.split(',').map(str::trim) {
-        let address = match server.contains(':') && !server.ends_with(']') {
-            true => server.to_owned(),
-            false => format!("{server}:{DEFAULT_PORT}"),
-        };
+    for address in addresses(servers) {
         match Connection::open(&address).await {
             Ok(mut connection) => {
                 if let Some(credentials) = auth {
@@ -449,6 +445,15 @@ async fn open(servers: &str, auth: Option<&str>) -> Result<Connection, Failure> 
     }
     let text = format!("cannot connect to ZooKeeper at {servers}");
     Err(Code::Zookeeper.because(text).and_all(errors))
+}
+
+pub(super) fn addresses(servers: &str) -> impl Iterator<Item = String> {
+    servers.split(',').map(str::trim).map(|server| {
+        match server.contains(':') && !server.ends_with(']') {
+            true => server.to_owned(),
+            false => format!("{server}:{DEFAULT_PORT}"),
+        }
+    })
 }
 
 /// Records a node that could not be read.

@@ -295,9 +295,12 @@ impl Copier<'_> {
     ) -> Result<(Pass, Changes), Failure> {
         tree.has_changed &= is_last;
         let last = tree.last();
-        let markers = std::mem::take(&mut tree.markers);
+        let (markers, doubt) = (std::mem::take(&mut tree.markers), tree.doubt);
         let mut pass = self.examine(tree).await?;
         let (closed, lacks_export) = returning::closed(self.session, &pass, &markers).await?;
+        if let Some((kind, text)) = doubt.filter(|_| !closed.is_empty()) {
+            pass.checked.findings.add_detail(kind, text.to_owned());
+        }
         self.returning = closed;
         if lacks_export && !self.options.load.overwrite {
             let failure = Code::from("import-conflicts").because(returning::NOT_INSTALLED);

@@ -8,11 +8,11 @@ use folkmoot_core::state::is_within;
 use folkmoot_proto::NodePath;
 use folkmoot_zookeeper::saved::Kind;
 
-use super::live::{Live, Marks};
+use super::live::{Live, Marks, addresses};
 use super::scope::{Scope, join};
 use super::tree::Tree;
 use crate::args::{guard, top};
-use crate::commands::migration::files::Ensemble;
+use crate::commands::migration::files::{Ensemble, clients};
 use crate::failure::{Code, Failure};
 use crate::ui::note;
 
@@ -193,7 +193,17 @@ impl Import {
             return Ok(tree);
         }
         let read = async |live: &mut Live| live.read_all(std::mem::take(&mut earlier)).await;
-        self.ask(live, read).await
+        let mut tree = self.ask(live, read).await?;
+        // ZooKeeper does not tell which part a client uses. One of the clients is this command.
+        if self.scope().from == "/"
+            && self.exclude.is_empty()
+            && !self.verify
+            && let count @ 2.. = clients(addresses(&self.address().0))
+        {
+            let text = format!("other connections: {}", count - 1);
+            tree.findings.push((Kind::StillRunning, text));
+        }
+        Ok(tree)
     }
 
     /// Returns the nodes that have changed in the source since they were read.
@@ -214,6 +224,7 @@ impl Import {
         let (tree, report, servers) = ensemble.read()?;
         let scope = self.scope();
         let mut tree = Tree::cut(tree, &scope)?;
+        tree.doubt = ensemble.doubt_of_return(&report);
         (tree.findings, tree.servers) = (report.findings, servers);
         let answers = tree.findings.iter().any(|it| it.0 == Kind::ZookeeperRuns);
         if (answers || report.has_changed) && !self.verify {

@@ -39,6 +39,8 @@ pub(super) struct Tree {
     /// Placeholders for the nodes above the copy, parents first.
     pub(super) ancestors: Vec<CopiedNode>,
     pub(super) markers: Markers,
+    /// The finding if these files open a closed subtree.
+    pub(super) doubt: Option<(Kind, &'static str)>,
     pub(super) ephemeral: Vec<String>,
     pub(super) unreadable: Vec<String>,
     /// Nodes that were listed or reported, and do not exist any more.

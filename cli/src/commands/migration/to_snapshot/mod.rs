@@ -34,8 +34,8 @@ const REPLACE: &str = "while all ZooKeeper servers stay stopped, move version-2 
                        and dataLogDir, and copy the new one into dataDir";
 const BEGIN: &str = "the directory has only these nodes, so use it only as the dataDir of a new \
                      ensemble: for an existing one, export again with --merge";
-const NOT_CLOSED: &str =
-    "warning: the export cannot see every running client: only --close excludes later writes";
+const NOT_CLOSED: &str = "warning: the cluster keeps the subtree: only --close excludes later writes, \
+                          and lets the next export check that it includes this one";
 const SAME: &str =
     "give all servers this same export: ZooKeeper does not notice if two exports differ";
 
@@ -160,7 +160,7 @@ async fn prepare<'a>(
         }
     }
     if !options.close {
-        for path in closed::in_use(&state, route.from) {
+        for path in closed::in_use(&state, route.from, session.id()) {
             findings.add_for_all(Kind::StillRunning).paths.push(path);
         }
     }

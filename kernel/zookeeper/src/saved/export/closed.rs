@@ -2,14 +2,18 @@
 //!
 //! An export leaves a marker for each closing in its snapshot, and ZooKeeper keeps it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use folkmoot_core::access::{identity_of, rights_of};
 use folkmoot_core::import_sides::{Closing, closing_at, sides};
 use folkmoot_core::state::{View, is_within};
+use folkmoot_mutation::{self as mutation, Mutation};
+use folkmoot_proto::SessionId;
+use folkmoot_proto::access::{Right, Target};
 use folkmoot_proto::zookeeper::{AclEntry, Identity};
 use serde::{Deserialize, Serialize};
 
-use super::{Node, Route, Tree, convert};
+use super::{Node, Route, Tree};
 
 /// Records that ZooKeeper has got the nodes of a closing within `from`, at its path `to`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -44,7 +48,10 @@ impl Markers {
     pub fn targets(&self, closing: Closing, path: &str) -> impl Iterator<Item = String> {
         self.0
             .iter()
-            .filter(move |it| it.closing == closing && is_within(path, &it.from))
+            .filter(move |it| {
+                it.closing == closing || mutation::is_on(Mutation::MarkerOfAnyClosing)
+            })
+            .filter(move |it| is_within(path, &it.from))
             .map(move |Marker { from, to, .. }| Route { from, to }.target(path))
     }
 
@@ -83,28 +90,36 @@ pub fn missing_exports(cluster: &impl View, exported: &str, zookeeper: &Tree) ->
     tops.into_keys().collect()
 }
 
-/// Returns the open nodes that show the last request of an open session.
+/// Returns the open nodes that an open session can have written, or that have changed since `own`
+/// began. No node records its writer, so only roles and the order of transactions clear a session.
 #[must_use]
-pub fn in_use(cluster: &impl View, top: &str) -> Vec<String> {
-    let last = cluster.sessions().into_iter().filter_map(|id| {
-        let reply = cluster.reply(id, cluster.session(id)?.last_id)?;
-        Some(reply.zxid.0.cast_signed())
-    });
-    let (last, sides) = (BTreeSet::from_iter(last), sides(cluster));
-    subtree(cluster, top)
-        .filter(|(_, node)| last.contains(&node.mzxid) || last.contains(&node.pzxid))
-        .map(|(path, _)| path)
-        .filter(|path| closing_at(&sides, path).is_none())
-        .collect()
-}
-
-fn subtree(cluster: &impl View, top: &str) -> impl Iterator<Item = (String, Node)> {
-    let mut pending = vec![top.to_owned()];
-    std::iter::from_fn(move || {
-        let path = pending.pop()?;
-        let node = convert(cluster, &path)?;
+pub fn in_use(cluster: &impl View, top: &str, own: SessionId) -> Vec<String> {
+    let mut writers = BTreeMap::new();
+    for id in cluster.sessions() {
+        if let Some(session) = cluster.session(id).filter(|it| it.last_id.0 > 0) {
+            let last = cluster.reply(id, session.last_id);
+            let (_, spans) = writers
+                .entry(identity_of(cluster, id))
+                .or_insert_with(|| (rights_of(cluster, id), Vec::<(u64, u64)>::new()));
+            spans.push((id.0, last.map_or(u64::MAX, |reply| reply.zxid.0)));
+        }
+    }
+    let (sides, mut pending, mut used) = (sides(cluster), vec![top.to_owned()], Vec::new());
+    while let Some(path) = pending.pop()
+        && let Some(node) = cluster.node(&path)
+    {
         let names = cluster.children(&path, None, usize::MAX).into_iter();
         pending.extend(names.rev().map(|name| format!("{path}/{name}")));
-        Some((path, node))
-    })
+        let (created, changed) = (node.stat.czxid.0, node.stat.mzxid.0.max(node.stat.pzxid.0));
+        let has_writer = writers.values().any(|(rights, spans)| {
+            rights.has(Right::Write, Target::Path(&path))
+                && spans
+                    .iter()
+                    .any(|&(opened, last)| opened < changed && created <= last)
+        });
+        if (has_writer || changed > own.0) && closing_at(&sides, &path).is_none() {
+            used.push(path);
+        }
+    }
+    used
 }
