@@ -121,7 +121,12 @@ fn an_unseen_container_can_expire() -> Result<(), String> {
     ] {
         cluster.export(top, files(&after(&source, writes)), Kind::Newer, changed)?;
     }
-    Ok(())
+    let assumed = Kind::AssumedContainer;
+    cluster.export("/zk/a", files(&source), assumed, "")?;
+    let removed = after(&source, "-a/box -a/flag");
+    cluster.export("/zk/a", files(&removed), assumed, "/zk/a/box")?;
+    cluster.call(delete("/zk/a/box"))?;
+    cluster.export("/zk/a", files(&source), Kind::Removed, "/a/box")
 }
 
 fn an_excluded_subtree_is_judged_by_its_own_import() -> Result<(), String> {

@@ -71,6 +71,20 @@ impl Export {
             {
                 changed.insert(path);
             }
+            // Without the types, no hash tells a client's deletion from the end of a container.
+            for (path, new) in subtree.iter().filter(|_| !original.shows_life) {
+                let here = route.source(path);
+                if !zookeeper.contains_key(path)
+                    && new.cversion != 0
+                    && new.data.as_ref().is_none_or(Vec::is_empty)
+                    && *path == back.target(&here)
+                    && imported(&here).is_some_and(|it| {
+                        it.root == arrival.root && new.czxid.cast_unsigned() <= it.begun.0
+                    })
+                {
+                    self.report(Kind::AssumedContainer, &here);
+                }
+            }
         }
         for (path, old) in persistent() {
             let (here, new) = (route.source(path), subtree.get(path));
