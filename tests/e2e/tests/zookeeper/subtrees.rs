@@ -1,8 +1,8 @@
 //! `folkmoot import --subtree`, while other applications run on both sides.
 
-use folkmoot_e2e::Signal;
 use folkmoot_e2e::proxy::{Action, Proxy};
 use folkmoot_e2e::zookeeper::{self as wire, body, session};
+use folkmoot_e2e::{Cluster, Signal, wait_until};
 use zookeeper_client::{Acls, AddWatchMode, Error};
 
 use super::import::FILES;
@@ -157,6 +157,32 @@ fn several_subtrees_move_and_then_the_rest() {
     assert_eq!(ran.code, Some(5), "{ran}");
     assert_eq!(ran.stdout.matches(r#""differences""#).count(), 3, "{ran}");
     assert_eq!(ran.stdout.matches(r#""differs""#).count(), 2, "{ran}");
+}
+
+#[test]
+fn an_exclusion_is_refused_unless_the_cluster_records_it() {
+    let mut cluster = Cluster::init(1).created_by_earlier_release();
+    cluster.set_environment(1, vec![("FOLKMOOT_FEATURE_LEVEL_MAX", "3".into())]);
+    let cluster = cluster.start_all();
+    let cli = cluster.cli();
+    let status = || cli.ask(&["cluster", "status"]);
+    let reached = || (status()[0]["feature_level"] == 3).then_some(());
+    wait_until("the feature level", reached, || status().to_string());
+
+    let import = [
+        "import",
+        "--from-snapshot",
+        FILES,
+        "--subtree",
+        "/n2",
+        "--accept-loss",
+    ];
+    for mode in ["--dry-run", "--once"] {
+        cli.run(&[&import[..], &["--exclude", "/n2/n2", mode]].concat())
+            .failed(1, "upgrade-needed", "--exclude");
+    }
+    cli.run(&["get", "/zk/n2"]).failed(1, "no-node", "/zk/n2");
+    cli.run_ok(&import);
 }
 
 #[test]

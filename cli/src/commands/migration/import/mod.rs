@@ -326,6 +326,12 @@ impl Copier<'_> {
         }
         self.records_transfer =
             target::check_rights(self.session, &self.options.root(), &checked.ancestors).await?;
+        // Without the record, an export would take the excluded nodes for deleted copies.
+        if !self.records_transfer && !pass.scope.excluded.is_empty() {
+            let text = "--exclude needs feature level 4: finish the upgrade of all servers, or \
+                        pass each of the other subtrees in --subtree";
+            return Err(Code::UpgradeNeeded.because(text));
+        }
         // The estimate ignores what an import frees, so the leader decides in a real run.
         if self.options.load.dry_run {
             target::check_quotas(self.session, self.growth).await?;
