@@ -186,6 +186,38 @@ fn an_exclusion_is_refused_unless_the_cluster_records_it() {
 }
 
 #[test]
+fn a_killed_import_has_recorded_its_exclusion() {
+    let ((source, sources), (cluster, _)) = (start(1, ""), start(1, ""));
+    let (cli, folder) = (cluster.cli(), tempfile::tempdir().unwrap());
+    let files = folder.path().join("files").display().to_string();
+    let mut client = session(&sources[0]);
+    for path in ["/a", "/a/kept"] {
+        client.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    let from = ["import", "--from-zookeeper", &sources[0]];
+    let mut following =
+        cli.start(&[&from[..], &["--subtree", "/a", "--exclude", "/a/kept"]].concat());
+    following.note("the copy", |line| line.contains("following changes"));
+    following.signal(Signal::KILL);
+    source
+        .cli()
+        .run_ok(&["export", "/zk", "--to-snapshot", &files, "--accept-loss"]);
+    let ran = cli.run(&[
+        "export",
+        "/zk/a",
+        "--to-snapshot",
+        "back",
+        "--merge",
+        &files,
+        "--accept-loss",
+    ]);
+    assert!(
+        ran.code == Some(1) && ran.stderr.contains("/a/kept"),
+        "{ran}"
+    );
+}
+
+#[test]
 fn a_dry_run_predicts_permissions_and_quotas() {
     let (cluster, _) = start(1, "");
     let (cli, folder) = (cluster.cli(), tempfile::tempdir().unwrap());

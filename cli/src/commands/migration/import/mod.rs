@@ -153,13 +153,7 @@ async fn run_part(
         if options.is_quiet {
             return Ok(());
         }
-        if copier.records_transfer && !options.load.dry_run && !checked.nodes.is_empty() {
-            let scope = options.scope();
-            let mut call = Transfer::new(&scope.to, Some(Side::Cluster));
-            call.except = scope.excluded;
-            call.original = Some(original(&scope.from, &checked.nodes));
-            transfer(session, call).await?;
-        }
+        copier.record_transfer(&checked).await?;
         let document = Copied {
             changes,
             last,
@@ -338,6 +332,10 @@ impl Copier<'_> {
         }
         self.refuse_loss(checked, &last)?;
         let changes = self.write_all(&mut pass, &last, is_last).await?;
+        // The command can still fail or be killed. But only its end may open a closed subtree.
+        if !pass.scope.excluded.is_empty() && self.returning.is_empty() && !lacks_export {
+            self.record_transfer(&pass.checked).await?;
+        }
         if !self.options.is_quiet {
             pass.checked.findings.warn();
             changes.warn();
@@ -349,6 +347,17 @@ impl Copier<'_> {
             self.writer.confirm(&pass.checked, &removed);
         }
         Ok((pass, changes))
+    }
+
+    async fn record_transfer(&self, checked: &Checked) -> Result<(), Failure> {
+        if self.records_transfer && !self.options.load.dry_run && !checked.nodes.is_empty() {
+            let scope = self.options.scope();
+            let mut call = Transfer::new(&scope.to, Some(Side::Cluster));
+            call.except = scope.excluded;
+            call.original = Some(original(&scope.from, &checked.nodes));
+            transfer(self.session, call).await?;
+        }
+        Ok(())
     }
 
     fn refuse_loss(&self, Checked { findings, .. }: &Checked, last: &Last) -> Result<(), Failure> {
