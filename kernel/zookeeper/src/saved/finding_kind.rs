@@ -152,9 +152,8 @@ impl Kind {
                  so that it would become permanent: use --from-snapshot"
             }
             Self::StillRunning => {
-                "open sessions can have used the subtree, so its application can still write: stop \
-                 it and wait until its sessions have ended, or exclude the sessions of other \
-                 applications with `export --close` or `import --from-config`"
+                "the subtree has ephemeral nodes, recent changes or writes of open sessions, so its \
+                 application can still write: stop it, and wait until its sessions have ended"
             }
             Self::ClosedAncestor => {
                 "a new parent of the subtree admits fewer clients than its original, whose access \

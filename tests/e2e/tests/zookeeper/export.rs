@@ -74,7 +74,6 @@ fn an_export_keeps_everything_or_reports_it() {
             one,
             "--merge",
             two,
-            "--accept-loss=still-running",
         ]);
         assert!(newest["merged_zxid"].as_i64() > report["snapshot_zxid"].as_i64());
     }

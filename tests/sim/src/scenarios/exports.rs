@@ -84,16 +84,25 @@ pub(super) fn a_marker_proves_only_its_own_closing() -> Result<(), String> {
     Ok(())
 }
 
-/// A later write to another subtree does not hide a writer (rule R75).
-pub(super) fn an_export_finds_each_possible_writer() -> Result<(), String> {
+/// Only a write that shows in the subtree stops its export (rule R75).
+pub(super) fn an_export_tells_writers_from_possible_ones() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
-    for path in [ROOT, "/zk/a", "/zk/b"] {
+    leader.call_ok(&mut client, create(ROOT, false))?;
+    let before = SessionId(leader.state().zxid().0);
+    for path in ["/zk/a", "/zk/b"] {
         leader.call_ok(&mut client, create(path, false))?;
     }
-    let used = closed::in_use(leader.state(), "/zk/a", SessionId(u64::MAX));
-    match used == ["/zk/a"] {
-        true => Ok(()),
-        false => Err(format!("the nodes in use are {used:?}")),
+    let after = SessionId(leader.state().zxid().0 + 1);
+    for (case, top, own, count) in [
+        ("a last write elsewhere", "/zk/a", after, 0),
+        ("a last write within", "/zk/b", after, 1),
+        ("a change during the export", "/zk/a", before, 1),
+    ] {
+        let used = closed::in_use(leader.state(), top, own);
+        if used.written.len() != count || !used.is_possible {
+            return Err(format!("{case} gives {used:?}"));
+        }
     }
+    Ok(())
 }

@@ -193,15 +193,17 @@ impl Import {
             return Ok(tree);
         }
         let read = async |live: &mut Live| live.read_all(std::mem::take(&mut earlier)).await;
-        let mut tree = self.ask(live, read).await?;
-        // ZooKeeper does not tell which part a client uses. One of the clients is this command.
+        let tree = self.ask(live, read).await?;
+        // ZooKeeper does not tell whether or where a client writes. One of them is this command.
         if self.scope().from == "/"
             && self.exclude.is_empty()
             && !self.verify
             && let count @ 2.. = clients(addresses(&self.address().0))
         {
-            let text = format!("other connections: {}", count - 1);
-            tree.findings.push((Kind::StillRunning, text));
+            note(format!(
+                "warning: later writes of ZooKeeper's other clients are not copied (connections: {})",
+                count - 1
+            ));
         }
         Ok(tree)
     }

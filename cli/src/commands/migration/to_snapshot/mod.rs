@@ -36,6 +36,7 @@ const BEGIN: &str = "the directory has only these nodes, so use it only as the d
                      ensemble: for an existing one, export again with --merge";
 const NOT_CLOSED: &str = "warning: the cluster keeps the subtree: only --close excludes later writes, \
                           and lets the next export check that it includes this one";
+const POSSIBLE_WRITER: &str = "warning: open sessions can have written to the subtree, unless they belong to other applications";
 const SAME: &str =
     "give all servers this same export: ZooKeeper does not notice if two exports differ";
 
@@ -160,7 +161,11 @@ async fn prepare<'a>(
         }
     }
     if !options.close {
-        for path in closed::in_use(&state, route.from, session.id()) {
+        let used = closed::in_use(&state, route.from, session.id());
+        if used.is_possible && used.written.is_empty() {
+            note(POSSIBLE_WRITER);
+        }
+        for path in used.written {
             findings.add_for_all(Kind::StillRunning).paths.push(path);
         }
     }

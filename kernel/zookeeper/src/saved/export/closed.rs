@@ -2,7 +2,7 @@
 //!
 //! An export leaves a marker for each closing in its snapshot, and ZooKeeper keeps it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_core::access::{identity_of, rights_of};
 use folkmoot_core::import_sides::{Closing, closing_at, sides};
@@ -90,35 +90,50 @@ pub fn missing_exports(cluster: &impl View, exported: &str, zookeeper: &Tree) ->
     tops.into_keys().collect()
 }
 
-/// Returns the open nodes that an open session can have written, or that have changed since `own`
-/// began. No node records its writer, so only roles and the order of transactions clear a session.
+/// The signs that an application still writes to open nodes.
+#[derive(Debug, Default)]
+pub struct Use {
+    /// The nodes that show the last request of an open session, or have changed during the export.
+    pub written: Vec<String>,
+    /// Whether an open session can have written a node. It can belong to another application,
+    /// because no node records its writer.
+    pub is_possible: bool,
+}
+
+/// Examines the subtree `top` for an export whose session is `own`.
 #[must_use]
-pub fn in_use(cluster: &impl View, top: &str, own: SessionId) -> Vec<String> {
-    let mut writers = BTreeMap::new();
+pub fn in_use(cluster: &impl View, top: &str, own: SessionId) -> Use {
+    let (mut writers, mut requests) = (BTreeMap::new(), BTreeSet::<u64>::new());
     for id in cluster.sessions() {
         if let Some(session) = cluster.session(id).filter(|it| it.last_id.0 > 0) {
-            let last = cluster.reply(id, session.last_id);
+            let last = cluster.reply(id, session.last_id).map(|it| it.zxid.0);
+            requests.extend(last);
             let (_, spans) = writers
                 .entry(identity_of(cluster, id))
                 .or_insert_with(|| (rights_of(cluster, id), Vec::<(u64, u64)>::new()));
-            spans.push((id.0, last.map_or(u64::MAX, |reply| reply.zxid.0)));
+            spans.push((id.0, last.unwrap_or(u64::MAX)));
         }
     }
-    let (sides, mut pending, mut used) = (sides(cluster), vec![top.to_owned()], Vec::new());
+    let (sides, mut pending, mut used) = (sides(cluster), vec![top.to_owned()], Use::default());
     while let Some(path) = pending.pop()
         && let Some(node) = cluster.node(&path)
     {
         let names = cluster.children(&path, None, usize::MAX).into_iter();
         pending.extend(names.rev().map(|name| format!("{path}/{name}")));
-        let (created, changed) = (node.stat.czxid.0, node.stat.mzxid.0.max(node.stat.pzxid.0));
-        let has_writer = writers.values().any(|(rights, spans)| {
-            rights.has(Right::Write, Target::Path(&path))
-                && spans
-                    .iter()
-                    .any(|&(opened, last)| opened < changed && created <= last)
-        });
-        if (has_writer || changed > own.0) && closing_at(&sides, &path).is_none() {
-            used.push(path);
+        if closing_at(&sides, &path).is_some() {
+            continue;
+        }
+        let (mzxid, pzxid) = (node.stat.mzxid.0, node.stat.pzxid.0);
+        let (created, changed) = (node.stat.czxid.0, mzxid.max(pzxid));
+        used.is_possible = used.is_possible
+            || writers.values().any(|(rights, spans)| {
+                rights.has(Right::Write, Target::Path(&path))
+                    && spans
+                        .iter()
+                        .any(|&(opened, last)| opened < changed && created <= last)
+            });
+        if changed > own.0 || requests.contains(&mzxid) || requests.contains(&pzxid) {
+            used.written.push(path);
         }
     }
     used
