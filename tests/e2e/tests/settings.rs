@@ -71,6 +71,14 @@ fn a_syntax_error_in_the_context_is_named() {
     ])
     .failed(2, "configuration", "line 1 (endpoints)");
 
+    fs::write(
+        folder.join("other.toml"),
+        "endpoints = []\nca = 'a'\nkey = 'b'",
+    )
+    .unwrap();
+    cli.run(&["cluster", "status", "--authority", folder.to_str().unwrap()])
+        .failed(2, "configuration", "has no endpoints");
+
     fs::write(folder.join("context.toml"), "endpoints = oops").unwrap();
     let mut arguments = words("certificate client --name app --out app --authority");
     arguments.push(folder.to_str().unwrap());

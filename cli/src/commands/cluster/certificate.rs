@@ -99,8 +99,14 @@ fn endpoints(global: &Global, authority: &Path) -> Result<Vec<String>, Failure> 
 /// Returns the options with which a command acts as `root`, if the operator has named an authority.
 /// Fails for a broken context, which can name another cluster than the authority's.
 pub(crate) fn as_root(global: &Global, authority: Option<&Path>) -> Result<Global, Failure> {
-    if let Some(authority) = authority {
-        endpoints(global, authority)?;
+    if let Some(authority) = authority
+        && endpoints(global, authority)?.is_empty()
+        && let Some(context) = &global.context
+    {
+        return Err(Failure::configuration(format!(
+            "{} has no endpoints: add them, or pass --endpoints",
+            context.display()
+        )));
     }
     as_root_despite_context(global, authority)
 }
@@ -115,7 +121,10 @@ pub(crate) fn as_root_despite_context(
         let endpoints = match endpoints(global, authority) {
             // The authority's own context serves instead, or gives its own error.
             Err(failure) if authority.join("context.toml").exists() => {
-                note(format!("warning: the context is ignored: {failure}"));
+                note(format!(
+                    "warning: the context is ignored, and the command acts on the cluster of {}: {failure}",
+                    authority.display()
+                ));
                 Vec::new()
             }
             endpoints => endpoints?,
