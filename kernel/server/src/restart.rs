@@ -6,11 +6,13 @@
 use std::error::Error;
 use std::fs::{File, Metadata};
 use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use folkmoot_proto::Incarnation;
+use folkmoot_proto::{ClusterId, Incarnation};
 use folkmoot_storage::{Inventory, Missing, lacks_files};
 
 use crate::config::ServerConfig;
@@ -22,7 +24,8 @@ use crate::parts::Parts;
 use crate::problems::ProblemKind;
 use crate::services::Services;
 use crate::tls::http::HttpCertificates;
-use crate::tls::{Identity, LOOK_EVERY};
+use crate::tls::{CertificateError, Identity, LOOK_EVERY, read_certificates, read_key};
+use crate::transport::canonical;
 
 /// The time after which a finding is checked again. A key and its certificate, for example, cannot be
 /// replaced at the same moment.
@@ -36,11 +39,13 @@ type Inputs = (ServerConfig, Vec<(u64, i64, i64)>);
 pub(crate) struct RestartThread {
     config: ServerConfig,
     source: Option<Box<dyn ConfigSource>>,
+    cluster: ClusterId,
     incarnation: Incarnation,
     data: [Inventory; 2],
     /// The last check that has passed. It verifies signatures, and visits each file of the data.
     passed: Option<(Instant, Inputs)>,
     unfinished_move: Option<String>,
+    aliases: Aliases,
     services: Services,
 }
 
@@ -49,10 +54,12 @@ impl RestartThread {
         Self {
             config: parts.config.clone(),
             source: parts.options.config_source.take(),
+            cluster: parts.data.bootstrap.cluster,
             incarnation: parts.data.directory.incarnation(),
             data: [parts.data.log.inventory(), parts.data.store.inventory()],
             passed: None,
             unfinished_move: None,
+            aliases: Aliases::default(),
             services: services.clone(),
         }
     }
@@ -97,10 +104,6 @@ impl RestartThread {
         };
         self.check_recorded(&config)?;
         let files = named_files(&config);
-        // A second read of a pipe finds nothing, or waits forever.
-        if files.iter().any(|it| it.file_type().is_fifo()) {
-            return Ok(());
-        }
         let stamps = files
             .iter()
             .map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
@@ -124,7 +127,7 @@ impl RestartThread {
         let servers = self.services.ensemble.get().servers;
         let own = servers
             .iter()
-            .find(|it| it.id == id && it.peer_address != *advertised);
+            .find(|it| it.id == id && !self.aliases.are_same([&it.peer_address, advertised]));
         let message = own.filter(|_| servers.len() > 1).map(|own| {
             format!(
                 "peer.advertise is {advertised}, but the cluster has recorded {}: run `folkmoot \
@@ -149,18 +152,117 @@ impl RestartThread {
     /// Reads the files that a start reads before it loads the data. Changes none.
     fn read_files(&self, config: &ServerConfig) -> Result<(), Box<dyn Error>> {
         directory::check_usable(&config.data)?;
-        let cluster = bootstrap::read_file(config)?.1.cluster;
-        directory::check_identity(&config.data, cluster, config.id, self.incarnation)?;
-        let identity = Identity::load(&config.tls, config.id, config.newest_protocol())?;
-        identity.unrevoked_key(|key| self.services.keys.is_revoked(key))?;
-        if let Some(section) = config.http.as_ref().and_then(|http| http.tls.as_ref()) {
-            HttpCertificates::new(config, section).load()?;
+        let cluster = match is_pipe(&config.bootstrap) {
+            true => self.cluster,
+            false => bootstrap::read_file(config)?.1.cluster,
+        };
+        if !is_pipe(&config.data.join(directory::IDENTITY)) {
+            directory::check_identity(&config.data, cluster, config.id, self.incarnation)?;
         }
-        if let Some(section) = &config.zookeeper {
-            zookeeper::check_files(section, &config.tls)?;
+        let [own, http, gateway] = PemFiles::of(config);
+        for files in [&own, &http, &gateway] {
+            if own.has_pipe() || files.has_pipe() {
+                files.check_each()?;
+            }
+        }
+        if !own.has_pipe() {
+            let identity = Identity::load(&config.tls, config.id, config.newest_protocol())?;
+            identity.unrevoked_key(|key| self.services.keys.is_revoked(key))?;
+            let section = config.http.as_ref().and_then(|it| it.tls.as_ref());
+            if let Some(section) = section.filter(|_| !http.has_pipe()) {
+                HttpCertificates::new(config, section).load()?;
+            }
+        }
+        if let Some(mut section) = config.zookeeper.clone() {
+            section.sasl.take_if(|it| is_pipe(&it.users));
+            section
+                .tls
+                .take_if(|_| own.has_pipe() || gateway.has_pipe());
+            zookeeper::check_files(&section, &config.tls)?;
         }
         Ok(())
     }
+}
+
+/// Recognises two spellings of one address, such as a host's name and its IP address.
+#[derive(Default)]
+struct Aliases {
+    known: Option<[String; 2]>,
+    /// A silent name server must delay neither the other checks nor the server's stop.
+    look_up: Option<JoinHandle<Option<[String; 2]>>>,
+}
+
+impl Aliases {
+    /// For different texts, returns false until a look-up has found a common address.
+    fn are_same(&mut self, pair: [&String; 2]) -> bool {
+        if let Some(ended) = self.look_up.take_if(|it| it.is_finished()) {
+            self.known = ended.join().ok().flatten();
+        }
+        let pair = pair.map(String::clone);
+        let are_same = pair[0] == pair[1] || self.known.as_ref() == Some(&pair);
+        if !are_same && self.look_up.is_none() {
+            let look_up = move || {
+                let first = Vec::from_iter(pair[0].to_socket_addrs().ok()?.map(canonical));
+                let mut second = pair[1].to_socket_addrs().ok()?.map(canonical);
+                second.any(|it| first.contains(&it)).then_some(pair)
+            };
+            self.look_up = thread::Builder::new().spawn(look_up).ok();
+        }
+        are_same
+    }
+}
+
+/// The certificates and the key that are loaded together.
+#[derive(Default)]
+struct PemFiles<'a> {
+    certificates: Vec<&'a PathBuf>,
+    key: Option<&'a PathBuf>,
+}
+
+impl<'a> PemFiles<'a> {
+    /// Returns those of `[tls]`, `[http.tls]` and `[zookeeper.tls]`.
+    fn of(config: &'a ServerConfig) -> [Self; 3] {
+        let tls = &config.tls;
+        let outside = tls.client_authority.iter().map(|it| &it.file);
+        let own = Self {
+            certificates: outside.chain([&tls.ca, &tls.certificate]).collect(),
+            key: Some(&tls.key),
+        };
+        let http = config.http.as_ref().and_then(|it| it.tls.as_ref());
+        let http = http.map(|it| Self {
+            certificates: it.certificate.iter().collect(),
+            key: it.key.as_ref(),
+        });
+        let gateway = config.zookeeper.as_ref().and_then(|it| it.tls.as_ref());
+        let gateway = gateway.map(|it| Self {
+            certificates: it.ca.iter().chain([&it.certificate]).collect(),
+            key: Some(&it.key),
+        });
+        [own, http.unwrap_or_default(), gateway.unwrap_or_default()]
+    }
+
+    fn has_pipe(&self) -> bool {
+        self.certificates
+            .iter()
+            .chain(&self.key)
+            .any(|it| is_pipe(it))
+    }
+
+    /// Parses each file that is no pipe, without comparing it with the others.
+    fn check_each(&self) -> Result<(), CertificateError> {
+        for file in self.certificates.iter().filter(|it| !is_pipe(it)) {
+            read_certificates(file)?;
+        }
+        if let Some(file) = self.key.filter(|it| !is_pipe(it)) {
+            read_key(file)?;
+        }
+        Ok(())
+    }
+}
+
+/// A second read of a pipe finds nothing, or waits forever.
+fn is_pipe(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| it.file_type().is_fifo())
 }
 
 /// Binds for a moment each address that is new in the `next` configuration.
@@ -203,18 +305,13 @@ fn listeners(config: &ServerConfig) -> Vec<(&'static str, SocketAddr)> {
 
 /// Returns those files of a configuration that exist.
 fn named_files(config: &ServerConfig) -> Vec<Metadata> {
-    let (tls, identity) = (&config.tls, config.data.join(directory::IDENTITY));
+    let identity = config.data.join(directory::IDENTITY);
     let mut paths = vec![&config.data, &identity, &config.bootstrap];
-    paths.extend([&tls.ca, &tls.certificate, &tls.key]);
-    paths.extend(tls.client_authority.iter().map(|it| &it.file));
-    if let Some(own) = config.http.as_ref().and_then(|http| http.tls.as_ref()) {
-        paths.extend(own.certificate.iter().chain(&own.key));
+    for files in PemFiles::of(config) {
+        paths.extend(files.certificates.into_iter().chain(files.key));
     }
     if let Some(gateway) = &config.zookeeper {
         paths.extend(gateway.sasl.iter().map(|it| &it.users));
-        if let Some(own) = &gateway.tls {
-            paths.extend(own.ca.iter().chain([&own.certificate, &own.key]));
-        }
     }
     paths.iter().filter_map(|it| it.metadata().ok()).collect()
 }

@@ -115,5 +115,26 @@ fn r72_a_running_server_reads_no_pipe() {
     cluster.wait_for_problem(1, "restart", true);
     mkfifoat(CWD, &file, Mode::RUSR | Mode::WUSR).unwrap();
     cluster.wait_for_problem(1, "restart", false);
+    fs::write(cluster.server_folder(1).join("server.key"), "damaged").unwrap();
+    let message = cluster.wait_for_problem(1, "restart", true);
+    assert!(message.contains("server.key"), "{message}");
     let _ = cluster.stop(1).succeeded();
+}
+
+#[test]
+fn r72_another_spelling_of_the_recorded_address_is_no_problem() {
+    let cluster = Cluster::start(3);
+    let file = fs::read_to_string(cluster.config(1)).unwrap();
+    let config: toml::Table = file.parse().unwrap();
+    let recorded = config["peer"]["advertise"].as_str().unwrap();
+    let (host, port) = recorded.rsplit_once(':').unwrap();
+    for (address, is_problem) in [
+        (format!("{host}:1"), true),
+        (format!("[::ffff:{host}]:{port}"), false),
+    ] {
+        cluster.configure(1, |config| {
+            config["peer"]["advertise"] = address.as_str().into();
+        });
+        cluster.wait_for_problem(1, "restart", is_problem);
+    }
 }
