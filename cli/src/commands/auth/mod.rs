@@ -9,6 +9,7 @@ use folkmoot_admin::inspect::sessions::read_failure;
 use folkmoot_admin::{Admin, issued};
 use folkmoot_client::Session;
 use folkmoot_client::access::{AccessControl, Decision, Proof};
+use folkmoot_proto::Digest;
 use folkmoot_proto::access::{ROOT, Right, Rights, Target};
 
 use crate::args::{Format, Global};
@@ -28,7 +29,7 @@ pub(crate) async fn run(global: &Global, auth: &Auth, out: Output) -> Result<u8,
             let apply = async |admin: &Admin<'_>, session: &Session| {
                 admin.apply_revoking(session, &wanted, *dry_run).await
             };
-            print_report(connected(global, auth, apply).await?, out)?;
+            print_report(connected(global, auth, apply).await?, &[], out)?;
         }
         AuthCommand::Revoke {
             secrets,
@@ -50,9 +51,12 @@ pub(crate) async fn run(global: &Global, auth: &Auth, out: Output) -> Result<u8,
             let mut secrets = secrets.collect::<Result<Vec<_>, _>>()?;
             secrets.extend(unseen.iter().cloned().map(Revocable::UnseenName));
             let revoke = async |admin: &Admin<'_>, session: &Session| {
-                admin.revoke_all(session, &secrets, &issued, *dry_run).await
+                admin
+                    .revoke_listing_unknown(session, &secrets, &issued, *dry_run)
+                    .await
             };
-            print_report(connected(global, auth, revoke).await?, out)?;
+            let (report, unknown) = connected(global, auth, revoke).await?;
+            print_report(report, &unknown, out)?;
         }
         AuthCommand::Token {
             identity,
@@ -107,8 +111,24 @@ async fn connected<T>(
     connect::with_session_of(global, config, Interrupts::End, body).await
 }
 
-fn print_report(report: Report, out: Output) -> Result<(), Failure> {
-    let mut lines: Vec<_> = report.changes.iter().map(ToString::to_string).collect();
+#[derive(serde::Serialize)]
+struct Printed<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unknown_hashes: Vec<String>,
+}
+
+fn print_report(report: Report, unknown: &[Digest], out: Output) -> Result<(), Failure> {
+    let unknown_hashes = Vec::from_iter(unknown.iter().map(Digest::to_string));
+    let changes = report.changes.iter();
+    let known = changes.filter(|change| !unknown_hashes.contains(&change.item));
+    let mut lines: Vec<_> = known.map(ToString::to_string).collect();
+    for hash in unknown {
+        lines.push(format!(
+            "blocks {hash}, which matches no known key or token"
+        ));
+    }
     for cut in &report.sessions {
         lines.push(format!("cuts off session {}: {}", cut.session, cut.reason));
     }
@@ -121,7 +141,11 @@ fn print_report(report: Report, out: Output) -> Result<(), Failure> {
         (false, true) => format!("version {version} is unchanged"),
         (false, false) => "dry run: nothing was changed".to_owned(),
     });
-    out.print_lines(lines, &report)?;
+    let printed = Printed {
+        report: &report,
+        unknown_hashes,
+    };
+    out.print_lines(lines, &printed)?;
     if out.format == Format::Text {
         let warnings = report.warnings.iter();
         warnings.for_each(|warning| note(format!("warning: {warning}")));

@@ -43,6 +43,18 @@ impl Admin<'_> {
         issued: &[Listed],
         is_dry_run: bool,
     ) -> Result<Report, Failure> {
+        let revoked = self.revoke_listing_unknown(session, secrets, issued, is_dry_run);
+        Ok(revoked.await?.0)
+    }
+
+    /// Like [`Self::revoke_all`], but also returns the hashes that match no known key or token.
+    pub async fn revoke_listing_unknown(
+        &self,
+        session: &Session,
+        secrets: &[Revocable],
+        issued: &[Listed],
+        is_dry_run: bool,
+    ) -> Result<(Report, Vec<Digest>), Failure> {
         let secrets = &self.with_whole_hashes(session, secrets, issued).await?;
         let mut owners = self.owners(session, secrets).await?;
         for Listed { identity, key, .. } in issued {
@@ -72,10 +84,13 @@ impl Admin<'_> {
             Ok(next)
         };
         let (mut report, former, next) = self.change_access(session, is_dry_run, edit).await?;
+        let mut hashes = Vec::new();
         if let Some(former) = former {
-            let doubt = |secret| owners.doubt(secret, former.document(), next.revocations());
-            report.warnings.extend(secrets.iter().filter_map(doubt));
+            let find = |secret| owners.unknown_hash(secret, former.document());
+            hashes.extend(secrets.iter().filter_map(find));
         }
+        let doubts = hashes.iter().map(|hash| doubt(hash, next.revocations()));
+        report.warnings.extend(doubts);
         for secret in secrets {
             if let Revocable::UnseenName(name) = secret
                 && Rights::new(Some(&next), name).roles().next().is_none()
@@ -85,7 +100,7 @@ impl Admin<'_> {
 ));
             }
         }
-        Ok(report)
+        Ok((report, hashes))
     }
 
     /// Replaces each name that is the beginning of a known key's hash by that hash.
@@ -254,27 +269,14 @@ impl Owners {
         Ok(())
     }
 
-    /// Returns a warning for a hash whose revocation may have no effect.
-    fn doubt(&self, secret: &Revocable, former: &Document, next: &Revocations) -> Option<String> {
+    fn unknown_hash(&self, secret: &Revocable, former: &Document) -> Option<Digest> {
         let Revocable::Hash(hash) = secret else {
             return None;
         };
-        if self.servers.contains(hash)
+        let is_known = self.servers.contains(hash)
             || self.clients.contains(hash)
-            || former.token.contains_key(hash)
-        {
-            None
-        } else if !next.server_keys.contains(hash) {
-            Some(format!(
-                "{hash} is revoked only for clients: if it is the key of a server, revoke its \
-                 certificate, or apply a file that has it in `revoked_server_keys`"
-            ))
-        } else {
-            Some(format!(
-                "no open session and no server has the hash {hash}: check it for typing errors. It \
-                 must be that of a key or token, and not the fingerprint of a certificate"
-            ))
-        }
+            || former.token.contains_key(hash);
+        (!is_known).then_some(*hash)
     }
 
     fn revoke(
@@ -321,6 +323,20 @@ impl Owners {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the warning for an unknown hash, whose revocation may have no effect.
+fn doubt(hash: &Digest, next: &Revocations) -> String {
+    match next.server_keys.contains(hash) {
+        false => format!(
+            "{hash} is revoked only for clients: if it is the key of a server, revoke its \
+             certificate, or apply a file that has it in `revoked_server_keys`"
+        ),
+        true => format!(
+            "no open session and no server has the hash {hash}: check it for typing errors. It \
+             must be that of a key or token, and not the fingerprint of a certificate"
+        ),
     }
 }
 

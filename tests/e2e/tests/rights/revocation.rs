@@ -218,3 +218,18 @@ fn r54_a_mistyped_hash_revokes_nothing() {
     }
     assert_eq!(cli.text(&["auth", "export"]), before);
 }
+
+#[test]
+fn r54_an_unknown_hash_is_not_reported_as_a_revoked_credential() {
+    let cluster = cluster_with(&[]);
+    apply(&cluster, ROLE);
+    let (cli, unknown) = (cluster.cli(), "ab".repeat(32));
+    let token = cli.ask(&words("auth token app --valid-for 1h"));
+    let text = cli.text(&["auth", "revoke", &unknown]);
+    assert!(
+        text.contains("no known key") && !text.contains("revoked"),
+        "{text}"
+    );
+    let report = cli.ask(&["auth", "revoke", &unknown, token["hash"].as_str().unwrap()]);
+    assert_eq!(report["unknown_hashes"], serde_json::json!([unknown]));
+}
