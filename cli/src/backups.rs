@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use folkmoot_client::Zxid;
 use folkmoot_core::state::State;
-use folkmoot_core::state::founding::longest_timeout_ms;
+use folkmoot_core::state::founding::{FormerClients, longest_timeout_ms};
 use folkmoot_server::{
     Archives, BackupError, Progress, Restored, Store, Target, download_backup, last_restore,
     load_backup, record_restore,
@@ -90,17 +90,17 @@ impl Source {
         let Ok(mut archives) = Archives::open(&store, &progress).await else {
             return 0;
         };
-        match archives.restore(Target::Latest).await {
-            Ok(latest) => longest_timeout_ms(&latest.state),
-            // Later damage can be the reason for this restore.
-            Err(error) => {
-                note(format!(
-                    "warning: later session timeouts are unknown ({error}): if you have raised \
-                     their limit, restore with --former-session-timeout"
-                ));
-                0
-            }
+        let (timeout_ms, loss) = match archives.restore(Target::Latest).await {
+            Ok(latest) => (longest_timeout_ms(&latest.state), latest.loss),
+            Err(error) => (0, Some(error.to_string())),
+        };
+        // Later damage can be the reason for this restore.
+        if let Some(loss) = loss {
+            note(format!(
+                "warning: later session timeouts are unknown: {loss}"
+            ));
         }
+        timeout_ms
     }
 
     async fn read(&self) -> Result<(Restored, Vec<Store>), Failure> {
@@ -139,6 +139,12 @@ impl Source {
         let store = file.as_deref().map(Store::containing).transpose();
         Ok((restored, Vec::from_iter(store.map_err(failed)?)))
     }
+}
+
+/// Returns the longest session timeout that the former data records, unless the operator has stated one.
+pub(crate) fn assumed_timeout_ms(state: &State, clients: FormerClients) -> Option<u32> {
+    let recorded = || longest_timeout_ms(state).max(clients.further_timeout_ms);
+    clients.stated_timeout.is_none().then(recorded)
 }
 
 /// Stores the zxid at which a cluster begins, for its successors.

@@ -70,6 +70,14 @@ pub(super) async fn found(
         stated_timeout: settings.former_session_timeout,
         further_timeout_ms,
     };
+    if clients.are_awaited
+        && let Some(millis) = backups::assumed_timeout_ms(&state, clients)
+    {
+        tracing::warn!(
+            "assumes former session timeouts of at most {millis} ms, because \
+             auto.former_session_timeout is not set: stop any former client with a longer one"
+        );
+    }
     let (state, _) = founding::found(state, file, clients).map_err(Failure::configuration)?;
     record_first_zxid(&stores, zxid).await;
     match position {

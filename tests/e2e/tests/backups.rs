@@ -183,6 +183,8 @@ fn any_moment_can_be_restored() {
     let verify = || cli.run(&["backup", "verify", &backups]);
     verify().failed(1, "backup-failed", &newest.to_string_lossy());
     restore(&[]).failed(1, "backup-failed", "--accept-loss");
+    let notes = restore_files(&cli, &backups, "early", &["--to-zxid", &zxid]).stderr;
+    assert!(notes.contains("timeouts are unknown"), "{notes}");
 
     // Without the log, only the backup before it is left.
     for log in &logs[..logs.len() - 1] {

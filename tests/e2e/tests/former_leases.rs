@@ -101,9 +101,14 @@ fn r73_a_restore_of_an_earlier_moment_waits_for_a_timeout_that_was_raised_later(
     let write = |path: &str| cli.ask(&["create", path, "x"])["zxid"].as_u64().unwrap();
     wait_for_archive(&cli, &backups, 0);
     let before = write("/before");
+    cli.run_ok(&words("backup create early"));
     cli.run_ok(&words("cluster raise-limit session_timeout_max_ms 600s"));
     wait_for_archive(&cli, &backups, write("/after"));
     let command =
         format!("restore {backups} --to-zxid {before} --servers 1=127.0.0.1:1/2 --out new");
-    assert_eq!(cli.ask(&words(&command))["former_leases_seconds"], 660);
+    let report = cli.ask(&words(&command));
+    assert_eq!(report["former_leases_seconds"], 660);
+    assert_eq!(report["assumed_session_timeout_ms"], 600_000);
+    let text = cli.text(&words("restore early --servers 1=127.0.0.1:1/2 --out old"));
+    assert!(text.contains("timeouts of at most 300 s"), "{text}");
 }

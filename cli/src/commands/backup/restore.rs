@@ -13,7 +13,7 @@ use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_server::{BackupFile, first_zxid, restored_path};
 
 use crate::args::{Moment, duration, size};
-use crate::backups::{Source, failed, progress, record_first_zxid};
+use crate::backups::{Source, assumed_timeout_ms, failed, progress, record_first_zxid};
 use crate::commands::cluster::args::NewCluster;
 use crate::failure::Failure;
 use crate::hold;
@@ -51,6 +51,8 @@ struct Report<'a> {
     /// Their end in RFC 3339, if those servers have stopped by now.
     former_leases_end: String,
     waits_for_leases: bool,
+    /// The longest timeout that the backups record. None if the operator has stated one.
+    assumed_session_timeout_ms: Option<u32>,
 }
 
 impl Report<'_> {
@@ -88,6 +90,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         stated_timeout: options.former_session_timeout,
         further_timeout_ms,
     };
+    let assumed_session_timeout_ms = assumed_timeout_ms(&state, clients);
     let restore = backups::Restore {
         plan: Plan {
             limits: state.limits().clone(),
@@ -131,6 +134,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         former_leases_seconds: leases.as_millis().div_ceil(1000) as u64,
         former_leases_end: end.to_rfc3339_opts(SecondsFormat::Secs, true),
         waits_for_leases: clients.are_awaited,
+        assumed_session_timeout_ms,
     };
     if has_document {
         note(
@@ -139,7 +143,15 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
              again. With new certificates, use `folkmoot auth --authority`",
         );
     }
-    out.print_lines([text, report.describe_leases()], &report)
+    let mut lines = vec![text, report.describe_leases()];
+    if let Some(seconds) = assumed_session_timeout_ms.map(|millis| millis.div_ceil(1000)) {
+        lines.push(format!(
+            "This assumes session timeouts of at most {seconds} s, the limit in the backups. If it \
+             was raised after their end, restore again with --former-session-timeout before you \
+             start the servers, or a lock can have two holders."
+        ));
+    }
+    out.print_lines(lines, &report)
 }
 
 /// Founds the cluster, and writes its first state and its final bootstrap file to the directory of each

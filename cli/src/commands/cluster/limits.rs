@@ -23,9 +23,10 @@ pub(super) async fn raise(
     };
     admin(global)?.amend(amendment).await?;
     if name == "session_timeout_max_ms" {
-        let text = "Make a backup before clients use longer timeouts: the restore of an earlier \
-                    backup file does not wait for their leases.";
-        note(text);
+        note(format!(
+            "Make a backup before clients use longer timeouts. To restore backups that end before \
+             now, pass --former-session-timeout {value}ms."
+        ));
     }
     let text = format!("The limit {name} is now {value}.");
     out.print(&text, &BTreeMap::from([(name, value)]))
