@@ -159,7 +159,7 @@ impl RestartThread {
         if !is_pipe(&config.data.join(directory::IDENTITY)) {
             directory::check_identity(&config.data, cluster, config.id, self.incarnation)?;
         }
-        let [own, http, gateway] = PemFiles::of(config);
+        let [own, http, gateway] = PemFiles::by_section(config);
         for files in [&own, &http, &gateway] {
             if own.has_pipe() || files.has_pipe() {
                 files.check_each()?;
@@ -221,7 +221,7 @@ struct PemFiles<'a> {
 
 impl<'a> PemFiles<'a> {
     /// Returns those of `[tls]`, `[http.tls]` and `[zookeeper.tls]`.
-    fn of(config: &'a ServerConfig) -> [Self; 3] {
+    fn by_section(config: &'a ServerConfig) -> [Self; 3] {
         let tls = &config.tls;
         let outside = tls.client_authority.iter().map(|it| &it.file);
         let own = Self {
@@ -307,7 +307,7 @@ fn listeners(config: &ServerConfig) -> Vec<(&'static str, SocketAddr)> {
 fn named_files(config: &ServerConfig) -> Vec<Metadata> {
     let identity = config.data.join(directory::IDENTITY);
     let mut paths = vec![&config.data, &identity, &config.bootstrap];
-    for files in PemFiles::of(config) {
+    for files in PemFiles::by_section(config) {
         paths.extend(files.certificates.into_iter().chain(files.key));
     }
     if let Some(gateway) = &config.zookeeper {
