@@ -88,7 +88,10 @@ fn r73_a_restore_knows_the_gateways_timeout_and_waits_under_a_new_ca_only_if_ask
 fn r73_a_restore_of_an_earlier_moment_waits_for_a_timeout_that_was_raised_later() {
     let former = Cluster::init(1);
     former.configure(1, |config| {
-        let backups = toml::toml! { directory = "backups" };
+        let backups = toml::toml! {
+            directory = "backups"
+            log_every_ms = 3600000
+        };
         config.insert("backups".to_owned(), backups.into());
     });
     let former = former.start_all();
@@ -103,7 +106,8 @@ fn r73_a_restore_of_an_earlier_moment_waits_for_a_timeout_that_was_raised_later(
     let before = write("/before");
     cli.run_ok(&words("backup create early"));
     cli.run_ok(&words("cluster raise-limit session_timeout_max_ms 600s"));
-    wait_for_archive(&cli, &backups, write("/after"));
+    let raised = cli.ask(&words("stat /folkmoot/limits"));
+    wait_for_archive(&cli, &backups, raised["mzxid"].as_u64().unwrap());
     let command =
         format!("restore {backups} --to-zxid {before} --servers 1=127.0.0.1:1/2 --out new");
     let report = cli.ask(&words(&command));

@@ -48,6 +48,8 @@ pub(crate) enum StateRequest {
     Moves(String, PartitionId, oneshot::Sender<Vec<MoveStep>>),
     /// Copy the present limits, as the only item.
     Limits(oneshot::Sender<Vec<Limits>>),
+    /// Copy the longest session timeout that any listener permits, in milliseconds, as the only item.
+    PermittedTimeout(oneshot::Sender<Vec<u32>>),
     /// Continue on the state of an installed snapshot.
     Replace(Box<State>),
 }
@@ -98,6 +100,10 @@ impl StateRequest {
             }
             Self::Auditor(answer) => _ = answer.send(Auditor::after(state)),
             Self::Limits(answer) => _ = answer.send(vec![state.limits().clone()]),
+            Self::PermittedTimeout(answer) => {
+                let gateway_ms = state.cluster_record().gateway_timeout_ms;
+                let _ = answer.send(vec![state.limits().session_timeout_max_ms.max(gateway_ms)]);
+            }
             Self::Holders(mount, name, answer) => {
                 let mount = state.mount_at(&mount).map(|mount| mount.id);
                 let holders = mount.map(|mount| execution.chronicle().holders(mount, name));

@@ -16,7 +16,11 @@ use crate::config::{Backups, ServerConfig};
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
-use crate::store::{LogFeed, Queue, Reporter, Store, StoreError, supervise};
+use crate::services::state_access::{StateAccess, StateRequest};
+use crate::store::{LogFeed, Queue, Reporter, Store, StoreError, Waiting, supervise};
+
+/// The longest pause of the log after a raise of the permitted session timeout.
+const RAISE_WITHIN: Duration = Duration::from_millis(500);
 
 /// Keeps the archive of one server.
 #[derive(Debug)]
@@ -135,17 +139,33 @@ impl Keeper {
         let shared = Shared::new(store, self.reporter.clone());
         let every = Duration::from_millis(self.config.log_every_ms.get().into());
         let log = Log::new(&shared, every, || self.services.view.status().applied_index);
+        let (state, waiting) = (self.services.state(), self.queue.waiting());
         let backups = KeptBackups {
             shared: &shared,
             config: &self.config,
-            state: &self.services.state(),
+            state: &state,
             last: &self.services.last_backup,
             waiting: self.queue.waiting(),
         };
         tokio::select! {
             () = log.keep(&mut self.queue) => {}
             () = backups.keep() => {}
+            () = hurry_raises(&state, &waiting), if every > RAISE_WITHIN => {}
         }
+    }
+}
+
+/// Ends the log's pause whenever the permitted session timeout changes, because a restore derives its
+/// wait from that timeout (rule R73). An applied entry is already in the queue.
+async fn hurry_raises(state: &StateAccess, waiting: &Waiting) {
+    let mut known = None;
+    loop {
+        let permitted = Some(state.list(StateRequest::PermittedTimeout).await);
+        if permitted != known {
+            known = permitted;
+            waiting.hurry();
+        }
+        tokio::time::sleep(RAISE_WITHIN).await;
     }
 }
 
