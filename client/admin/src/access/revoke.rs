@@ -430,9 +430,8 @@ mod tests {
             };
             let mut next = (Document::default(), Revocations::default());
             owners.revoke(&secret, &mut next).unwrap();
-            let doubt = owners
-                .doubt(&secret, &Document::default(), &next.1)
-                .unwrap();
+            let hash = owners.unknown_hash(&secret, &Document::default()).unwrap();
+            let doubt = doubt(&hash, &next.1);
             assert!(doubt.contains(expected), "{doubt}");
         }
     }
