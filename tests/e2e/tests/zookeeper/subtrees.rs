@@ -202,19 +202,15 @@ fn a_killed_import_has_recorded_its_exclusion() {
     source
         .cli()
         .run_ok(&["export", "/zk", "--to-snapshot", &files, "--accept-loss"]);
-    let ran = cli.run(&[
-        "export",
-        "/zk/a",
-        "--to-snapshot",
-        "back",
-        "--merge",
-        &files,
-        "--accept-loss",
-    ]);
-    assert!(
-        ran.code == Some(1) && ran.stderr.contains("/a/kept"),
-        "{ran}"
-    );
+    for (name, flag) in [("replaced", "--overwrite"), ("closed", "--close")] {
+        let back = folder.path().join(name).display().to_string();
+        let export = ["export", "/zk/a", "--to-snapshot", &back, "--accept-loss"];
+        cli.run_ok(&[&export[..], &["--merge", &files, flag]].concat());
+        let import = ["import", "--from-snapshot", &back, "--accept-loss"];
+        let top = format!("/zk/{name}");
+        cli.run_ok(&[&import[..], &["--subtree", "/a", "--to", &top]].concat());
+        assert_eq!(cli.children(&top), ["kept"]);
+    }
 }
 
 #[test]

@@ -98,6 +98,7 @@ pub(super) fn an_export_reports_exactly_the_changes_in_zookeeper() -> Result<(),
         cluster.export(top, files(&after(&source, writes)), Kind::Newer, changed)?;
     }
     an_unseen_container_can_expire()?;
+    an_excluded_node_stays_in_zookeeper()?;
     an_excluded_subtree_is_judged_by_its_own_import()
 }
 
@@ -127,6 +128,49 @@ fn an_unseen_container_can_expire() -> Result<(), String> {
     cluster.export("/zk/a", files(&removed), assumed, "/zk/a/box")?;
     cluster.call(delete("/zk/a/box"))?;
     cluster.export("/zk/a", files(&source), Kind::Removed, "/a/box")
+}
+
+fn an_excluded_node_stays_in_zookeeper() -> Result<(), String> {
+    let source = after(&Source::new(100, 1), "+a/x/in");
+    let mut rest = source.clone();
+    rest.nodes.retain(|path, _| !path.starts_with("/zk/a/x"));
+    for (write, writes_there, conflicts, removed) in [
+        (set("/zk/b"), "", "", ""),
+        (set("/zk/a"), "=a/x !a/x +a/x/new", "", ""),
+        (set("/zk/a"), "-a/x/in -a/x", "", ""),
+        (set("/zk/b"), "=a", "/a", ""),
+        (create("/zk/a/x", false), "", "/a/x", ""),
+        (create("/zk/a/x", false), "-a/x/in -a/x", "", ""),
+        (delete("/zk/a"), "", "/a/x /a/x/in", "/a"),
+        (delete("/zk/a"), "-a/x/in -a/x", "", "/a"),
+    ] {
+        let mut cluster = Cluster::new()?;
+        let record = |nodes: &[CopiedNode]| {
+            transfer(
+                ROOT,
+                Side::Cluster,
+                &["/zk/a/x"],
+                Some(original("/", nodes)),
+            )
+        };
+        cluster.call(record(&[]))?;
+        cluster.import(&rest, ROOT, &[])?;
+        cluster.export(ROOT, files(&source), Kind::Removed, "")?;
+        cluster.call(record(&rest.below(ROOT)))?;
+        cluster.call(write)?;
+        for (kind, paths) in [
+            (Kind::Newer, conflicts),
+            (Kind::Removed, removed),
+            (Kind::InUse, ""),
+        ] {
+            let mut tree = files(&after(&source, writes_there));
+            if let Some(node) = tree.as_mut().and_then(|it| it.nodes.get_mut("/a/x/new")) {
+                node.ephemeral_owner = 1;
+            }
+            cluster.export(ROOT, tree, kind, paths)?;
+        }
+    }
+    Ok(())
 }
 
 fn an_excluded_subtree_is_judged_by_its_own_import() -> Result<(), String> {

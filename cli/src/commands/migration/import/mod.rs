@@ -153,7 +153,7 @@ async fn run_part(
         if options.is_quiet {
             return Ok(());
         }
-        copier.record_transfer(&checked).await?;
+        copier.record_transfer(&checked, true).await?;
         let document = Copied {
             changes,
             last,
@@ -331,10 +331,12 @@ impl Copier<'_> {
             target::check_quotas(self.session, self.growth).await?;
         }
         self.refuse_loss(checked, &last)?;
-        let changes = self.write_all(&mut pass, &last, is_last).await?;
-        // The command can still fail or be killed. But only its end may open a closed subtree.
-        if !pass.scope.excluded.is_empty() && self.returning.is_empty() && !lacks_export {
-            self.record_transfer(&pass.checked).await?;
+        // The command can fail or be killed at any time. But only its end may open a closed subtree.
+        let excludes =
+            !pass.scope.excluded.is_empty() && self.returning.is_empty() && !lacks_export;
+        let changes = self.write_all(&mut pass, &last, is_last, excludes).await?;
+        if excludes {
+            self.record_transfer(&pass.checked, true).await?;
         }
         if !self.options.is_quiet {
             pass.checked.findings.warn();
@@ -349,12 +351,18 @@ impl Copier<'_> {
         Ok((pass, changes))
     }
 
-    async fn record_transfer(&self, checked: &Checked) -> Result<(), Failure> {
+    /// Hashes let an export replace the originals, so they wait until the copy `is_written`.
+    async fn record_transfer(&self, checked: &Checked, is_written: bool) -> Result<(), Failure> {
         if self.records_transfer && !self.options.load.dry_run && !checked.nodes.is_empty() {
             let scope = self.options.scope();
             let mut call = Transfer::new(&scope.to, Some(Side::Cluster));
             call.except = scope.excluded;
-            call.original = Some(original(&scope.from, &checked.nodes));
+            let nodes = if is_written {
+                checked.nodes.as_slice()
+            } else {
+                &[]
+            };
+            call.original = Some(original(&scope.from, nodes));
             transfer(self.session, call).await?;
         }
         Ok(())
@@ -396,6 +404,7 @@ impl Copier<'_> {
         pass: &mut Pass,
         last: &Last,
         is_last: bool,
+        excludes: bool,
     ) -> Result<Changes, Failure> {
         for _ in 0..ROUNDS_MAX {
             let extra = pass.extra().map(|path| match pass.can_delete(path) {
@@ -422,6 +431,9 @@ impl Copier<'_> {
                 // A client's write before the jump would look imported, so another check follows it.
                 self.writer.advance(checked.floor).await?;
             } else {
+                if excludes {
+                    self.record_transfer(checked, false).await?;
+                }
                 match self.writer.write(checked, &plan).await {
                     Err(failure) if is_race(&failure) => note(format!("{failure}: checking again")),
                     written => return written.map(|()| changes),

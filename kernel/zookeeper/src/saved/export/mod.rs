@@ -141,8 +141,9 @@ impl Export {
         let replaced = export
             .nodes
             .extract_if(.., |path, _| is_within(path, route.to));
-        let replaced: Stored = replaced.collect();
+        let mut replaced: Stored = replaced.collect();
         if is_merge {
+            export.keep_excluded(cluster, route, &mut replaced, &subtree);
             let newer = export.changes(cluster, route, &replaced, &subtree);
             export.supersede(&replaced, &mut subtree, &newer);
         }

@@ -12,6 +12,34 @@ use folkmoot_proto::zookeeper::Life;
 use super::{Export, Kind, Node, OWN, OWN_NODES, Route, Stored, parent};
 
 impl Export {
+    /// Keeps the nodes of `replaced` that an import has excluded, because they have never left ZooKeeper.
+    /// Those whose path is taken, or whose parent is gone, remain in `replaced`.
+    pub(super) fn keep_excluded(
+        &mut self,
+        cluster: &impl View,
+        route: Route<'_>,
+        replaced: &mut Stored,
+        subtree: &Stored,
+    ) {
+        let (ledger, arrivals) = (ImportLedger::read(cluster), arrivals(cluster));
+        // A parent comes before its children.
+        replaced.retain(|path, node| {
+            let here = route.source(path);
+            let stays = arrivals
+                .iter()
+                .flat_map(|it| &it.except)
+                .any(|top| is_within(&here, top))
+                && import_of(&ledger, &arrivals, &here).is_none()
+                && !subtree.contains_key(path)
+                && parent(path)
+                    .is_some_and(|it| subtree.contains_key(it) || self.nodes.contains_key(it));
+            if stays {
+                self.nodes.insert(path.clone(), std::mem::take(node));
+            }
+            !stays
+        });
+    }
+
     /// Returns the paths at which `zookeeper` has something that `subtree` has never had.
     pub(super) fn changes(
         &mut self,
@@ -21,16 +49,7 @@ impl Export {
         subtree: &Stored,
     ) -> BTreeSet<String> {
         let (ledger, arrivals) = (ImportLedger::read(cluster), arrivals(cluster));
-        let imported = |path: &str| {
-            let has_skipped = |record: &Record| {
-                arrivals
-                    .iter()
-                    .any(|it| it.root == record.root && !covers(it, path))
-            };
-            ledger
-                .records()
-                .find(|it| is_within(path, &it.root) && !has_skipped(it))
-        };
+        let imported = |path: &str| import_of(&ledger, &arrivals, path);
         let persistent = || {
             zookeeper
                 .iter()
@@ -119,6 +138,22 @@ impl Export {
         changed.retain(|_| !mutation::is_on(Mutation::ExportOverNewer));
         changed
     }
+}
+
+/// Returns the record of an import that has covered a path.
+fn import_of<'a>(
+    ledger: &'a ImportLedger,
+    arrivals: &[Transfer],
+    path: &str,
+) -> Option<&'a Record> {
+    let has_skipped = |record: &Record| {
+        arrivals
+            .iter()
+            .any(|it| it.root == record.root && !covers(it, path))
+    };
+    ledger
+        .records()
+        .find(|it| is_within(path, &it.root) && !has_skipped(it))
 }
 
 /// Returns whether ZooKeeper writes this node without a transaction.
