@@ -55,15 +55,17 @@ impl Report {
 ///
 /// `directory` is ZooKeeper's `dataDir`, its `version-2`, or one snapshot. The logs are in
 /// `log_directory`, or else among the snapshots; one snapshot alone has none. `progress` receives
-/// the bytes that were read, and their total, which changes if a snapshot is damaged.
+/// the bytes that were read, and their total, which changes if a snapshot is damaged. Only a read that
+/// `traces` completes [`Report::written`] from the logs before the snapshot.
 pub(super) fn read(
     directory: &Path,
     log_directory: Option<&Path>,
+    traces: bool,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(Tree, Report), Failure> {
     let (mut files, mut reads) = (Files::find(directory, log_directory)?, 1);
     loop {
-        let mut result = read_listed(&files, directory, log_directory, progress);
+        let mut result = read_listed(&files, directory, log_directory, traces, progress);
         let is_whole = result.as_ref().is_ok_and(|(_, report)| report.is_whole());
         if !is_whole {
             thread::sleep(WRITE_TIME);
@@ -84,6 +86,7 @@ fn read_listed(
     files: &Files,
     directory: &Path,
     log_directory: Option<&Path>,
+    traces: bool,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(Tree, Report), Failure> {
     let mut progress = Progress {
@@ -133,7 +136,8 @@ fn read_listed(
             report: &mut |_, _| {},
         };
         // The tree does not need these logs, so a damaged one counts as purged.
-        if !replay.has_older_sessions()
+        if !traces
+            || !replay.has_older_sessions()
             || !open(log, &mut quiet).is_ok_and(|mut input| replay.trace(&mut input).is_ok())
         {
             break;

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
+use std::thread;
 use std::time::Duration;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -16,7 +17,19 @@ pub(super) struct Role {
     clients: usize,
 }
 
-pub(super) fn ask(address: &str) -> Option<Role> {
+/// Asks all servers at once, so that the waits for silent ones do not add up.
+pub(super) fn ask_all(addresses: impl Iterator<Item = String>) -> Vec<Role> {
+    let asked = Vec::from_iter(addresses.map(|it| thread::spawn(move || ask(&it))));
+    asked
+        .into_iter()
+        .filter_map(|it| {
+            it.join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+        .collect()
+}
+
+fn ask(address: &str) -> Option<Role> {
     let mut sockets = address.to_socket_addrs().ok()?;
     let mut stream = sockets.find_map(|it| TcpStream::connect_timeout(&it, ANSWER_WITHIN).ok())?;
     let mut text = String::new();
@@ -40,8 +53,24 @@ pub(super) fn ask(address: &str) -> Option<Role> {
 
 /// Returns the number of connections that these servers report.
 pub(crate) fn clients(addresses: impl Iterator<Item = String>) -> usize {
-    addresses
-        .filter_map(|it| ask(&it))
-        .map(|role| role.clients)
-        .sum()
+    ask_all(addresses).iter().map(|role| role.clients).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn no_question_waits_for_another_answer() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let count = thread::spawn(move || clients(std::iter::repeat_n(address, 2)));
+        for (mut stream, _) in [listener.accept().unwrap(), listener.accept().unwrap()] {
+            stream.read_exact(&mut [0; 4]).unwrap();
+            stream.write_all(b"Connections: 3\n").unwrap();
+        }
+        assert_eq!(count.join().unwrap(), 4);
+    }
 }

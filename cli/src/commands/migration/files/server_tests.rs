@@ -16,7 +16,7 @@ const ALL: &[&str] = &["log.1", "log.33", "log.69", "snapshot.68"];
 /// Returns the last zxid, and the findings that concern more than one file.
 fn chosen(paths: &[&Path]) -> Result<(i64, Vec<(Kind, String)>), Failure> {
     let paths = Vec::from_iter(paths.iter().map(PathBuf::from));
-    let (tree, mut report, _) = Ensemble::find(&paths, &[], &[])?.read()?;
+    let (tree, mut report, _) = Ensemble::find(&paths, &[], &[])?.read(false)?;
     report
         .findings
         .retain(|(kind, _)| *kind != Kind::ReplacedFile);

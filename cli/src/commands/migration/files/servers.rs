@@ -155,11 +155,11 @@ impl Ensemble {
     }
 
     /// Returns the newest tree. Reports the servers that run, and files that can be behind them.
-    pub(crate) fn read(&self) -> Result<(Tree, Report, Vec<Server>), Failure> {
-        let running = Vec::from_iter(self.addresses.iter().filter_map(|it| roles::ask(it)));
+    pub(crate) fn read(&self, traces: bool) -> Result<(Tree, Report, Vec<Server>), Failure> {
+        let running = roles::ask_all(self.addresses.iter().cloned());
         let mut reads = 1;
         loop {
-            let (tree, mut report, servers) = self.read_newest()?;
+            let (tree, mut report, servers) = self.read_newest(traces)?;
             // The zxid with which a leader begins is in no log.
             let epoch = servers
                 .iter()
@@ -232,10 +232,10 @@ impl Ensemble {
     }
 
     /// Only one tree is in memory at a time, so the newest one can be read twice.
-    fn read_newest(&self) -> Result<(Tree, Report, Vec<Server>), Failure> {
+    fn read_newest(&self, traces: bool) -> Result<(Tree, Report, Vec<Server>), Failure> {
         let mut progress = Progress::new();
         let mut read_one = |(data, logs): &(PathBuf, Option<PathBuf>)| {
-            read(data, logs.as_deref(), &mut |done, all| {
+            read(data, logs.as_deref(), traces, &mut |done, all| {
                 let (done, all) = (done >> 20, all >> 20);
                 progress.show(|| format!("{}: read {done} of {all} MiB", data.display()));
             })

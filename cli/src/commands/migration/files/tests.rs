@@ -43,7 +43,10 @@ pub(super) fn edit(directory: &TempDir, file: &str, change: impl FnOnce(&mut Vec
 /// Returns the tree in the format of `served.txt`, and the warnings.
 fn listed(directory: &Path, logs: Option<&Path>) -> (String, String) {
     let mut last = (0, 1);
-    let (tree, report) = read(directory, logs, &mut |done, total| last = (done, total)).unwrap();
+    let (tree, report) = read(directory, logs, false, &mut |done, total| {
+        last = (done, total)
+    })
+    .unwrap();
     assert_eq!(last.0, last.1, "the progress reaches its total");
     let mut text = format!("zxid {:x}\n", tree.zxid);
     for (path, node) in tree.nodes {
@@ -89,7 +92,9 @@ fn lines(report: &Report) -> String {
 
 #[track_caller]
 fn assert_fails(directory: &Path, part: &str) {
-    let message = read(directory, None, &mut |_, _| ()).unwrap_err().message;
+    let message = read(directory, None, false, &mut |_, _| ())
+        .unwrap_err()
+        .message;
     assert!(message.contains(part), "{message}");
 }
 
@@ -110,7 +115,7 @@ fn the_logs_can_be_elsewhere_and_are_missed_if_they_are_nowhere() {
         assert_eq!(whole, (served("3.9.5"), String::new()));
     }
     let data = copy("3.9.5", &["snapshot.32", "log.1"]);
-    let said = match read(data.path(), None, &mut |_, _| ()) {
+    let said = match read(data.path(), None, false, &mut |_, _| ()) {
         Ok((_, report)) => lines(&report),
         Err(failure) => failure.message,
     };
@@ -140,7 +145,7 @@ fn older_files_replace_a_bad_snapshot() {
 fn an_emptied_last_log_is_a_loss() {
     let data = copy("3.9.5", &["log.1", "log.33", "log.69"]);
     edit(&data, "log.69", Vec::clear);
-    let said = lines(&read(data.path(), None, &mut |_, _| ()).unwrap().1);
+    let said = lines(&read(data.path(), None, false, &mut |_, _| ()).unwrap().1);
     assert!(said.contains("MissingLogs "), "{said}");
 }
 
@@ -148,7 +153,7 @@ fn an_emptied_last_log_is_a_loss() {
 fn a_new_leader_does_not_hide_an_emptied_log() {
     let data = copy("3.9.5", &["log.1", "log.33", "log.69"]);
     fs::write(data.path().join("log.100000001"), []).unwrap();
-    let said = || lines(&read(data.path(), None, &mut |_, _| ()).unwrap().1);
+    let said = || lines(&read(data.path(), None, false, &mut |_, _| ()).unwrap().1);
     assert!(!said().contains("lack the transaction"), "{}", said());
     edit(&data, "log.69", |bytes| bytes.truncate(16));
     assert!(said().contains("lack the transaction 0x69"), "{}", said());
@@ -205,7 +210,7 @@ fn a_new_leader_does_not_hide_the_logs_around_an_idle_snapshot() {
         let at = |name| data.path().join(name);
         fs::rename(at("snapshot.68"), at("snapshot.91")).unwrap();
         fs::write(at("log.100000001"), []).unwrap();
-        let said = lines(&read(data.path(), None, &mut |_, _| ()).unwrap().1);
+        let said = lines(&read(data.path(), None, false, &mut |_, _| ()).unwrap().1);
         assert_eq!(
             said.contains("lack the transaction 0x91"),
             is_missing,
@@ -248,14 +253,19 @@ fn an_export_needs_logs_only_after_a_start_of_zookeeper() {
 fn a_log_that_changes_while_it_is_read_is_noticed() {
     let data = copy("3.9.5", &["snapshot.68", "log.69"]);
     assert!(
-        !read(data.path(), None, &mut |_, _| ())
+        !read(data.path(), None, false, &mut |_, _| ())
             .unwrap()
             .1
             .has_changed
     );
     let log = File::open(data.path().join("log.69")).unwrap();
     let mut touch = |_, _| log.set_modified(SystemTime::UNIX_EPOCH).unwrap();
-    assert!(read(data.path(), None, &mut touch).unwrap().1.has_changed);
+    assert!(
+        read(data.path(), None, false, &mut touch)
+            .unwrap()
+            .1
+            .has_changed
+    );
 }
 
 #[test]
@@ -271,7 +281,7 @@ fn a_tail_that_zookeeper_is_writing_is_no_loss() {
         });
     };
     write(0, 0);
-    let (tree, report) = read(data.path(), None, &mut write).unwrap();
+    let (tree, report) = read(data.path(), None, false, &mut write).unwrap();
     assert!(report.is_whole() && report.has_changed, "{report:?}");
     assert!(tree.zxid > 0);
 }
@@ -286,7 +296,7 @@ fn files_that_zookeeper_replaces_during_the_read_are_listed_again() {
             fs::rename(later.path(), data.path()).unwrap();
         }
     };
-    let (tree, report) = read(data.path(), None, &mut purge).unwrap();
+    let (tree, report) = read(data.path(), None, false, &mut purge).unwrap();
     assert!(report.is_whole() && report.has_changed, "{report:?}");
     assert_eq!(tree.zxid, 0x91);
 }
@@ -306,7 +316,12 @@ fn a_log_that_is_still_being_copied_is_a_loss() {
         fs::rename(&next, &log).unwrap();
     };
     grow(0, 0);
-    assert!(!read(data.path(), None, &mut grow).unwrap().1.is_whole());
+    assert!(
+        !read(data.path(), None, false, &mut grow)
+            .unwrap()
+            .1
+            .is_whole()
+    );
 }
 
 #[test]
@@ -322,10 +337,13 @@ fn other_logs_than_those_beside_the_snapshots_are_a_loss() {
 #[test]
 fn a_snapshot_hides_no_write_of_an_open_session() {
     let written = |files: &[&str]| {
-        let (_, report) = read(copy("3.9.5", files).path(), None, &mut |_, _| {}).unwrap();
+        let (_, report) = read(copy("3.9.5", files).path(), None, true, &mut |_, _| {}).unwrap();
         report.written
     };
     let all = written(&["log.1", "log.33", "log.69"]);
     assert_eq!(written(&["log.1", "log.33", "snapshot.68", "log.69"]), all);
     assert_ne!(written(&["snapshot.68", "log.69"]), all);
+    let data = copy("3.9.5", &["log.1", "log.33", "snapshot.68", "log.69"]);
+    let (_, untraced) = read(data.path(), None, false, &mut |_, _| {}).unwrap();
+    assert_eq!(untraced.written, written(&["snapshot.68", "log.69"]));
 }

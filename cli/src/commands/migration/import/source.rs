@@ -186,7 +186,7 @@ impl Import {
         mut earlier: Tree,
     ) -> Result<Tree, Failure> {
         if self.from_zookeeper.is_none() {
-            let tree = self.read_files()?;
+            let tree = self.read_files(!self.verify)?;
             if tree.servers.len() > 1 {
                 tree.servers.iter().for_each(|server| note(server.line()));
             }
@@ -195,9 +195,8 @@ impl Import {
         let read = async |live: &mut Live| live.read_all(std::mem::take(&mut earlier)).await;
         let tree = self.ask(live, read).await?;
         // ZooKeeper does not tell whether or where a client writes. One of them is this command.
-        if self.scope().from == "/"
-            && self.exclude.is_empty()
-            && !self.verify
+        if !self.verify
+            && !self.is_quiet
             && let count @ 2.. = clients(addresses(&self.address().0))
         {
             note(format!(
@@ -215,21 +214,21 @@ impl Import {
         marks: &Marks,
     ) -> Result<Vec<String>, Failure> {
         if self.from_zookeeper.is_none() {
-            return Ok(marks.changed_in(&self.read_files()?));
+            return Ok(marks.changed_in(&self.read_files(false)?));
         }
         self.ask(live, async |live: &mut Live| live.changed(marks).await)
             .await
     }
 
-    fn read_files(&self) -> Result<Tree, Failure> {
+    fn read_files(&self, traces: bool) -> Result<Tree, Failure> {
         let ensemble = Ensemble::find(&self.from_snapshot, &self.from_config, &self.data_log_dir)?;
-        let (tree, report, servers) = ensemble.read()?;
+        let (tree, report, servers) = ensemble.read(traces)?;
         let scope = self.scope();
         let mut tree = Tree::cut(tree, &scope)?;
         tree.doubt = ensemble.doubt_of_return(&report);
         (tree.findings, tree.servers) = (report.findings, servers);
         let answers = tree.findings.iter().any(|it| it.0 == Kind::ZookeeperRuns);
-        if (answers || report.has_changed) && !self.verify {
+        if (answers || report.has_changed) && traces {
             for (session, paths) in &report.written {
                 if let Some(path) = paths.iter().find(|path| scope.target(path).is_some()) {
                     let text = format!("the open session {session:#x} has written {path}");

@@ -122,7 +122,7 @@ async fn prepare<'a>(
     let changed = || Vec::from_iter(merged.iter().map(|path| directory::last_change(path)));
     let (mut findings, mut zookeeper, before) = (Findings::default(), None, changed());
     if !options.merge.is_empty() {
-        let (tree, report, servers) = ensemble.read()?;
+        let (tree, report, servers) = ensemble.read(false)?;
         if servers.len() > 1 {
             servers.iter().for_each(|server| note(server.line()));
         }
