@@ -172,7 +172,9 @@ async fn prepare<'a>(
     let mut export = Export::new(&state, route, zookeeper, now).map_err(failure)?;
     drop(state);
     for (finding, paths) in std::mem::take(&mut export.findings) {
-        findings.add_for_all(finding).paths = paths;
+        findings
+            .add_message(finding, message(finding).to_owned())
+            .paths = paths;
     }
     if findings.count(Kind::Ephemeral) > 0 {
         findings.add_for_all(Kind::StillRunning);
@@ -263,11 +265,32 @@ async fn read_state(global: &Global, session: &Session) -> Result<State, Failure
     }
 }
 
+fn message(kind: Kind) -> &'static str {
+    match kind {
+        Kind::AssumedContainer => {
+            "ZooKeeper no longer has these empty nodes, which can have been containers, and the \
+             export creates them again: to avoid that, delete them in the cluster and export again"
+        }
+        _ => kind.message(),
+    }
+}
+
 fn failure(error: ExportError) -> Failure {
     match error {
         ExportError::NoNode(path) => no_node(&path),
         ExportError::Owned(_) => Code::Reserved.because(error),
         ExportError::NoEpoch(_) => Code::Zookeeper.because(error),
         ExportError::BadSource(_) | ExportError::BadTarget(_) => Failure::configuration(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_says_that_it_recreates_assumed_containers() {
+        let text = message(Kind::AssumedContainer);
+        assert!(text.contains("creates them again") && !text.contains("--from-snapshot"));
     }
 }
