@@ -193,14 +193,14 @@ struct Aliases {
 }
 
 impl Aliases {
-    /// For different texts, returns false until a look-up has found a common address.
+    /// For different texts, returns whether the last finished look-up has found a common address.
     fn are_same(&mut self, pair: [&String; 2]) -> bool {
         if let Some(ended) = self.look_up.take_if(|it| it.is_finished()) {
             self.known = ended.join().ok().flatten();
         }
         let pair = pair.map(String::clone);
         let are_same = pair[0] == pair[1] || self.known.as_ref() == Some(&pair);
-        if !are_same && self.look_up.is_none() {
+        if pair[0] != pair[1] && self.look_up.is_none() {
             let look_up = move || {
                 let first = Vec::from_iter(pair[0].to_socket_addrs().ok()?.map(canonical));
                 let mut second = pair[1].to_socket_addrs().ok()?.map(canonical);
@@ -319,4 +319,23 @@ fn named_files(config: &ServerConfig) -> Vec<Metadata> {
 /// Returns whether no file can be opened at present. That is not the fault of the files.
 fn lacks_descriptors() -> bool {
     File::open("/").is_err_and(|error| lacks_files(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alias_holds_only_until_the_next_look_up_ends() {
+        let pair = ["127.0.0.1:1", "127.0.0.2:1"].map(str::to_owned);
+        let mut aliases = Aliases {
+            known: Some(pair.clone()),
+            look_up: None,
+        };
+        assert!(aliases.are_same(pair.each_ref()));
+        while !aliases.look_up.as_ref().unwrap().is_finished() {
+            thread::yield_now();
+        }
+        assert!(!aliases.are_same(pair.each_ref()));
+    }
 }
