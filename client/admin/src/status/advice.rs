@@ -93,8 +93,9 @@ impl ClusterStatus {
     }
 
     fn advice_on_voters(&self, leader: &Server, expected: LogIndex) -> Vec<String> {
-        let handicap =
-            |listed: &Listed| leader.handicap(listed, self.answer_of(listed.server).is_none());
+        let handicap = |listed: &Listed| {
+            leader.handicap(listed, Some(self.answer_of(listed.server).is_some()))
+        };
         let lines = leader.servers.iter().filter_map(handicap);
         let survival = leader.survival(self.spare_failures(leader, expected));
         lines.chain(survival).collect()
@@ -161,7 +162,7 @@ impl Server {
         let lines = self
             .servers
             .iter()
-            .filter_map(|listed| self.handicap(listed, false));
+            .filter_map(|listed| self.handicap(listed, None));
         lines.chain(self.survival(self.failures_survived)).collect()
     }
 
@@ -196,11 +197,16 @@ impl Server {
         peer.is_some_and(|peer| peer.last_contact_ms.is_none_or(|ms| ms > SILENT_MS))
     }
 
-    /// Describes a server that is neither a working voter nor an observer. It `is_missing` if it was
-    /// asked for its status in vain.
-    fn handicap(&self, Listed { server, role, .. }: &Listed, is_missing: bool) -> Option<String> {
+    /// Describes a server that is neither a working voter nor an observer. `answers` is `None` unless
+    /// it was asked for its status.
+    fn handicap(
+        &self,
+        Listed { server, role, .. }: &Listed,
+        answers: Option<bool>,
+    ) -> Option<String> {
         use ServerRole::{Learner, Observer, Voter};
         let (peer, is_silent) = (self.progress(*server), self.misses(*server));
+        let is_missing = answers == Some(false);
         let silent_ms = self.silent_ms(*server);
         let connected = peer.filter(|peer| peer.protocol.is_some());
         let behind = connected.map(|peer| self.last_index.0.saturating_sub(peer.match_index.0));
@@ -218,6 +224,10 @@ impl Server {
                  network and its disk"
             ),
             (Reported::Known(Voter | Observer), _) => return None,
+            (Reported::Known(Learner), None) if answers == Some(true) => format!(
+                "server {server} runs, but has no connection to the leader: if that lasts, check \
+                 its network"
+            ),
             (Reported::Known(Learner), None) => format!(
                 "server {server} was added, and does not run: run `folkmoot join` on its machine, \
                  or start it if you have done that"
@@ -329,6 +339,18 @@ mod tests {
             });
             let advice = format!("{:?}", status.advice());
             assert_eq!(advice.contains("cluster replace 2"), expected, "{advice}");
+        }
+    }
+
+    #[test]
+    fn a_learner_that_answers_need_not_join() {
+        for answers in [false, true] {
+            let status = cluster(&["voter", "learner", "voter"], |id, own| {
+                own.peers[0].status.protocol = None;
+                id != 2 || answers
+            });
+            let advice = format!("{:?}", status.advice());
+            assert_eq!(advice.contains("folkmoot join"), !answers, "{advice}");
         }
     }
 
