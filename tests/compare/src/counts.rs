@@ -19,11 +19,13 @@ use crate::report::{Figure, Report, table};
 use crate::servers::Servers;
 use crate::tables::{compared, rows};
 
+/// The page leaves this out, because the loads and the idle cluster have figures for CPU.
+pub(crate) const CPU: &str = "server CPU per operation while counting, µs";
 const FIGURES: [&str; 4] = [
     "packets per operation",
     "sleeps of server threads per operation",
     "system calls of servers per operation",
-    "server CPU per operation while counting, µs",
+    CPU,
 ];
 /// The tracepoints for a sent packet and for a system call. The counters of the network interface would
 /// include the other clusters.
@@ -163,7 +165,8 @@ pub(crate) fn tables(report: &Report) -> String {
         }
         compared(Some(figure), &found)
     };
-    FIGURES.map(one).concat()
+    let [counters @ .., _cpu] = FIGURES;
+    counters.map(one).concat()
 }
 
 #[cfg(test)]

@@ -135,6 +135,7 @@ pub(crate) fn everything(report: &Report) -> String {
         ),
         compared(None, &situations(report)),
         counts::tables(report),
+        by_figure(report, &[counts::CPU]),
     ]
     .concat()
 }

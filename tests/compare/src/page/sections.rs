@@ -7,7 +7,7 @@ use super::summary;
 use super::update::home;
 use crate::load::Load;
 use crate::report::{CPU, FAILED, P99, RATE, Values, distinct, table};
-use crate::tables::{by_figure, compared, noise, rows, situations};
+use crate::tables::{by_figure, compared, noise, situations};
 use crate::{counts, skew, storm};
 
 /// Returns each marker with its text.
@@ -43,12 +43,8 @@ fn section(part: &Part) -> String {
     let tables = match part.name.as_str() {
         "skew" => by_figure(report, &skew::FIGURES),
         "storm" => {
-            let ([elections, lost, _, time, ..], [cpu, _, memory]) = (storm::FIGURES, storm::COSTS);
+            let [elections, lost, _, time, ..] = storm::FIGURES;
             by_figure(report, &[time, lost, elections])
-                + &compared(
-                    None,
-                    &rows(report, |row| [cpu, memory].contains(&row.figure)),
-                )
         }
         name => {
             by_figure(report, load_figures(name))

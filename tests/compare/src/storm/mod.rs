@@ -112,7 +112,7 @@ pub(crate) const FIGURES: [&str; 8] = [
     "ms of the generators' longest delay",
     "% of a processor in the generators",
 ];
-pub(crate) const COSTS: [&str; 3] = [
+const COSTS: [&str; 3] = [
     "server CPU once the clients are idle, % of a core",
     "% of a processor in the generators, when idle",
     "server memory per client, KiB",
