@@ -43,6 +43,10 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = crate::page::SAMPLES)]
     #[arg(conflicts_with_all = ["only", "alone", "zones", "answers"])]
     pub(crate) render: Option<PathBuf>,
+    /// Save the samples of the page's run for `--render`, and leave the page as it is. Fail if a part is skipped.
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["only", "alone", "zones", "answers", "render"])]
+    pub(crate) save: Option<PathBuf>,
     /// Try the page's run with tiny sizes, and write only below `target/compare/trial`.
     #[arg(long, conflicts_with_all = ["only", "alone", "zones", "answers"])]
     pub(crate) trial: bool,

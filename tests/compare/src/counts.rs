@@ -30,6 +30,8 @@ const FIGURES: [&str; 4] = [
 /// The tracepoints for a sent packet and for a system call. The counters of the network interface would
 /// include the other clusters.
 const EVENTS: [&str; 2] = ["net:net_dev_queue", "raw_syscalls:sys_enter"];
+pub(crate) const UNAVAILABLE: &str =
+    "not available: counting needs `perf`, `/proc` and the permission to trace";
 const WINDOW: Duration = Duration::from_secs(2);
 
 /// An operation. Unless that is idleness, it has a workload, a number of clients, and whether these
@@ -159,9 +161,7 @@ pub(crate) fn tables(report: &Report) -> String {
     let one = |figure: &str| {
         let found = rows(report, |row| row.figure == figure);
         if found.is_empty() {
-            let reason =
-                "not available: counting needs `perf`, `/proc` and the permission to trace";
-            return table(&[figure], vec![vec![reason.to_owned()]]);
+            return table(&[figure], vec![vec![UNAVAILABLE.to_owned()]]);
         }
         compared(Some(figure), &found)
     };

@@ -137,6 +137,7 @@ fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
                 eprintln!("starting {}", system.name());
                 clusters.push(Box::new(Other::start_all(program, place)?));
             }
+            Err(error) if std::env::var_os("CI").is_some() => return Err(error),
             Err(error) => eprintln!("skipping {}: {error:#}", system.name()),
         }
     }

@@ -15,8 +15,9 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 
 pub(crate) use self::plan::part_names;
-use self::record::Record;
+use self::record::{Outcome, Record};
 use crate::arguments::Arguments;
+use crate::counts;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// The committed samples.
@@ -68,6 +69,9 @@ pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
             .any(|part| !part.report.series.is_empty()),
         "there are no samples: the page stays as it is"
     );
+    if let Some(file) = &arguments.save {
+        return save(&record, file);
+    }
     let root = if arguments.trial {
         scratch
     } else {
@@ -97,6 +101,33 @@ pub(crate) async fn update(arguments: &Arguments, disk: &Path) -> Result<()> {
         "the page shows failures in these parts: {}",
         failed.join(", ")
     );
+    Ok(())
+}
+
+/// Writes only the samples, and fails unless they are complete.
+fn save(record: &Record, file: &Path) -> Result<()> {
+    let partial = file.with_extension("new");
+    fs::write(&partial, record.to_json()?)?;
+    fs::rename(partial, file)?;
+    require_complete(record)?;
+    eprintln!("saved the samples of {} parts", record.parts.len());
+    Ok(())
+}
+
+fn require_complete(record: &Record) -> Result<()> {
+    for part in &record.parts {
+        let name = &part.name;
+        ensure!(!part.has_failed(), "the part {name} has failed");
+        ensure!(
+            part.outcome != Outcome::Skipped,
+            "the part {name} was skipped: raise --minutes"
+        );
+        ensure!(
+            !counts::tables(&part.report).contains(counts::UNAVAILABLE),
+            "some counts are {}",
+            counts::UNAVAILABLE
+        );
+    }
     Ok(())
 }
 
@@ -135,6 +166,22 @@ fn replace(page: &str, marker: &str, text: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn saved_samples_must_be_complete() {
+        let mut record = Record::default();
+        record.parts.push(super::record::Part::default());
+        for outcome in [Outcome::Skipped, Outcome::TimedOut, Outcome::Complete] {
+            record.parts[0].outcome = outcome;
+            assert_eq!(
+                require_complete(&record).is_ok(),
+                outcome == Outcome::Complete
+            );
+        }
+        let report = &mut record.parts[0].report;
+        report.add(counts::CASES[0].0, "Folkmoot", [(counts::CPU, 1.0)]);
+        assert!(require_complete(&record).is_err());
+    }
 
     #[test]
     fn only_the_text_between_the_markers_is_replaced() {
