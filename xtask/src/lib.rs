@@ -200,6 +200,12 @@ pub fn find_or_install(tool: &str, version: &str) -> Result<PathBuf> {
 pub fn cargo(arguments: &[&str]) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(arguments).current_dir(root());
+    without_package_variables(cargo)
+}
+
+/// Prepares a command that runs cargo, directly or through a script.
+#[must_use]
+pub fn without_package_variables(mut cargo: Command) -> Command {
     // Cargo has set these for this package. The build script of `ring` runs again when they differ
     // from the last build, and half of the workspace is then compiled again.
     for (name, _) in std::env::vars_os() {

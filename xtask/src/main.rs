@@ -2,6 +2,7 @@
 
 mod api;
 mod dashboard;
+mod evidence;
 mod package;
 mod release;
 mod test;
@@ -54,6 +55,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          `docs/internals/mutants.md`
   compare [ARGUMENTS]    Measure all figures of the page on performance, in about 45 minutes
   bench [ARGUMENTS]      Measure Folkmoot alone, like `compare --alone`
+  evidence [CHECK...]    Run the slow checks that have not yet passed on this commit, and print one table.
+                         With --table, only print the table, which names all checks
   manual                 Build the manual as a site with search in `target/manual`, and check its links.
                          Without `mdbook` in PATH, install it in `target/mdbook` first
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
@@ -100,10 +103,11 @@ fn execute(arguments: &[String]) -> Result<()> {
             run(&mut build(&programs))?;
             demo
         }
-        "test" if matches!(arguments, [only] if only == "--help" || only == "-h") => {
+        "test" | "evidence" if matches!(arguments, [only] if only == "--help" || only == "-h") => {
             return execute(arguments);
         }
         "test" => return test::execute(arguments),
+        "evidence" => return evidence::execute(arguments),
         "dev" => {
             let guests = build_guests(is_standard)?;
             run(&mut build(&["folkmoot"]))?;
@@ -146,7 +150,14 @@ fn execute(arguments: &[String]) -> Result<()> {
             python.env(LOCAL_CLUSTER, local_cluster()?);
             python
         }
-        "soak" => cargo(&["run", OPTIMISED, "--package", "folkmoot-sim", "--", "soak"]),
+        "soak" => cargo(&[
+            "run",
+            "--release",
+            "--package",
+            "folkmoot-sim",
+            "--",
+            "soak",
+        ]),
         "mutants" => {
             run(&mut build(&["folkmoot-sim"]))?;
             let mut simulator = program("folkmoot-sim");
