@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::fs::{File, Metadata};
+use std::io;
 use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -189,27 +190,37 @@ impl RestartThread {
 struct Aliases {
     known: Option<[String; 2]>,
     /// A silent name server must delay neither the other checks nor the server's stop.
-    look_up: Option<JoinHandle<Option<[String; 2]>>>,
+    look_up: Option<JoinHandle<io::Result<Option<[String; 2]>>>>,
 }
 
 impl Aliases {
-    /// For different texts, returns whether the last finished look-up has found a common address.
+    /// For different texts, returns whether the last answered look-up has found a common address.
     fn are_same(&mut self, pair: [&String; 2]) -> bool {
-        if let Some(ended) = self.look_up.take_if(|it| it.is_finished()) {
-            self.known = ended.join().ok().flatten();
+        if let Some(ended) = self.look_up.take_if(|it| it.is_finished())
+            && let Ok(answer) = ended.join()
+            && !answer.as_ref().is_err_and(is_unanswered)
+        {
+            self.known = answer.ok().flatten();
         }
         let pair = pair.map(String::clone);
         let are_same = pair[0] == pair[1] || self.known.as_ref() == Some(&pair);
         if pair[0] != pair[1] && self.look_up.is_none() {
-            let look_up = move || {
-                let first = Vec::from_iter(pair[0].to_socket_addrs().ok()?.map(canonical));
-                let mut second = pair[1].to_socket_addrs().ok()?.map(canonical);
-                second.any(|it| first.contains(&it)).then_some(pair)
+            let look_up = move || -> io::Result<_> {
+                let first = Vec::from_iter(pair[0].to_socket_addrs()?.map(canonical));
+                let mut second = pair[1].to_socket_addrs()?.map(canonical);
+                Ok(second.any(|it| first.contains(&it)).then_some(pair))
             };
             self.look_up = thread::Builder::new().spawn(look_up).ok();
         }
         are_same
     }
+}
+
+/// Returns whether a failed look-up says nothing about the name. The standard library shows
+/// `EAI_AGAIN` only as the text of glibc or musl.
+fn is_unanswered(error: &io::Error) -> bool {
+    let text = error.to_string();
+    text.contains("Temporary failure") || text.contains("Try again") || lacks_files(error)
 }
 
 /// The certificates and the key that are loaded together.
@@ -337,5 +348,25 @@ mod tests {
             thread::yield_now();
         }
         assert!(!aliases.are_same(pair.each_ref()));
+    }
+
+    #[test]
+    fn an_alias_outlasts_a_silent_name_server_but_not_its_name() {
+        let pair = ["127.0.0.1:1", "127.0.0.2:1"].map(str::to_owned);
+        for (text, holds) in [
+            ("Temporary failure in name resolution", true),
+            ("Try again", true),
+            ("Name or service not known", false),
+        ] {
+            let look_up = thread::spawn(move || Err(io::Error::other(text)));
+            while !look_up.is_finished() {
+                thread::yield_now();
+            }
+            let mut aliases = Aliases {
+                known: Some(pair.clone()),
+                look_up: Some(look_up),
+            };
+            assert_eq!(aliases.are_same(pair.each_ref()), holds, "{text}");
+        }
     }
 }
