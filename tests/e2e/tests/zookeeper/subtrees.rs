@@ -149,6 +149,7 @@ fn several_subtrees_move_and_then_the_rest() {
     );
     assert_eq!(cli.children("/zk"), ["a", "b", "c", "zookeeper"]);
     assert_eq!(cli.value("/zk/a"), "moved");
+    import("--exclude /a --exclude /c").failed(1, "import-conflicts", "--recursive /zk/c");
 
     cli.run_ok(&["set", "/zk/b", "moved"]);
     let all = "--subtree /a --subtree /b --subtree /c";

@@ -4,6 +4,7 @@ use folkmoot_core::import_sides::original;
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::import::{CopiedNode, Original, Side, Transfer};
 use folkmoot_proto::zookeeper::{Life, ROOT};
+use folkmoot_zookeeper::saved::export::excluded::{arrival, exclusion};
 use folkmoot_zookeeper::saved::{Kind, Node, Tree};
 
 use super::import_conflicts::{Cluster, Source, delete, set, set_acl};
@@ -13,6 +14,10 @@ fn transfer(root: &str, to: Side, except: &[&str], original: Option<Original>) -
     let mut call = Transfer::new(root, Some(to));
     call.except = except.iter().map(|path| (*path).to_owned()).collect();
     call.original = original;
+    record(call)
+}
+
+fn record(call: Transfer) -> Operation {
     KernelOperation::TransferSubtree(Box::new(call)).into()
 }
 
@@ -131,52 +136,77 @@ fn an_unseen_container_can_expire() -> Result<(), String> {
 }
 
 fn an_excluded_node_stays_in_zookeeper() -> Result<(), String> {
-    let source = after(&Source::new(100, 1), "+a/x/in");
+    let (top, except) = ("/zk/a/x", ["/zk/a/x".to_owned()]);
+    let (early, source) = (
+        after(&Source::new(100, 1), "-a/x"),
+        after(&Source::new(100, 1), "-a/x +a/x +a/x/in"),
+    );
     let mut rest = source.clone();
-    rest.nodes.retain(|path, _| !path.starts_with("/zk/a/x"));
-    for (write, writes_there, conflicts, removed) in [
-        (set("/zk/b"), "", "", ""),
-        (set("/zk/a"), "=a/x !a/x +a/x/new", "", ""),
-        (set("/zk/a"), "-a/x/in -a/x", "", ""),
-        (set("/zk/b"), "=a", "/a", ""),
-        (create("/zk/a/x", false), "", "/a/x", ""),
-        (create("/zk/a/x", false), "-a/x/in -a/x", "", ""),
-        (delete("/zk/a"), "", "/a/x /a/x/in", "/a"),
-        (delete("/zk/a"), "-a/x/in -a/x", "", "/a"),
+    rest.nodes.retain(|path, _| !path.starts_with(top));
+    // The excluded top is older or younger than the import, which is the first or follows a wider one.
+    for (copied, from, root) in [
+        (&rest, "/", ROOT),
+        (&early, "/", ROOT),
+        (&rest, "/a", "/zk/a"),
     ] {
-        let mut cluster = Cluster::new()?;
-        let record = |nodes: &[CopiedNode]| {
-            transfer(
-                ROOT,
-                Side::Cluster,
-                &["/zk/a/x"],
-                Some(original("/", nodes)),
-            )
-        };
-        cluster.call(record(&[]))?;
-        cluster.import(&rest, ROOT, &[])?;
-        cluster.export(ROOT, files(&source), Kind::Removed, "")?;
-        cluster.call(record(&rest.below(ROOT)))?;
-        cluster.call(write)?;
-        for (kind, paths) in [
-            (Kind::Newer, conflicts),
-            (Kind::Removed, removed),
-            (Kind::InUse, ""),
+        for (write, writes_there, conflicts, removed) in [
+            (set("/zk/b"), "", "", ""),
+            (set("/zk/a"), "=a/x !a/x +a/x/new", "", ""),
+            (set("/zk/a"), "-a/x/in -a/x", "", ""),
+            (set("/zk/a"), "-a/x/in -a/x +a/x", "", ""),
+            (set("/zk/b"), "=a", "/a", ""),
+            (set("/zk/b"), "+a/c", "/a /a/c", ""),
+            (create(top, false), "", "/a/x", ""),
+            (create(top, false), "-a/x/in -a/x", "", ""),
+            (delete("/zk/a"), "", "", ""),
+            (delete("/zk/a"), "-a/x/in -a/x", "", "/a"),
         ] {
-            let mut tree = files(&after(&source, writes_there));
-            if let Some(node) = tree.as_mut().and_then(|it| it.nodes.get_mut("/a/x/new")) {
-                node.ephemeral_owner = 1;
+            let mut cluster = Cluster::new()?;
+            if root != ROOT {
+                cluster.import(&early, ROOT, &[])?;
+                cluster.call(record(arrival("/", ROOT, &[], &early.below(ROOT))))?;
             }
-            cluster.export(ROOT, tree, kind, paths)?;
+            cluster.call(record(exclusion("/a/x", top)))?;
+            cluster.import(copied, root, &[])?;
+            cluster.export(ROOT, files(&source), Kind::Removed, "")?;
+            cluster.call(record(arrival(from, root, &except, &copied.below(root))))?;
+            cluster.call(write)?;
+            let tree = || with_owner(&after(&source, writes_there), "/a/x/new");
+            cluster.export(ROOT, tree(), Kind::Newer, conflicts)?;
+            cluster.export(ROOT, tree(), Kind::Removed, removed)?;
+            cluster.export(ROOT, tree(), Kind::InUse, "")?;
         }
+    }
+    // Only the end of an import takes the path from ZooKeeper, and a new exclusion gives it back.
+    let mut cluster = Cluster::new()?;
+    cluster.call(record(exclusion("/a/x", top)))?;
+    cluster.import(&source, ROOT, &[])?;
+    cluster.call(delete("/zk/a/x/in"))?;
+    cluster.call(delete(top))?;
+    for (call, in_use) in [
+        (arrival("/", ROOT, &["/zk/c".to_owned()], &[]), ""),
+        (arrival("/", ROOT, &[], &source.below(ROOT)), "/a/x/in"),
+        (exclusion("/a/x", top), ""),
+    ] {
+        cluster.call(record(call))?;
+        cluster.export(ROOT, with_owner(&source, "/a/x/in"), Kind::InUse, in_use)?;
     }
     Ok(())
 }
 
+/// Returns files in which the node at `path`, if any, is ephemeral.
+fn with_owner(source: &Source, path: &str) -> Option<Tree> {
+    let mut tree = files(source)?;
+    if let Some(node) = tree.nodes.get_mut(path) {
+        node.ephemeral_owner = 1;
+    }
+    Some(tree)
+}
+
 fn an_excluded_subtree_is_judged_by_its_own_import() -> Result<(), String> {
     let (mut cluster, source) = Cluster::with_copy()?;
-    let rest = original("/", &after(&source, "-a/x").below(ROOT));
-    cluster.call(transfer(ROOT, Side::Cluster, &["/zk/a/x"], Some(rest)))?;
+    let rest = after(&source, "-a/x").below(ROOT);
+    cluster.call(record(arrival("/", ROOT, &["/zk/a/x".to_owned()], &rest)))?;
     cluster.call(set("/zk/a"))?;
     let changed = after(&source, "=a/x");
     cluster.export("/zk/a", files(&changed), Kind::Newer, "/a/x")?;

@@ -7,6 +7,7 @@
 mod changes;
 mod check;
 mod connection;
+mod excluded;
 mod live;
 mod pass;
 mod paths;
@@ -23,12 +24,12 @@ use std::pin::{Pin, pin};
 
 use folkmoot_client::{ClientConfig, Session, Watch, WatchOptions};
 use folkmoot_core::import_plan::{Conflict, Fate, Plan};
-use folkmoot_core::import_sides::original;
 use folkmoot_core::state::is_within;
 use folkmoot_proto::client::ChangeKind;
-use folkmoot_proto::import::{Side, Transfer};
+use folkmoot_proto::import::Transfer;
 use folkmoot_proto::split_last;
 use folkmoot_zookeeper::saved::Kind;
+use folkmoot_zookeeper::saved::export::excluded::arrival;
 use futures_util::FutureExt as _;
 use serde::Serialize;
 use tokio::task::unconstrained;
@@ -320,21 +321,18 @@ impl Copier<'_> {
         }
         self.records_transfer =
             target::check_rights(self.session, &self.options.root(), &checked.ancestors).await?;
-        // Without the record, an export would take the excluded nodes for deleted copies.
-        if !self.records_transfer && !pass.scope.excluded.is_empty() {
-            let text = "--exclude needs feature level 4: finish the upgrade of all servers, or \
-                        pass each of the other subtrees in --subtree";
-            return Err(Code::UpgradeNeeded.because(text));
-        }
+        let left = excluded::records(self.session, &pass, self.records_transfer).await?;
         // The estimate ignores what an import frees, so the leader decides in a real run.
         if self.options.load.dry_run {
             target::check_quotas(self.session, self.growth).await?;
         }
-        self.refuse_loss(checked, &last)?;
+        self.refuse_loss(&pass.checked, &last)?;
         // The command can fail or be killed at any time. But only its end may open a closed subtree.
         let excludes =
             !pass.scope.excluded.is_empty() && self.returning.is_empty() && !lacks_export;
-        let changes = self.write_all(&mut pass, &last, is_last, excludes).await?;
+        let changes = self
+            .write_all(&mut pass, &last, is_last, &left, excludes)
+            .await?;
         if excludes {
             self.record_transfer(&pass.checked, true).await?;
         }
@@ -355,14 +353,12 @@ impl Copier<'_> {
     async fn record_transfer(&self, checked: &Checked, is_written: bool) -> Result<(), Failure> {
         if self.records_transfer && !self.options.load.dry_run && !checked.nodes.is_empty() {
             let scope = self.options.scope();
-            let mut call = Transfer::new(&scope.to, Some(Side::Cluster));
-            call.except = scope.excluded;
             let nodes = if is_written {
                 checked.nodes.as_slice()
             } else {
                 &[]
             };
-            call.original = Some(original(&scope.from, nodes));
+            let call = arrival(&scope.from, &scope.to, &scope.excluded, nodes);
             transfer(self.session, call).await?;
         }
         Ok(())
@@ -404,6 +400,7 @@ impl Copier<'_> {
         pass: &mut Pass,
         last: &Last,
         is_last: bool,
+        left: &[Transfer],
         excludes: bool,
     ) -> Result<Changes, Failure> {
         for _ in 0..ROUNDS_MAX {
@@ -431,6 +428,9 @@ impl Copier<'_> {
                 // A client's write before the jump would look imported, so another check follows it.
                 self.writer.advance(checked.floor).await?;
             } else {
+                for call in left {
+                    transfer(self.session, call.clone()).await?;
+                }
                 if excludes {
                     self.record_transfer(checked, false).await?;
                 }

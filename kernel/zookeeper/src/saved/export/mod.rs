@@ -6,6 +6,7 @@
 
 pub mod closed;
 mod encode;
+pub mod excluded;
 mod recorded;
 mod settings;
 #[cfg(test)]
@@ -143,7 +144,7 @@ impl Export {
             .extract_if(.., |path, _| is_within(path, route.to));
         let mut replaced: Stored = replaced.collect();
         if is_merge {
-            export.keep_excluded(cluster, route, &mut replaced, &subtree);
+            export.keep_excluded(cluster, route, &mut replaced, &mut subtree);
             let newer = export.changes(cluster, route, &replaced, &subtree);
             export.supersede(&replaced, &mut subtree, &newer);
         }

@@ -9,37 +9,10 @@ use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::import::{Original, Record, Transfer};
 use folkmoot_proto::zookeeper::Life;
 
+use super::excluded::{covers, is_shared, stays};
 use super::{Export, Kind, Node, OWN, OWN_NODES, Route, Stored, parent};
 
 impl Export {
-    /// Keeps the nodes of `replaced` that an import has excluded, because they have never left ZooKeeper.
-    /// Those whose path is taken, or whose parent is gone, remain in `replaced`.
-    pub(super) fn keep_excluded(
-        &mut self,
-        cluster: &impl View,
-        route: Route<'_>,
-        replaced: &mut Stored,
-        subtree: &Stored,
-    ) {
-        let (ledger, arrivals) = (ImportLedger::read(cluster), arrivals(cluster));
-        // A parent comes before its children.
-        replaced.retain(|path, node| {
-            let here = route.source(path);
-            let stays = arrivals
-                .iter()
-                .flat_map(|it| &it.except)
-                .any(|top| is_within(&here, top))
-                && import_of(&ledger, &arrivals, &here).is_none()
-                && !subtree.contains_key(path)
-                && parent(path)
-                    .is_some_and(|it| subtree.contains_key(it) || self.nodes.contains_key(it));
-            if stays {
-                self.nodes.insert(path.clone(), std::mem::take(node));
-            }
-            !stays
-        });
-    }
-
     /// Returns the paths at which `zookeeper` has something that `subtree` has never had.
     pub(super) fn changes(
         &mut self,
@@ -49,7 +22,10 @@ impl Export {
         subtree: &Stored,
     ) -> BTreeSet<String> {
         let (ledger, arrivals) = (ImportLedger::read(cluster), arrivals(cluster));
-        let imported = |path: &str| import_of(&ledger, &arrivals, path);
+        let imported = |path: &str| {
+            import_of(&ledger, &arrivals, path)
+                .filter(|_| !stays(cluster, &ledger, &arrivals, path))
+        };
         let persistent = || {
             zookeeper
                 .iter()
@@ -188,6 +164,7 @@ fn compare<'a>(
             .clone()
             .into_copy(route.source(path), old.cversion.cast_unsigned());
         copy.life = copy.life.filter(|_| original.shows_life);
+        copy.next_child.take_if(|_| is_shared(arrival, &copy.path));
         copy
     }));
     let known = BTreeSet::from_iter(original.hashes.iter().copied());
@@ -205,8 +182,4 @@ fn compare<'a>(
         }
     }
     verdicts
-}
-
-fn covers(arrival: &Transfer, path: &str) -> bool {
-    is_within(path, &arrival.root) && !arrival.except.iter().any(|top| is_within(path, top))
 }
