@@ -14,7 +14,7 @@ pub(crate) struct Length {
     pub(crate) worlds: u64,
 }
 
-/// Runs new seeds. Fails if a world violated an invariant.
+/// Runs new seeds. Fails as soon as a world violates an invariant.
 pub(crate) fn run(length: Length) -> ExitCode {
     let options = Options {
         seconds: 60,
@@ -37,7 +37,8 @@ pub(crate) fn run(length: Length) -> ExitCode {
         let left = length.time.saturating_sub(started.elapsed());
         let minutes = left.as_secs().div_ceil(60);
         eprint!("\r{worlds} worlds, {failed} failed, {minutes} min left at most ");
-        !left.is_zero()
+        // An interruption of the remaining worlds would hide the failure.
+        failed == 0 && !left.is_zero()
     });
     eprintln!();
     print!("{reached}");
