@@ -35,6 +35,8 @@ jobs:
         - /var/lib/containers
         - /sys/kernel/tracing:/sys/kernel/tracing
     steps:
+      - name: Refuse another try, which would replace a failure
+        run: test "$GITHUB_RUN_ATTEMPT" = 1
       - uses: actions/checkout@v4
         with:
           # Some checks need the commit of the last release.
@@ -74,7 +76,6 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: part-${{ strategy.job-index }}
-          overwrite: true
           path: |
             target/evidence/*/*.*
             target/evidence/*/fuzz-*

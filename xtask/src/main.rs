@@ -55,8 +55,10 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          `docs/internals/mutants.md`
   compare [ARGUMENTS]    Measure all figures of the page on performance, in about 45 minutes
   bench [ARGUMENTS]      Measure Folkmoot alone, like `compare --alone`
-  evidence [CHECK...]    Run the slow checks that have not yet passed on this commit, and print one table.
+  evidence [CHECK...]    Run the slow checks that have not yet ended on this commit, and print one table.
                          With --table, only print the table, which names all checks
+  evidence --repaired CHECK REASON
+                         Run a check again that a fault of the machine has failed. The table keeps the reason
   manual                 Build the manual as a site with search in `target/manual`, and check its links.
                          Without `mdbook` in PATH, install it in `target/mdbook` first
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that

@@ -47,6 +47,16 @@ impl<'a> Evidence<'a> {
     }
 
     fn execute(&self, arguments: &[&str]) -> Result<()> {
+        if arguments.contains(&"--repaired") {
+            return match arguments {
+                ["--repaired", name, reason] if !reason.trim().is_empty() => {
+                    self.require_commit()?;
+                    Results::read(&self.out, self.find(name)?)?.repair(reason)?;
+                    self.execute(&[name])
+                }
+                _ => Err("name one check and the machine's fault: --repaired CHECK REASON".into()),
+            };
+        }
         let names = arguments.iter().copied().filter(|name| *name != "--table");
         let chosen = self.choose(names.collect())?;
         if arguments.contains(&"--table") {
@@ -103,6 +113,16 @@ impl<'a> Evidence<'a> {
         }
         let lock = self.lock(name)?;
         let mut results = Results::read(&self.out, check)?;
+        if let Some(log) = results.failure() {
+            eprintln!(
+                "== {name}: has failed on this commit: see {}",
+                log.display()
+            );
+            eprintln!(
+                "   Commit a fix. If only the machine was at fault, pass --repaired {name} REASON."
+            );
+            return Ok(());
+        }
         for part in results.passed_parts() + 1..=check.parts {
             self.require_commit()?;
             let (log, began) = (results.unfinished_log(), Instant::now());
@@ -112,7 +132,10 @@ impl<'a> Evidence<'a> {
                 log.display()
             );
             let failure = self.attempt(check, &log, &lock)?;
-            self.require_commit()?;
+            // A failure counts also if it has left a file in the tree.
+            if failure.is_none() {
+                self.require_commit()?;
+            }
             results.record(failure.as_deref(), began.elapsed().as_secs())?;
             self.save_table()?;
             if failure.is_some() {
@@ -124,8 +147,9 @@ impl<'a> Evidence<'a> {
 
     /// Runs a check's script once. Returns the reason if it fails.
     fn attempt(&self, check: &Check, log: &Path, lock: &File) -> Result<Option<String>> {
-        let mut script =
-            Script::start(check.script, self.root, &self.out, File::create(log)?, lock)?;
+        // The output of an interrupted attempt can show a failure.
+        let output = File::options().create(true).append(true).open(log)?;
+        let mut script = Script::start(check.script, self.root, &self.out, output, lock)?;
         let (began, mut report_at) = (Instant::now(), REPORT_EVERY);
         while began.elapsed() < check.limit {
             if let Some(status) = script.status()? {

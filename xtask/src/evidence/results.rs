@@ -14,6 +14,8 @@ struct Attempt {
     has_passed: bool,
     seconds: u64,
     detail: String,
+    /// The fault of the machine that has caused a failure, from `NAME.NUMBER.repaired`.
+    repair: Option<String>,
 }
 
 /// The attempts of one check. Each has the files `NAME.NUMBER.result` and `NAME.NUMBER.log`.
@@ -33,7 +35,8 @@ impl<'a> Results<'a> {
         while let file = results.next_file("result")
             && file.try_exists()?
         {
-            let attempt = parse(&fs::read_to_string(&file)?);
+            let repair = fs::read_to_string(results.next_file("repaired")).ok();
+            let attempt = parse(&fs::read_to_string(&file)?, repair);
             let damaged = || format!("{} is damaged: delete it", file.display());
             results.attempts.push(attempt.ok_or_else(damaged)?);
         }
@@ -54,7 +57,24 @@ impl<'a> Results<'a> {
     }
 
     pub(super) fn has_passed(&self) -> bool {
-        self.passed_parts() >= self.check.parts
+        self.failure().is_none() && self.passed_parts() >= self.check.parts
+    }
+
+    /// Returns the log of a failure that stands. Another try has other seeds and timings, so its
+    /// success would prove nothing.
+    pub(super) fn failure(&self) -> Option<PathBuf> {
+        let stands = |one: &Attempt| !one.has_passed && one.repair.is_none();
+        let number = self.attempts.iter().position(stands)? + 1;
+        Some(self.out.join(format!("{}.{number}.log", self.check.name)))
+    }
+
+    /// Records that the machine has caused the failure, so that the check can run again.
+    pub(super) fn repair(self, reason: &str) -> Result<()> {
+        let name = self.check.name;
+        let log = self.failure();
+        let log = log.ok_or_else(|| format!("{name} has no failure: run it without --repaired"))?;
+        let reason = Vec::from_iter(reason.split_whitespace()).join(" ");
+        replace(&log.with_extension("repaired"), &reason)
     }
 
     /// Records the attempt that has written the unfinished log.
@@ -78,6 +98,7 @@ impl<'a> Results<'a> {
             has_passed: failure.is_none(),
             seconds,
             detail,
+            repair: None,
         });
         Ok(())
     }
@@ -86,33 +107,35 @@ impl<'a> Results<'a> {
         let (Check { name, parts, .. }, last) = (self.check, self.attempts.last());
         let mut result = String::from(match last {
             _ if self.has_passed() => "passed",
-            Some(last) if !last.has_passed => "FAILED",
+            _ if self.failure().is_some() => "FAILED",
             None if !self.unfinished_log().exists() => "not run",
             _ => "unfinished",
         });
         if *parts > 1 {
             result += &format!(", {} of {parts} parts", self.passed_parts());
         }
-        let mut detail = last
-            .map(|last| last.detail.replace('|', "\\|"))
-            .unwrap_or_default();
+        let mut detail = last.map(|last| last.detail.clone()).unwrap_or_default();
         let failures = (1..).zip(&self.attempts).filter(|(_, one)| !one.has_passed);
-        let logs = Vec::from_iter(failures.map(|(number, _)| format!("{name}.{number}.log")));
+        let logs = Vec::from_iter(failures.map(|(number, one)| match &one.repair {
+            Some(reason) => format!("{name}.{number}.log, repaired: {reason}"),
+            None => format!("{name}.{number}.log"),
+        }));
         if !logs.is_empty() {
             result += &format!(" ({} failed)", logs.len());
-            detail += &format!(" (see {})", logs.join(", "));
+            detail += &format!(" (see {})", logs.join("; "));
         }
         let time = time(self.attempts.iter().map(|one| one.seconds).sum());
-        row([name, &result, &time, &detail])
+        row([name, &result, &time, &detail.replace('|', "\\|")])
     }
 }
 
-fn parse(text: &str) -> Option<Attempt> {
+fn parse(text: &str, repair: Option<String>) -> Option<Attempt> {
     let mut words = text.strip_suffix('\n')?.splitn(3, ' ');
     Some(Attempt {
         has_passed: words.next()? == "passed",
         seconds: words.next()?.parse().ok()?,
         detail: words.next()?.to_owned(),
+        repair,
     })
 }
 

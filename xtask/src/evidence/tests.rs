@@ -100,17 +100,35 @@ fn a_second_call_continues_and_failures_stay_visible() {
     ] {
         repository.shows(text);
     }
+    repository.fails(&["b", "c"], "not passed: a, b");
+    repository.fails(&["--repaired", "a", " "], "CHECK REASON");
+    repository.fails(&["--repaired", "c", "no file"], "c has no failure");
+    repository.fails(&["--repaired", "d", "no tool"], "not passed: d");
+    repository.shows("d | FAILED (2 failed)");
+    assert_eq!(repository.runs(), "c");
+    repository.passes(&["--repaired", "a", "no file"]);
     repository.passes(&["b", "c"]);
     repository.passes(&["--table", "b"]);
     assert_eq!(repository.runs(), "cab");
     repository.shows("a | passed (1 failed) |");
-    repository.shows("see a.1.log");
+    repository.shows("see a.1.log, repaired: no file");
     let evidence = repository.open();
     let saved = |name| fs::read_to_string(evidence.out.join(name)).unwrap();
     assert_eq!(saved("table.md"), evidence.table().unwrap());
     assert_eq!(saved("c.1.log"), "CI|1\n\n");
     fs::write(evidence.out.join("c.1.result"), "passed").unwrap();
     repository.fails(&["c"], "c.1.result is damaged");
+}
+
+#[test]
+fn a_failure_that_changes_the_tree_stands() {
+    let script = "[ -e target/runs ] || { touch target/runs crash; false; }";
+    let Some(repository) = Repository::new("stands", &[check("a", 1, &[], script)]) else {
+        return;
+    };
+    repository.fails(&[], "not passed: a");
+    fs::remove_file(repository.0.join("crash")).unwrap();
+    repository.fails(&[], "not passed: a");
 }
 
 #[test]
@@ -161,7 +179,7 @@ fn a_check_ends_at_its_limit_and_leaves_no_process() {
 fn an_interruption_ends_the_processes_and_costs_one_part() {
     const INNER: &str = "TEST_EVIDENCE_REPOSITORY";
     let script = "printf x >>target/parts
-        [ $(<target/parts) != xx ] || sh -c 'echo $$ >target/runs; exec sleep 300'
+        [ $(<target/parts) != xx ] || sh -c 'echo early; echo $$ >target/runs; exec sleep 300'
         cat target/parts";
     let mut checks = [check("soak", 5, &[], script)];
     checks[0].parts = 3;
@@ -189,6 +207,8 @@ fn an_interruption_ends_the_processes_and_costs_one_part() {
     repository.passes(&[]);
     repository.shows("| passed, 3 of 3 parts |");
     repository.shows("| xxxx |");
+    let log = fs::read_to_string(repository.open().out.join("soak.2.log")).unwrap();
+    assert!(log.starts_with("early\n"), "{log}");
 }
 
 #[test]
