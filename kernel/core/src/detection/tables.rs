@@ -1,4 +1,4 @@
-//! A failure detector's input and output, as tables (`docs/use/failure-detection.md`).
+//! A failure detector's input and output, as tables (`docs/internals/policy-tables.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The tables that the kernel and policies exchange. `docs/extend/policies.md` and
-//! `docs/use/failure-detection.md` define the columns. The type of a column never changes.
+//! The tables that the kernel and policies exchange. `docs/internals/policy-tables.md`
+//! defines the columns. The type of a column never changes.
 
 use super::{Cells, PolicyCall, PolicyWorld, Table};
 

@@ -1,4 +1,4 @@
-//! Reads a rebalancer's answer (`docs/extend/policies.md`), and finds out what it changes.
+//! Reads a rebalancer's answer (`docs/internals/policy-tables.md`), and finds out what it changes.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

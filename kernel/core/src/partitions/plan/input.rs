@@ -1,4 +1,4 @@
-//! A rebalancer's input, as tables (`docs/extend/policies.md`). Each turn gathers some of the
+//! A rebalancer's input, as tables (`docs/internals/policy-tables.md`). Each turn gathers some of the
 //! partitions, so that a large map does not delay other work (rule R69).
 
 use core::ops::ControlFlow;

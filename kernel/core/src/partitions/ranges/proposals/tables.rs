@@ -1,4 +1,4 @@
-//! Reads the tables `split`, `merge` and `hot` (`docs/extend/policies.md`).
+//! Reads the tables `split`, `merge` and `hot` (`docs/internals/policy-tables.md`).
 
 use std::collections::BTreeSet;
 
