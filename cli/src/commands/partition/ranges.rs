@@ -143,11 +143,17 @@ pub(super) async fn merge(session: &Session, arguments: Merge, out: Output) -> R
             let partitions = &[whole];
             out.print_at(&text, after.layout, Created { group, partitions })
         }
-        _ => Err(Code::PartitionBusy.because(format!(
-            "the merge of {both} was abandoned, because a member was lost, a range has changed, or the \
-             move did not succeed. Partition {partition} may still have moved: see `folkmoot \
-             partition map {group}`, and try again"
-        ))),
+        _ => {
+            let abandoned = map.abandoned_merges().await?;
+            let cause = abandoned.iter().rfind(|(merge, _)| is_this(merge)).map_or(
+                "a member was lost, a range has changed, or the move did not succeed",
+                |(_, cause)| cause.as_str(),
+            );
+            Err(Code::PartitionBusy.because(format!(
+                "the merge of {both} was abandoned ({cause}). Partition {partition} may still have \
+                 moved: see `folkmoot partition map {group}`, and try again"
+            )))
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{KernelOperation, Query, ReadOutcome};
 use folkmoot_proto::group_call::{LimitRanges, MergeRanges, SplitRange};
 use folkmoot_proto::partition::{
-    HotKey, LoadsQuery, Merging, Origin, PartitionId, RangeLimits, RangeLoad, hot_keys_path,
-    merging_path, origins_path, range_limits_path,
+    HotKey, LoadsQuery, Merging, Origin, PartitionId, RangeLimits, RangeLoad,
+    abandoned_merges_path, hot_keys_path, merging_path, origins_path, range_limits_path,
 };
 use folkmoot_proto::released::ReadRefusal;
 use serde::de::DeserializeOwned;
@@ -135,6 +135,17 @@ impl PartitionMap {
     /// See [`Session::get`](crate::Session::get).
     pub async fn merging(&self) -> Result<Vec<Merging>, ReadError> {
         let note = self.note(&merging_path(self.group.name())).await?;
+        Ok(note.unwrap_or_default())
+    }
+
+    /// Returns the last 64 abandoned merges with their causes, oldest first. Clusters below feature level 4
+    /// record none.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::get`](crate::Session::get).
+    pub async fn abandoned_merges(&self) -> Result<Vec<(Merging, String)>, ReadError> {
+        let note = self.note(&abandoned_merges_path(self.group.name())).await?;
         Ok(note.unwrap_or_default())
     }
 

@@ -33,7 +33,8 @@ pub use self::notes::{Declined, OnLoss, Waiting, declined_path, on_loss_path, wa
 pub use self::operation::{MapOperation, PartitionChange, PartitionLoad, PartitionReport};
 pub use self::ranges::{
     HotKey, KeySample, Merging, Origin, RangeLimits, RangeSamples, SAMPLED_RANGES_MAX, SAMPLES_MAX,
-    SPLIT_POINTS_MAX, hot_keys_path, merging_path, origins_path, range_limits_path,
+    SPLIT_POINTS_MAX, abandoned_merges_path, hot_keys_path, merging_path, origins_path,
+    range_limits_path,
 };
 pub use self::record::{
     Assignment, Breaker, Bucket, HiddenMap, MapLedger, MapRecord, Move, MovePhase, MoveReason,

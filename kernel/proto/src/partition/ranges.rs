@@ -34,6 +34,12 @@ pub fn merging_path(group: &str) -> String {
     format!("{}/merging", group_path(group))
 }
 
+/// Returns the path of a group's last abandoned merges: pairs of a [`Merging`] and the cause, oldest first.
+#[must_use]
+pub fn abandoned_merges_path(group: &str) -> String {
+    format!("{}/abandoned-merges", group_path(group))
+}
+
 /// Returns the path of a group's list of [`HotKey`].
 #[must_use]
 pub fn hot_keys_path(group: &str) -> String {

@@ -9,8 +9,8 @@ use folkmoot_proto::client::{
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path, members_path};
 use folkmoot_proto::partition::{
-    MapOperation, declined_path, hot_keys_path, merging_path, on_loss_path, origins_path,
-    partition_of_owner_path, range_limits_path, waiting_path,
+    MapOperation, abandoned_merges_path, declined_path, hot_keys_path, merging_path, on_loss_path,
+    origins_path, partition_of_owner_path, range_limits_path, waiting_path,
 };
 use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
@@ -194,6 +194,7 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
                 declined_path(group),
                 range_limits_path(group),
                 merging_path(group),
+                abandoned_merges_path(group),
                 hot_keys_path(group),
                 PluginUser::Map(group).previous_path(),
             ];

@@ -8,7 +8,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group_call::MergeRanges;
 use folkmoot_proto::partition::{
     Assignment, Declined, MapRecord, Merging, Move, MovePhase, MoveReason, Origin, PartitionId,
-    PartitionKey, PartitionRecord, merging_path,
+    PartitionKey, PartitionRecord, abandoned_merges_path, merging_path,
 };
 use folkmoot_proto::reply::Refusal;
 
@@ -22,9 +22,9 @@ use crate::partitions::moves::urgency::Members;
 use crate::partitions::plan::check::same_members;
 use crate::partitions::requests::operations::{bad, busy, known_map, known_partition, run};
 use crate::partitions::transition::Event;
-use crate::state::View;
+use crate::state::{LEVEL_OF_REPLICA_STATES, View};
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::put_note;
+use crate::transaction::maps::{put_note, read_note};
 use crate::transaction::tree::check_count;
 
 /// The most merges that wait in one map. One transaction can end them all.
@@ -274,8 +274,23 @@ pub(in crate::partitions) fn forget(
     partition: PartitionId,
 ) -> Result<(), Refusal> {
     let mut merging = notes::merging(draft.view(), group);
-    merging.retain(|it| it.partition != partition);
+    let ended = merging.extract_if(.., |it| it.partition == partition);
+    let ended = ended.map(|it| (it, format!("an operator has moved partition {partition}")));
+    note_abandoned(draft, group, ended.collect());
     put_note(draft, &merging_path(group), &merging)
+}
+
+/// Records the causes of abandoned merges, and forgets the oldest ones.
+fn note_abandoned(draft: &mut TransactionBuilder, group: &str, ended: Vec<(Merging, String)>) {
+    if ended.is_empty() || draft.view().feature_level() < LEVEL_OF_REPLICA_STATES {
+        return;
+    }
+    let path = abandoned_merges_path(group);
+    let mut note: Vec<(Merging, String)> = read_note(draft.view(), &path);
+    note.extend(ended);
+    note.drain(..note.len().saturating_sub(MERGING_MAX));
+    // A merge must end even if there is no room for its cause.
+    let _ = draft.as_far_as_fits([note], |draft, note| put_note(draft, &path, &note));
 }
 
 /// Completes the merges whose moves have arrived, and abandons those that cannot succeed. The moves have ended in
@@ -295,6 +310,7 @@ pub(in crate::partitions) fn advance(
                 .limits
                 .is_some_and(|limits| record.partitions > limits.min)
     };
+    let mut abandoned = Vec::new();
     for merge in &notes.merging {
         let (view, partition) = (draft.view(), merge.partition);
         let before = run.assignment(draft, partition).unwrap_or_default();
@@ -302,28 +318,38 @@ pub(in crate::partitions) fn advance(
         let is_wanted = merge.reason.is_none()
             || view.map(map).is_some_and(lets_policy_merge)
             || mutation::is_on(Mutation::MergeOutlastsPermission);
-        let pair = Pair::find(view, map, merge).filter(|pair| {
-            is_wanted
-                && pair
-                    .check(&mut run.members(view), &notes.declined, movement.is_some())
-                    .is_ok()
-        });
-        match (pair, movement) {
-            (Some(pair), None) if pair.is_aligned() => {
+        let pair = match Pair::find(view, map, merge) {
+            None => Err("one of the ranges no longer exists".to_owned()),
+            Some(_) if !is_wanted => Err("the map is frozen, or its limits forbid it".to_owned()),
+            Some(pair) => pair
+                .check(&mut run.members(view), &notes.declined, movement.is_some())
+                .map(|()| pair)
+                .map_err(|(id, cause)| format!("partition {id}: {cause}")),
+        };
+        let cause = match (pair, movement) {
+            (Ok(pair), None) if pair.is_aligned() => {
                 // A map that has no id left keeps both ranges.
-                let _ = draft.as_far_as_fits([pair], |draft, pair| pair.complete(draft, group));
+                match draft.as_far_as_fits([pair], |draft, pair| pair.complete(draft, group)) {
+                    Ok(()) => continue,
+                    Err(refusal) => refusal.to_string(),
+                }
             }
-            (Some(pair), Some(it))
+            (Ok(pair), Some(it))
                 if same_members(&it.target, &owner_first(&pair.kept.assignment)) =>
             {
-                waiting.push(merge)
+                waiting.push(merge);
+                continue;
             }
-            (_, Some(it)) if it.phase == MovePhase::Preparing => {
-                run.change(draft, partition, &Event::Cancel)?;
-            }
-            _ => {}
+            (Ok(_), Some(_)) => format!("the replicas of partition {} have changed", merge.into),
+            (Ok(_), None) => format!("the move of partition {partition} failed or was cancelled"),
+            (Err(cause), _) => cause,
+        };
+        if movement.is_some_and(|it| it.phase == MovePhase::Preparing) {
+            run.change(draft, partition, &Event::Cancel)?;
         }
+        abandoned.push((merge.clone(), cause));
     }
+    note_abandoned(draft, group, abandoned);
     put_note(draft, &merging_path(group), &waiting)?;
     run.finish(draft)
 }

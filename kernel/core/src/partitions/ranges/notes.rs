@@ -2,8 +2,8 @@
 
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 use folkmoot_proto::partition::{
-    Declined, Merging, Origin, PartitionId, RangeLimits, declined_path, hot_keys_path,
-    merging_path, origins_path, range_limits_path,
+    Declined, Merging, Origin, PartitionId, RangeLimits, abandoned_merges_path, declined_path,
+    hot_keys_path, merging_path, origins_path, range_limits_path,
 };
 use folkmoot_proto::reply::Refusal;
 
@@ -106,6 +106,7 @@ pub(in crate::partitions) fn remove(
         parent,
         range_limits_path(group),
         merging_path(group),
+        abandoned_merges_path(group),
         hot_keys_path(group),
     ];
     paths.iter().try_for_each(|path| delete(draft, path))

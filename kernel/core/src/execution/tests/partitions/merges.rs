@@ -6,8 +6,8 @@ use folkmoot_proto::group_call::{
     Decline, DeclineKind, DeclinePartitions, LimitRanges, MergeRanges, RemoveGroup, SplitRange,
 };
 use folkmoot_proto::partition::{
-    Declined, MapConfig, MapOperation, MoveReason, Origin, PartitionChange, PartitionId,
-    PartitionKey, RangeLimits, declined_path, merging_path, origins_path,
+    Declined, MapConfig, MapOperation, Merging, MoveReason, Origin, PartitionChange, PartitionId,
+    PartitionKey, RangeLimits, abandoned_merges_path, declined_path, merging_path, origins_path,
 };
 
 use super::super::cluster::server;
@@ -131,6 +131,15 @@ fn r66_other_changes_abandon_a_merge_with_its_move() {
         |it| assert!(it.label(&[1], "eu").is_ok()),
         |it| it.set(1, |change| change.frozen = Some(true)),
     ];
+    let causes = [
+        "failed or was cancelled",
+        "failed or was cancelled",
+        "partition 1: it has no owner",
+        "no longer exists",
+        "partition 1: it is moving",
+        "its label",
+        "partition 1: it is frozen",
+    ];
     for (case, change) in changes.into_iter().enumerate() {
         let mut shards = placed(&[&["a"], &["b"]]);
         let before = shards.assignment(PartitionId(0));
@@ -139,6 +148,11 @@ fn r66_other_changes_abandon_a_merge_with_its_move() {
         shards.pass(500);
         assert!(!shards.is_merging(), "{case}");
         assert_eq!(shards.assignment(PartitionId(0)), before, "{case}");
+        let note: Vec<(Merging, String)> = read_note(shards.view(), &abandoned_merges_path(GROUP));
+        assert!(
+            matches!(&note[..], [(_, cause)] if cause.contains(causes[case])),
+            "{case}: {note:?}"
+        );
     }
 }
 
