@@ -349,7 +349,8 @@ pub(in crate::partitions) fn advance(
         }
         abandoned.push((merge.clone(), cause));
     }
-    note_abandoned(draft, group, abandoned);
     put_note(draft, &merging_path(group), &waiting)?;
-    run.finish(draft)
+    run.finish(draft)?;
+    note_abandoned(draft, group, abandoned);
+    Ok(())
 }
