@@ -216,6 +216,7 @@ fn a_holder_stops_before_the_deadline_of_its_grant() {
         let reply = one
             .call("/permits", "acquire", r#"{"name": "p", "for_ms": 10000}"#)
             .await;
+        #[expect(deprecated, reason = "released programs call it")]
         let first = GrantGuard::new(&one, "/permits", &reply.unwrap()).unwrap();
         assert!(first.time_until(SessionState::LeaseExpired) < Duration::from_secs(10));
         // It waits for longer than its grant lasts.

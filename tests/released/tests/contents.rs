@@ -109,6 +109,7 @@ async fn check_new_lock(session: &Session, other: &Session, nodes: &[Value]) {
     let call = begin_wait(other, "/locks", "acquire", json!({"name": "new"}));
     let mut call = call.await.unwrap();
     held.release().await.unwrap();
+    #[expect(deprecated, reason = "released programs call it")]
     let next = GrantGuard::new(other, "/locks", &call.reply().await.unwrap()).unwrap();
     assert!(next.token() > token);
     next.release().await.unwrap();

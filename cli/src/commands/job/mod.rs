@@ -218,6 +218,7 @@ async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result
         Err(CallError::NoResponse(_)) => return Err(no_answer()),
         Err(error) => return Err(error.into()),
     };
+    #[expect(deprecated, reason = "a job is the only holder in its session")]
     let guard = GrantGuard::new(&session, &call.mount, &reply).map_err(|error| match error {
         CallError::BadReply { .. } => Code::BadReply.because(format!(
             "the operation {} of {} has taken effect, but the command did not run, because the \

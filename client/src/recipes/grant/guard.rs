@@ -90,6 +90,7 @@ impl GrantGuard {
     /// # Errors
     ///
     /// [`CallError::BadReply`] if the reply contains no token and no guard.
+    #[deprecated(note = "use `GrantRequest`: this function lets two tasks hold the same lock")]
     pub fn new(session: &Session, mount: &str, reply: &[u8]) -> Result<Self, CallError> {
         let mut held = Self::in_turn(session, mount, reply, None)?;
         if std::mem::take(&mut held.is_repeat) {

@@ -400,6 +400,7 @@ async fn only_a_reentrant_lock_has_a_second_holder_and_each_reply_is_released() 
 #[tokio::test]
 async fn a_lock_waits_for_a_holder_of_another_type() {
     let (session, mut inbox) = unattended(None);
+    #[expect(deprecated, reason = "released programs call it")]
     let first = GrantGuard::new(&session, "/locks", br#"{"token":9,"guard":"holders/l"}"#);
     let lock = Lock::new(&session, "/locks", "l");
     let mut second = Box::pin(lock.acquire());
@@ -510,6 +511,7 @@ async fn another_operation_gets_no_second_holder() {
 async fn guards_from_replies_share_a_grant_until_the_last_release() {
     let (session, mut inbox) = unattended(Some(Duration::from_secs(5)));
     let first = acquired(&session, &mut inbox).await;
+    #[expect(deprecated, reason = "released programs call it")]
     let hold = || GrantGuard::new(&session, "/locks", br#"{"token":9,"guard":"holders/l"}"#);
     let last = hold().unwrap();
     drop(hold().unwrap());
