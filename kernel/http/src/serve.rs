@@ -63,6 +63,7 @@ struct PeerState {
     /// See [`STRANGERS_RESPONSES_MAX`].
     strangers: SharedPool,
     has_credential: AtomicBool,
+    was_admitted: AtomicBool,
     admitted: Notify,
     refused: Notify,
     expiry: SetOnce<SystemTime>,
@@ -70,7 +71,8 @@ struct PeerState {
 
 impl Peer {
     /// Records a request with a valid credential, which keeps the connection open. A proxy's connection
-    /// counts for the team of its last request. Beyond that team's share, it takes no further ones.
+    /// counts for the team of its last admitted request. A team beyond its share ends only a connection
+    /// that has had none, because other teams can depend on it.
     pub(crate) fn admit(&self, team: Option<&Team>, urgency: Urgency) -> Result<(), BeyondShare> {
         let state = &self.state;
         state.has_credential.store(true, Ordering::Relaxed);
@@ -78,14 +80,19 @@ impl Peer {
             state.connection_permits.assign(team, urgency)
         });
         match &assigned {
-            Ok(()) => state.admitted.notify_one(),
+            Ok(()) => {
+                state.was_admitted.store(true, Ordering::Relaxed);
+                state.admitted.notify_one();
+            }
             Err(refusal) => {
                 tracing::warn!(from = %self.address, "refused a connection: {refusal}");
                 state
                     .handshakes
                     .as_deref()
                     .inspect(|all| all.refused_team());
-                self.refuse();
+                if !state.was_admitted.load(Ordering::Relaxed) {
+                    self.refuse();
+                }
             }
         }
         assigned
@@ -369,6 +376,27 @@ impl Thread {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn r55_a_team_beyond_its_share_ends_no_connection_of_another() {
+        let (pool, [shop, pay]) = (SharedPool::default(), ["shop", "pay"].map(Team::from));
+        let [proxy, own] = [1, 2].map(|port| Peer {
+            address: ([127, 0, 0, 1], port).into(),
+            certificate: None,
+            state: Arc::new(PeerState {
+                connection_permits: ConnectionPermits::new(pool.take(None, 64)),
+                ..PeerState::default()
+            }),
+        });
+        proxy.admit(Some(&pay), Urgency::New).unwrap();
+        let _share = Vec::from_iter(std::iter::from_fn(|| pool.take(Some(&shop), 64)));
+        for (peer, ends) in [(&proxy, false), (&own, true)] {
+            assert!(peer.admit(Some(&shop), Urgency::New).is_err());
+            let refused = timeout(Duration::ZERO, peer.state.refused.notified()).await;
+            assert_eq!(refused.is_ok(), ends);
+        }
+        proxy.admit(Some(&pay), Urgency::New).unwrap();
+    }
 
     #[tokio::test]
     async fn r55_strangers_at_one_address_leave_few_responses_unread() {

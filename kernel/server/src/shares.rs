@@ -140,7 +140,7 @@ impl ConnectionPermits {
     ///
     /// # Errors
     ///
-    /// The team has its share of one of the pools. The caller must close the connection.
+    /// The team has its share of one of the pools. The caller must not keep the connection for this team.
     pub fn assign(&self, team: &Team, urgency: Urgency) -> Result<(), BeyondShare> {
         lock(&self.0)
             .iter_mut()

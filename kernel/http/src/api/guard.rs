@@ -258,7 +258,7 @@ fn authenticate(callers: &Callers, parts: &Parts) -> Result<Caller, ApiError> {
         peer.close_at(expiry);
     }
     match is_vital(parts) {
-        // Beyond the share, the connection ends after the response.
+        // Beyond the share, a new connection ends after the response.
         true => _ = peer.admit(admitted.team(), Urgency::Resuming),
         false => peer
             .admit(admitted.team(), Urgency::New)
