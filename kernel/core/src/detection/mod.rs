@@ -470,6 +470,16 @@ impl Detection {
         groups.find_map(|(group, chosen)| (*chosen == detector).then_some(group.as_str()))
     }
 
+    /// Returns the [`PolicyCall::delays_others`] that a detector of this group would have.
+    pub(crate) fn would_delay_others(&self, view: &impl View, group: &str) -> bool {
+        team_on(view, group).is_some_and(|team| self.serves_others(view, Some(&team)))
+    }
+
+    fn serves_others(&self, view: &impl View, team: Option<&Team>) -> bool {
+        let mut groups = self.by_group.keys();
+        groups.any(|group| team_on(view, group).as_ref() != team)
+    }
+
     /// Returns whether the next poll is due.
     pub(crate) fn is_due(&self, now: Tick) -> bool {
         now >= self.next_poll
@@ -532,10 +542,9 @@ impl Detection {
         for (id, question) in copies {
             self.keep_copy(id, question);
         }
-        let is_shared = questions.first().is_some_and(|(_, team, _)| {
-            let mut groups = self.by_group.keys();
-            groups.any(|group| team_on(turn.view(), group) != *team)
-        });
+        let is_shared = questions
+            .first()
+            .is_some_and(|(_, team, _)| self.serves_others(turn.view(), team.as_ref()));
         for (zxid, team, tables) in questions {
             let Some(detector) = self.detectors.get_mut(&zxid) else {
                 continue;

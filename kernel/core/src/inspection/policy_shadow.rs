@@ -100,7 +100,9 @@ impl PolicyShadow {
             self.question = self.begin(turn, (maps, detection), (ticket, candidate));
         }
         let mut question = self.question.take_if(|question| question.asked.is_none())?;
-        if question.ask_next(turn, ticket, self.world) {
+        let delays_others = self.world == PolicyWorld::FailureDetector
+            && detection.would_delay_others(turn.view(), &self.group);
+        if question.ask_next(turn, ticket, self.world, delays_others) {
             self.question = Some(question);
             return None;
         }
@@ -210,7 +212,13 @@ impl PolicyShadow {
 
 impl Question {
     /// Asks the next policy. Returns false if there is none.
-    fn ask_next(&mut self, turn: &mut impl Turn, ticket: Ticket, world: PolicyWorld) -> bool {
+    fn ask_next(
+        &mut self,
+        turn: &mut impl Turn,
+        ticket: Ticket,
+        world: PolicyWorld,
+        delays_others: bool,
+    ) -> bool {
         let Some(policy) = self.to_ask.pop_front() else {
             return false;
         };
@@ -220,7 +228,8 @@ impl Question {
             configuration: policy.configuration.into_bytes(),
             tables: Some(self.tables.clone()),
             for_operator: true,
-            delays_others: false,
+            // Only the candidate, which comes last: the active detector can be the default one.
+            delays_others: delays_others && self.to_ask.is_empty(),
             team: waiting_team(turn.view(), ticket),
         };
         self.asked = Some(turn.ask(Asker::Shadow(ticket), call));

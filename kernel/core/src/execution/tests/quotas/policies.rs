@@ -12,6 +12,7 @@ use super::super::clients::{Client, join_at, map_write, member_write, upload_chu
 use super::super::cluster::{Cluster, server};
 use super::super::detectors::no_verdicts;
 use super::super::policies::{policy_config, trapped};
+use super::super::shadow::shadow;
 use crate::execution::ExecutionAction;
 use crate::policy::{PolicyAnswer, PolicyCall};
 use crate::state::{AppliedTxn, Notice, View};
@@ -99,6 +100,32 @@ fn the_only_team_with_detectors_has_the_usual_time() {
         no_verdicts(call)
     });
     assert!(!pay.is_empty());
+}
+
+#[test]
+fn a_candidate_has_the_time_that_it_would_have_in_use() {
+    for (chooser, expected) in [("pay", 2_000), ("shop", 200)] {
+        let (mut cluster, digest, _) = two_teams("failure-detector");
+        with_groups(&mut cluster, |team, group| match team == chooser {
+            true => Operation::SetDetector {
+                group,
+                choice: Some(policy_config(digest, "")),
+            },
+            false => Operation::Sync,
+        });
+        let mut root = open(&mut cluster, "root");
+        let candidate = cluster.install(&mut root, "failure-detector-2");
+        serve(&mut cluster, 5_500, no_verdicts);
+        cluster.call_waiting(&mut root, shadow("pay0", "failure-detector-2"));
+        let limit = std::cell::Cell::new(None);
+        serve(&mut cluster, 1_000, |call| {
+            if call.digest == candidate {
+                limit.set(Some(call.millis_max(2_000)));
+            }
+            no_verdicts(call)
+        });
+        assert_eq!(limit.get(), Some(expected), "{chooser}");
+    }
 }
 
 #[test]
