@@ -1,6 +1,7 @@
 //! Changes of the access document: roles and quotas from files, tokens and revocations.
 
 mod breadth;
+mod capacity;
 mod credentials;
 pub mod files;
 mod review;
@@ -89,6 +90,9 @@ impl Admin<'_> {
         report
             .warnings
             .extend(review::warnings(former.as_ref(), &next));
+        report
+            .warnings
+            .extend(self.excess_of_quotas(next.document()).await);
         let for_clients = &next.document().revoked - &next.revocations().server_keys;
         report
             .warnings

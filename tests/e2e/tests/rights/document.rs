@@ -271,3 +271,14 @@ fn a_zookeeper_client_whose_event_was_hidden_is_disconnected_when_it_may_read_ag
     let resumed = wire::Connection::open(wire::dial(&gateway), client.hello).unwrap();
     assert_eq!(resumed.hello.timeout_ms, client.hello.timeout_ms);
 }
+
+#[test]
+fn quotas_beyond_the_memory_have_a_warning() {
+    let cluster = Cluster::start(1);
+    for (bytes, warns) in [("1 MiB", false), ("900000 GiB", true)] {
+        let text = format!("{ADMIN}\n[quota.a]\non = ['/a']\nbytes = '{bytes}'\n");
+        write(&cluster, "access.toml", &text);
+        let warnings = ask(&cluster.cli(), "auth apply access.toml")["warnings"].to_string();
+        assert_eq!(warnings.contains("quotas together"), warns, "{warnings}");
+    }
+}
