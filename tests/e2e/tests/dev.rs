@@ -124,3 +124,19 @@ fn dev_can_be_stopped_while_it_installs_plugins() {
     installed(&again, "queue");
     interrupt(again);
 }
+
+#[test]
+fn dev_ends_the_installation_of_a_killed_run() {
+    let home = tempfile::tempdir().unwrap();
+    let (cli, ports) = (Cli::at_home(home.path()), free_ports(2));
+    let killed = start_dev(&cli, &ports, &["--standard"]);
+    killed.note("an installation", |line| {
+        line.contains("installing the standard plugin")
+    });
+    let _ = killed.kill();
+    let again = wait_until_ready(start_dev(&cli, &ports, &[]));
+    // This node ends with the former session, as its upload does.
+    let nodes = cli.children("/").join(" ");
+    assert!(!nodes.contains("folkmoot-installing-"), "{nodes}");
+    interrupt(again);
+}

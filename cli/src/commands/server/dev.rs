@@ -37,6 +37,9 @@ const CONTEXT_MARK: &str = "# Written by `folkmoot dev`, which writes it again a
 /// The first line of the context file in a data directory that `dev` has created.
 const CLUSTER_MARK: &str = "# A cluster for development: `folkmoot plugin dev` may change it.";
 
+/// The file with the id of the setup's session, while that is open.
+const SETUP_SESSION: &str = "setup-session";
+
 /// The time limit for the election and for each request during the setup.
 const READY_WITHIN: Duration = Duration::from_secs(20);
 
@@ -290,7 +293,16 @@ async fn set_up(
         opened = opened => opened?,
         () = &mut interrupted => return Ok(false),
     };
+    let record = directory.join(SETUP_SESSION);
     let installed = async {
+        // A killed run leaves its session, whose uploads block those of the same components.
+        if let Ok(former) = fs::read_to_string(&record).unwrap_or_default().parse() {
+            // It can have ended already.
+            let _ = session.expire_session_now(former).await;
+        }
+        if arguments.standard || arguments.plugins.is_some() {
+            files::replace(&record, &session.id().to_string())?;
+        }
         if let Some(plugins) = &arguments.plugins {
             install_directory(&session, plugins).await?;
         }
@@ -306,9 +318,8 @@ async fn set_up(
         installed = installed => installed.map(|()| true),
         () = &mut interrupted => Ok(false),
     };
-    // An unfinished upload ends with its session. While it exists, the next start cannot install
-    // the same component.
     connect::close(&session).await;
+    let _ = fs::remove_file(&record);
     client.close().await;
     result
 }
