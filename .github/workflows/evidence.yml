@@ -17,10 +17,10 @@ jobs:
         include:
           - checks: tools deny api fuzz remedies worlds ci
           - checks: schemathesis conformance wrong-clients upgrade
-          - checks: build typescript dashboard compat answers
+          - checks: build typescript dashboard compat answers compare
           - checks: package kubernetes
           - checks: headlines alerts chaos
-          - checks: storm disks compare
+          - checks: storm disks
           - checks: endurance
           - checks: soak
     runs-on: ubuntu-24.04

@@ -65,7 +65,8 @@ pub(super) const CHECKS: &[Check] = &[
     check("disks", 90, &["build"], r#"cargo xtask compare --only disks --folkmoot "$out/folkmoot""#),
     check("worlds", 60, &["tools"], ".ci/run worlds"),
     check("ci", 150, &["tools"], ".ci/run"),
-    check("compare", 120, &["tools", "build"], r#"cargo xtask compare --minutes 70 \
+    check("compare", 120, &["tools", "build", "compat"], r#"cargo xtask compare --minutes 70 \
+        --zookeeper "${ZOOKEEPER_3_9:-$out/../../compat/trips/zookeeper-3.9}" \
         --save "$out/performance.json" --folkmoot "$out/folkmoot""#),
     check("endurance", 150, &["tools", "build"], r#"mkdir -p "$out/endurance"
         cargo xtask chaos --endurance "$out/endurance" --folkmoot "$out/folkmoot""#),
