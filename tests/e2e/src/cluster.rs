@@ -125,7 +125,9 @@ impl Cluster {
         Self::create_at(folder, &loopback(servers), &command)
     }
 
-    fn create_at(folder: TempDir, addresses: &[Address], command: &[&str]) -> Self {
+    /// Runs `init` or `restore` with its options, for servers at these addresses. Starts no server.
+    #[must_use]
+    pub fn create_at(folder: TempDir, addresses: &[Address], command: &[&str]) -> Self {
         raise_file_limit();
         let servers = (1..).zip(addresses.iter().copied());
         let listing: Vec<_> = servers

@@ -24,7 +24,7 @@ pub mod release;
 pub mod zookeeper;
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 pub use cli::Cli;
@@ -44,6 +44,18 @@ pub const LOADING: Duration = Duration::from_secs(600);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
+/// The time limit that [`use_patience`] has set.
+static OWN_PATIENCE: OnceLock<Duration> = OnceLock::new();
+
+/// Replaces [`PATIENCE`] in the waits for conditions and processes, for clusters with a large state.
+pub fn use_patience(limit: Duration) {
+    OWN_PATIENCE.set(limit).expect("only one call");
+}
+
+fn patience() -> Duration {
+    *OWN_PATIENCE.get().unwrap_or(&PATIENCE)
+}
+
 /// Calls `look` repeatedly until it returns a result. Panics after [`PATIENCE`], with the state
 /// that `describe` returns.
 pub fn wait_until<T>(
@@ -51,7 +63,7 @@ pub fn wait_until<T>(
     look: impl FnMut() -> Option<T>,
     describe: impl FnOnce() -> String,
 ) -> T {
-    wait_within(PATIENCE, what, look, describe)
+    wait_within(patience(), what, look, describe)
 }
 
 fn wait_within<T>(

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, prlimit};
 use serde_json::Value;
 
-use crate::{PATIENCE, wait_until};
+use crate::{patience, wait_until};
 
 /// The first byte of the lines that only fill a pipe.
 const FILLER: u8 = 0;
@@ -165,7 +166,7 @@ impl Process {
 
     /// Waits for a line on standard output.
     pub fn line(&self, what: &str, is: impl Fn(&str) -> bool) -> String {
-        self.line_within(PATIENCE, what, is)
+        self.line_within(patience(), what, is)
     }
 
     /// Like [`Process::line`], with another time limit.
@@ -175,7 +176,7 @@ impl Process {
 
     /// Waits for a line on standard error.
     pub fn note(&self, what: &str, is: impl Fn(&str) -> bool) -> String {
-        self.note_within(PATIENCE, what, is)
+        self.note_within(patience(), what, is)
     }
 
     /// Like [`Process::note`], with another time limit.
@@ -209,6 +210,16 @@ impl Process {
     #[must_use]
     pub fn stderr(&self) -> String {
         self.stderr.text()
+    }
+
+    /// Appends all standard error to a file, also the lines that follow.
+    pub fn copy_stderr_to(&self, file: &Path) {
+        let file = File::options().create(true).append(true).open(file);
+        let mut file = file.expect("a writable file");
+        let mut text = self.stderr.lock();
+        file.write_all(text.whole.as_bytes())
+            .expect("a writable file");
+        text.copy = Some(file);
     }
 
     /// Stops reading standard error and fills its pipe, until the result is dropped.
@@ -285,7 +296,7 @@ impl Process {
     /// Waits until the process exits by itself.
     #[must_use]
     pub fn end(self) -> Ran {
-        self.end_within(PATIENCE)
+        self.end_within(patience())
     }
 
     /// Like [`Process::end`], with another time limit.
@@ -355,6 +366,7 @@ struct Pipe {
 #[derive(Debug, Default)]
 struct Text {
     whole: String,
+    copy: Option<File>,
     closed: bool,
     is_blocked: bool,
     /// The reader has seen `is_blocked`.
@@ -375,6 +387,10 @@ impl Pipe {
                 to.change(|text| {
                     if line[0] != FILLER {
                         text.whole += &String::from_utf8_lossy(&line);
+                        if let Some(copy) = &mut text.copy {
+                            // A full disk must not block the process's output.
+                            let _ = copy.write_all(&line);
+                        }
                     }
                     text.has_stopped = text.is_blocked;
                 });
