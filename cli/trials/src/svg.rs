@@ -89,20 +89,21 @@ impl Svg {
 
 /// The area of a diagram. Positions in it go from 0 to 1, to the right and upwards.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Panel {
+pub struct Panel {
     /// The upper left corner.
-    pub(crate) corner: Pixels,
-    pub(crate) size: Pixels,
+    pub corner: Pixels,
+    pub size: Pixels,
 }
 
 impl Panel {
-    pub(crate) fn place(self, (across, up): (f64, f64)) -> Pixels {
+    #[must_use]
+    pub fn place(self, (across, up): (f64, f64)) -> Pixels {
         let ((left, top), (width, height)) = (self.corner, self.size);
         (left + across * width, top + (1.0 - up) * height)
     }
 
     /// Draws the title, and the axes with their names.
-    pub(crate) fn frame(self, svg: &mut Svg, title: &str, across: &str, up: &str) {
+    pub fn frame(self, svg: &mut Svg, title: &str, across: &str, up: &str) {
         let ((left, top), (right, bottom)) = (self.corner, self.place((1.0, 0.0)));
         svg.line([(left, top), (left, bottom), (right, bottom)], "#444", 1.0);
         svg.text((left, top - 8.0), title, &[BOLD]);
@@ -111,14 +112,14 @@ impl Panel {
     }
 
     /// Draws a vertical line of the grid.
-    pub(crate) fn mark_across(self, svg: &mut Svg, across: f64, label: &str) {
+    pub fn mark_across(self, svg: &mut Svg, across: f64, label: &str) {
         let (x, y) = self.place((across, 0.0));
         svg.line([(x, y), self.place((across, 1.0))], "#ddd", 1.0);
         svg.text((x, y + 15.0), label, &[MIDDLE]);
     }
 
     /// Draws a horizontal line of the grid.
-    pub(crate) fn mark_up(self, svg: &mut Svg, up: f64, label: &str) {
+    pub fn mark_up(self, svg: &mut Svg, up: f64, label: &str) {
         let (x, y) = self.place((0.0, up));
         svg.line([(x, y), self.place((1.0, up))], "#ddd", 1.0);
         svg.text((x - 6.0, y + 4.0), label, &[END]);

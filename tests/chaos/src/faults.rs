@@ -109,6 +109,8 @@ impl Fault {
 pub(crate) struct Servers {
     pub(crate) cluster: Cluster,
     pub(crate) network: Network,
+    /// The directory that gets a copy of each server's log.
+    pub(crate) logs: Option<PathBuf>,
     names: NameServer,
     disks: Disks,
     /// The host of each server.
@@ -126,29 +128,44 @@ pub(crate) fn address(host: Host, generation: u16) -> Address {
     }
 }
 
+/// Returns the copy of a server's log in a directory.
+pub(crate) fn log_in(directory: &Path, id: u64) -> PathBuf {
+    directory.join(format!("server-{id}.log"))
+}
+
 impl Servers {
-    /// Starts the servers 1, 2 and so on, each on its host.
-    pub(crate) fn start(
-        mut cluster: Cluster,
+    /// Places the servers 1, 2 and so on, each on its host. Starts none.
+    pub(crate) fn new(
+        cluster: Cluster,
         (network, names): (Network, NameServer),
         hosts: &[Host],
         clients: &[Host],
     ) -> Result<Self> {
-        mount_disk(Path::new(BACKUPS))?;
-        let disks = Disks::create_in(Path::new("/run"))?;
-        for (id, host) in (1..).zip(hosts) {
-            prepare(&mut cluster, &disks, id)?;
-            Network::on(*host, || cluster.start_server(id));
-        }
-        cluster.leader_of(hosts.len());
         Ok(Self {
             cluster,
             network,
+            logs: None,
             names,
-            disks,
+            disks: Disks::create_in(Path::new("/run"))?,
             hosts: (1..).zip(hosts.iter().copied()).collect(),
             clients: clients.to_vec(),
         })
+    }
+
+    /// Gives all servers disks and a memory limit that are small enough for a fault to fill them.
+    pub(crate) fn confine(&self) -> Result<()> {
+        mount_disk(Path::new(BACKUPS))?;
+        self.hosts
+            .keys()
+            .try_for_each(|id| prepare(&self.cluster, *id))
+    }
+
+    /// Starts all servers, and waits for a leader.
+    pub(crate) fn start_all(&mut self) {
+        for id in self.hosts.clone().into_keys() {
+            self.start_server(id);
+        }
+        self.cluster.leader_of(self.hosts.len());
     }
 
     /// Returns the configuration of a client with the present servers.
@@ -360,7 +377,11 @@ impl Servers {
     }
 
     pub(crate) fn start_server(&mut self, id: u64) {
+        self.cluster.set_environment(id, self.disks.environment(id));
         Network::on(self.hosts[&id], || self.cluster.start_server(id));
+        if let Some(logs) = &self.logs {
+            self.cluster.process(id).copy_stderr_to(&log_in(logs, id));
+        }
     }
 
     /// Kills a server, and lets a new one on the same host take its place.
@@ -376,7 +397,7 @@ impl Servers {
             .join_server(&command, address(host, generation));
         self.hosts.remove(&id);
         self.hosts.insert(new, host);
-        prepare(&mut self.cluster, &self.disks, new)?;
+        prepare(&self.cluster, new)?;
         self.start_server(new);
         let voters: Vec<_> = self.hosts.keys().copied().collect();
         self.cluster.wait_for_voters(&voters);
@@ -397,8 +418,7 @@ impl Servers {
 }
 
 /// Gives a server its disk, a place for backups, and a limit for the state.
-fn prepare(cluster: &mut Cluster, disks: &Disks, id: u64) -> Result<()> {
-    cluster.set_environment(id, disks.environment(id));
+fn prepare(cluster: &Cluster, id: u64) -> Result<()> {
     let mut config = File::options().append(true).open(cluster.config(id))?;
     writeln!(config, "[backups]\ndirectory = {BACKUPS:?}")?;
     writeln!(config, "[memory]\nstate_bytes_max = {STATE_BYTES_MAX}")?;

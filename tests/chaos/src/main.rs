@@ -14,6 +14,7 @@
 mod alerts;
 mod clients;
 mod counter;
+mod endurance;
 mod failover;
 mod faults;
 mod headlines;
@@ -27,6 +28,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
+use clap::builder::ArgPredicate;
 use clap::{Parser, ValueEnum};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
@@ -50,8 +52,9 @@ const CLIENTS: [Host; 6] = [Host(11), Host(12), Host(13), Host(14), Host(15), Ho
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask chaos")]
 struct Arguments {
-    /// Time with faults, in seconds.
-    #[arg(long, default_value_t = 105)]
+    /// Time with faults, in seconds. [default: 105, and 3600 with --endurance]
+    #[arg(long, default_value_t = 105, hide_default_value = true)]
+    #[arg(default_value_if("endurance", ArgPredicate::IsPresent, "3600"))]
     seconds: u64,
     /// Number of runs, each with a new cluster.
     #[arg(long, default_value_t = 1)]
@@ -78,6 +81,19 @@ struct Arguments {
     #[arg(long, value_name = "CASE", num_args = 0.., value_parser = Case::parse)]
     #[arg(conflicts_with_all = ["failover", "runs", "seconds", "alerts"])]
     headlines: Option<Vec<Case>>,
+    /// Check instead that memory, descriptors, disk and latency stop growing in a long run with a large
+    /// state. This directory gets the plot, the samples and the logs, and the data during the run.
+    #[arg(long, value_name = "DIR")]
+    #[arg(conflicts_with_all = ["failover", "runs", "alerts", "headlines", "voters", "faults"])]
+    endurance: Option<PathBuf>,
+    /// Size of the state for --endurance, in MiB.
+    #[arg(
+        long,
+        value_name = "MIB",
+        default_value = "1024",
+        requires = "endurance"
+    )]
+    state_mib: NonZero<u16>,
     /// Number of clusters that --alerts or --headlines runs at a time.
     #[arg(long, default_value = "6")]
     parallel: NonZero<usize>,
@@ -134,7 +150,15 @@ fn main() -> Result<()> {
         None => {}
     }
     if arguments.isolated {
-        return run_once(seed, &arguments);
+        return match &arguments.endurance {
+            Some(directory) => endurance::run(
+                directory,
+                seed,
+                Duration::from_secs(arguments.seconds),
+                arguments.state_mib.get(),
+            ),
+            None => run_once(seed, &arguments),
+        };
     }
     // The packet filter is the last thing that can be missing.
     let probe = isolated().args(["nft", "flush", "ruleset"]).output();
@@ -156,6 +180,10 @@ fn main() -> Result<()> {
         command.args(["--isolated", "--seed", &seed.to_string()]);
         if let Some(program) = &arguments.folkmoot {
             command.arg("--folkmoot").arg(program);
+        }
+        if let Some(directory) = &arguments.endurance {
+            command.arg("--endurance").arg(directory);
+            command.arg(format!("--state-mib={}", arguments.state_mib));
         }
         anyhow::Ok(command)
     };
@@ -190,14 +218,19 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Runs a cluster with faults for a time, and checks the histories of its clients.
-fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
+/// Creates these hosts, and those of the clients.
+fn create_hosts(hosts: &[Host]) -> Result<(Network, NameServer)> {
     let resolver = NameServer::configuration()?;
     // The files of `ip netns` and of the servers are in memory.
     run("mount -t tmpfs run /run", "")?;
-    let hosts = arguments.hosts(seed);
     let network = Network::create(&[hosts, &CLIENTS].concat())?;
-    let names = NameServer::start(&resolver)?;
+    Ok((network, NameServer::start(&resolver)?))
+}
+
+/// Runs a cluster with faults for a time, and checks the histories of its clients.
+fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
+    let hosts = arguments.hosts(seed);
+    let network = create_hosts(hosts)?;
     let addresses: Vec<_> = hosts.iter().map(|host| address(*host, 0)).collect();
     let folder = tempfile::tempdir_in("/run")?;
     let mut cluster = Cluster::init_at(folder, &addresses, &["--segment-bytes", "8388608"]);
@@ -206,7 +239,9 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     if case.is_some() {
         let _ = cluster.serve_monitor();
     }
-    let mut servers = Servers::start(cluster, (network, names), hosts, &CLIENTS)?;
+    let mut servers = Servers::new(cluster, network, hosts, &CLIENTS)?;
+    servers.confine()?;
+    servers.start_all();
     if case.is_none_or(|case| case.load().with_recipes) {
         servers.cluster.cli().install_standard_plugins();
     }

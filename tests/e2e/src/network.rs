@@ -52,6 +52,7 @@ struct Incoming {
     blocked: BTreeSet<Host>,
     /// The part of all other packets that is lost.
     lost_percent: u8,
+    is_udp_blocked: bool,
 }
 
 impl Network {
@@ -140,6 +141,13 @@ impl Network {
         apply(to, incoming);
     }
 
+    /// Drops the UDP packets to a host, except the operator's, also after [`Network::heal`].
+    pub fn block_udp(&mut self, to: Host) {
+        let incoming = self.hosts.get_mut(&to).expect("a host of this network");
+        incoming.is_udp_blocked = true;
+        apply(to, incoming);
+    }
+
     /// Drops all packets between two sets of hosts.
     pub fn split(&mut self, one: &[Host], other: &[Host]) {
         for (one, other) in one
@@ -171,7 +179,10 @@ impl Network {
             ip(&format!("link set {} master bridge", host.name())).expect("a host of this network");
         }
         for (host, incoming) in &mut self.hosts {
-            *incoming = Incoming::default();
+            *incoming = Incoming {
+                is_udp_blocked: incoming.is_udp_blocked,
+                ..Incoming::default()
+            };
             apply(*host, incoming);
         }
     }
@@ -218,6 +229,10 @@ fn apply(host: Host, incoming: &Incoming) {
     let mut rules = String::new();
     for from in &incoming.blocked {
         let _ = writeln!(rules, "ip saddr {} drop", from.address());
+    }
+    if incoming.is_udp_blocked {
+        let operator = OPERATOR.address();
+        let _ = writeln!(rules, "ip saddr != {operator} ip protocol udp drop");
     }
     if incoming.lost_percent > 0 {
         let percent = incoming.lost_percent;
