@@ -380,6 +380,8 @@ mutations! {
     SnapshotKeepsDurability = "R17",
     /// A follower advances its commit index beyond the entries that it has verified in this term.
     CommitUnverified = "R18",
+    /// A leader sends delayed entries again, without asking whether they were lost.
+    ResendUnasked = "R18",
     /// A candidate keeps the entries that it had verified with the former leader.
     CandidateKeepsVerified = "R18",
     /// A leader commits an entry of an earlier term by counting replicas (Raft §5.4.2).

@@ -65,16 +65,6 @@ pub(super) enum ProgressState {
     Snapshot(Option<LogIndex>),
 }
 
-/// The messages to repeat after a peer has answered a heartbeat.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Resend {
-    No,
-    /// Entries, from `next_index`.
-    Entries,
-    /// An empty append: the peer has the entries, and only its acknowledgement was lost.
-    EmptyAppend,
-}
-
 impl Progress {
     /// Returns the record of a peer for a new leader whose log ends before `next_index`.
     pub(super) fn new(next_index: LogIndex, now: Tick) -> Self {
@@ -128,7 +118,7 @@ impl Progress {
     }
 
     /// Like [`Progress::probe_from`] with the current `next_index`, but sends nothing yet. The
-    /// probe follows when the peer answers a heartbeat at least `resend_ms` after this time.
+    /// probe follows when the peer answers a heartbeat at least `stall_ms` after this time.
     pub(super) fn probe_after_answer(&mut self, after: Tick) {
         self.probe_from(self.next_index);
         self.state = ProgressState::Probe {
@@ -247,18 +237,20 @@ impl Progress {
         true
     }
 
-    /// Handles the answer to a heartbeat: the peer's log matches up to `verified`. Returns what to
-    /// send again if there was no progress for `resend_ms`, because an append or its
-    /// acknowledgement was lost.
+    /// Handles the answer to a heartbeat: the peer's log matches up to `verified`. Returns whether
+    /// an empty append is due, because there was no progress for `stall_ms`.
+    ///
+    /// Heartbeats overtake appends, so this answer cannot tell a lost append from a slow one. An
+    /// empty append arrives after the earlier ones, so its answer can (rule R18).
     pub(super) fn heartbeat_answered(
         &mut self,
         now: Tick,
         (round, is_voting): (u64, bool),
         verified: LogIndex,
-        resend_ms: u64,
-    ) -> Resend {
+        stall_ms: u64,
+    ) -> bool {
         if round <= self.answered_round {
-            return Resend::No;
+            return false;
         }
         self.answered_round = round;
         self.answered_at = Some(now);
@@ -269,15 +261,15 @@ impl Progress {
         let last_sent = before(self.next_index);
         match self.state {
             // The entries are being read from disk; another read would only arrive later.
-            ProgressState::Probe { .. } if self.reading.is_some() => Resend::No,
+            ProgressState::Probe { .. } if self.reading.is_some() => false,
             ProgressState::Probe { sent_at } => match sent_at {
-                Some(at) if now.millis_since(at) < resend_ms => Resend::No,
+                Some(at) if now.millis_since(at) < stall_ms => false,
                 // The peer reports an installed snapshot as verified before the snapshot's record
                 // is durable and acknowledged. Entries up to `verified` must be neither probed nor
                 // sent again.
                 _ => {
                     self.probe_from(self.next_index.max(verified.next()));
-                    Resend::Entries
+                    true
                 }
             },
             ProgressState::Replicate => {
@@ -286,17 +278,17 @@ impl Progress {
                     false => self.match_index,
                 };
                 let is_behind = verified < last_sent || acknowledged < last_sent;
-                if !is_behind || now.millis_since(self.moved_at) < resend_ms {
-                    return Resend::No;
+                if !is_behind || now.millis_since(self.moved_at) < stall_ms {
+                    return false;
                 }
                 self.moved_at = now;
-                if verified >= last_sent {
-                    return Resend::EmptyAppend;
+                // A peer that has all entries may only have a slow disk, and can take more.
+                if verified < last_sent {
+                    self.probe_from(self.next_index);
                 }
-                self.probe_from(verified.max(self.match_index).next());
-                Resend::Entries
+                true
             }
-            ProgressState::Snapshot(_) => Resend::No,
+            ProgressState::Snapshot(_) => false,
         }
     }
 

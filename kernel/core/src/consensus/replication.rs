@@ -11,7 +11,7 @@ use super::backlog::Backlog;
 use super::configuration::Configuration;
 use super::leadership::Transfer;
 use super::log_view::{before, entry_bytes};
-use super::progress::{Progress, ProgressState, Resend};
+use super::progress::{Progress, ProgressState};
 use super::reads::PendingRead;
 use super::{
     Action, Consensus, ConsensusConfig, LogReadId, LogReadRequest, PeerProgress, RoleState,
@@ -23,9 +23,9 @@ use crate::mutation::{self, Mutation};
 /// contact.
 const ROUNDS_REMEMBERED_MAX: usize = 8192;
 
-/// Heartbeat intervals without progress after which appends are sent again. More than one, because
-/// a heartbeat can overtake a large append.
-const RESEND_AFTER_HEARTBEATS: u64 = 3;
+/// Heartbeat intervals without progress after which an empty append asks what the peer has. More
+/// than one, because a heartbeat can overtake a large append.
+const PROBE_AFTER_HEARTBEATS: u64 = 3;
 
 /// The state of a leader, for one term.
 #[derive(Debug)]
@@ -408,18 +408,20 @@ impl Consensus {
             return;
         };
         progress.applied = applied;
-        let resend_ms = self.config.heartbeat_ms * RESEND_AFTER_HEARTBEATS;
+        let stall_ms = self.config.heartbeat_ms * PROBE_AFTER_HEARTBEATS;
         let verified = verified.min(self.log.last_index());
-        match progress.heartbeat_answered(self.now, (round, is_voting), verified, resend_ms) {
-            Resend::No => {}
-            Resend::Entries => self.send_appends(from),
-            // An empty append names the term of the entry before it. If that entry is compacted,
-            // the append cannot be sent, and lost acknowledgements would block the flow forever.
-            Resend::EmptyAppend if self.log.term_at(before(progress.next_index)).is_none() => {
+        if progress.heartbeat_answered(self.now, (round, is_voting), verified, stall_ms) {
+            if mutation::is_on(Mutation::ResendUnasked) {
+                progress.probe_from(verified.max(progress.match_index).next());
+                self.send_appends(from);
+            } else if self.log.term_at(before(progress.next_index)).is_some() {
+                self.send_append(from, Vec::new());
+            } else {
+                // An append names the term of the entry before it. That entry is compacted, so the
+                // peer needs a snapshot.
                 progress.probe_from(progress.next_index);
                 self.send_appends(from);
             }
-            Resend::EmptyAppend => self.send_append(from, Vec::new()),
         }
         self.leave_snapshot(from, verified);
         self.complete_reads();
