@@ -88,6 +88,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R8" => consensus::a_silence_from_before_the_election_gets_a_length,
     "R17" => consensus::a_vote_waits_for_the_disk,
     "R18" => consensus::an_earlier_terms_entry_is_not_counted,
+    "R18" => consensus::delayed_entries_are_sent_once,
     "R20" => consensus::a_read_waits_for_a_round,
     "R20" => consensus::a_read_waits_for_the_next_round,
     "R20" => consensus::a_forwarded_read_needs_a_quorum,

@@ -22,4 +22,5 @@ mod rules_space;
 mod schedule;
 mod script;
 mod slow_disks;
+mod slow_links;
 mod stories;

@@ -239,38 +239,6 @@ fn elected(mut machine: Consensus) -> Consensus {
     machine
 }
 
-/// If appends are lost with a stream, the replies to heartbeats show it, and the leader sends them
-/// again from the end of the follower's log.
-#[test]
-fn lost_appends_are_sent_again() {
-    let mut machine = settled_leader(3, &[3]);
-    machine.propose(at(1000), batch(4, 2, 3)).unwrap();
-    machine.propose(at(1000), batch(4, 3, 4)).unwrap();
-    drain(&mut machine);
-    let mut again = Vec::new();
-    for round in 2..=6 {
-        let now = at(1000 + 50 * (round - 1));
-        machine.handle_timeout(now);
-        drain(&mut machine);
-        machine.handle_message(now, server(2), heartbeat_reply(4, round, 3));
-        for (to, message) in drain_sent(&mut machine) {
-            if let ConsensusMessage::Append {
-                prev_index,
-                entries,
-                ..
-            } = message
-            {
-                again.push((round, to, prev_index.0, entries.len()));
-            }
-        }
-    }
-    // Sent again after three heartbeat intervals, and then only as a probe in longer intervals.
-    assert_eq!(again, [(4, 2, 3, 2)]);
-    machine.handle_message(at(1260), server(2), append_ok(4, 6, 5));
-    machine.propose(at(1261), batch(4, 4, 5)).unwrap();
-    assert!(drain_sent(&mut machine).iter().any(|(to, _)| *to == 2));
-}
-
 /// If an acknowledgement is lost, the leader requests it without sending the entries again.
 #[test]
 fn a_lost_acknowledgement_is_asked_for() {
@@ -508,8 +476,7 @@ fn entries_that_a_peer_has_lost_are_sent_again() {
             }
         }
     }
-    assert_eq!(firsts.first(), Some(&4), "{firsts:?}");
-    assert!(firsts.contains(&2), "{firsts:?}");
+    assert!(firsts.starts_with(&[5, 4, 2]), "{firsts:?}");
 }
 
 /// R17: an acknowledgement does not count after the peer has lost the entry.

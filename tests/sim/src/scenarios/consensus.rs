@@ -275,6 +275,33 @@ pub(super) fn recovered(damaged: bool) -> RecoveredLog {
     }
 }
 
+/// Heartbeats that overtake an append do not make the leader repeat its entries (rule R18).
+pub(super) fn delayed_entries_are_sent_once() -> Result<(), String> {
+    let mut leader = leader()?;
+    leader.done.clear();
+    for _ in 0..20 {
+        leader.pass(50);
+        let reply = ConsensusMessage::HeartbeatReply {
+            term: leader.term(),
+            round: leader.round,
+            verified: LogIndex::ZERO,
+            is_voting: true,
+            applied: None,
+        };
+        leader.receive(2, reply);
+    }
+    let has_appended = |is_empty| {
+        leader.has_sent(|message| match message {
+            ConsensusMessage::Append { entries, .. } => entries.is_empty() == is_empty,
+            _ => false,
+        })
+    };
+    match has_appended(true) && !has_appended(false) {
+        true => Ok(()),
+        false => Err(format!("expected only empty appends: {:?}", leader.done)),
+    }
+}
+
 /// When the commit index advances and no append carries it, the leader sends it to the followers
 /// immediately (rule R19).
 pub(super) fn a_new_commit_index_is_sent_immediately() -> Result<(), String> {
