@@ -192,10 +192,13 @@ fn a_killed_import_has_recorded_its_exclusion() {
     let (cli, folder) = (cluster.cli(), tempfile::tempdir().unwrap());
     let files = folder.path().join("files").display().to_string();
     let mut client = session(&sources[0]);
-    for path in ["/a", "/a/kept"] {
+    for path in ["/a", "/a/kept", "/a/kept/tried"] {
         client.ask(wire::CREATE, body().node(path, 0)).unwrap();
     }
     let from = ["import", "--from-zookeeper", &sources[0]];
+    // A discarded trial leaves its record below the excluded top.
+    cli.run_ok(&[&from[..], &["--once", "--subtree", "/a/kept/tried"]].concat());
+    cli.run_ok(&["delete", "--recursive", "/zk/a"]);
     let mut following =
         cli.start(&[&from[..], &["--subtree", "/a", "--exclude", "/a/kept"]].concat());
     following.note("the copy", |line| line.contains("following changes"));
@@ -211,6 +214,7 @@ fn a_killed_import_has_recorded_its_exclusion() {
         let top = format!("/zk/{name}");
         cli.run_ok(&[&import[..], &["--subtree", "/a", "--to", &top]].concat());
         assert_eq!(cli.children(&top), ["kept"]);
+        assert_eq!(cli.children(&format!("{top}/kept")), ["tried"]);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Gives each path of `--exclude` one owner (rule R75).
 
+use std::collections::BTreeSet;
+
 use folkmoot_client::{Session, WatchOptions};
 use folkmoot_core::import_sides::{SIDES, closing_at, decode_sides};
 use folkmoot_core::state::is_within;
@@ -30,11 +32,11 @@ pub(super) async fn records(
     let nodes = session.snapshot(all).await?.nodes;
     let sides = nodes.iter().find(|node| node.path == SIDES);
     let sides = decode_sides(sides.map(|node| &node.data[..]));
-    let moved: Vec<Record> = nodes
+    let (moved, discarded): (Vec<Record>, Vec<Record>) = nodes
         .iter()
         .filter_map(|node| serde_json::from_slice::<Record>(&node.data).ok())
-        .filter(|it| scope.excludes(&it.root) && target.nodes.contains_key(&it.root))
-        .collect();
+        .filter(|it| scope.excludes(&it.root))
+        .partition(|it| target.nodes.contains_key(&it.root));
     if let Some(path) = pass.extra().find(|path| {
         scope.excludes(path)
             && !target.is_needed(path)
@@ -49,7 +51,9 @@ pub(super) async fn records(
             scope.source(path)
         )));
     }
-    for top in &scope.excluded {
+    // The record of a deeper import outranks an exclusion, even if its copy is gone.
+    let roots = discarded.iter().map(|it| &it.root);
+    for top in BTreeSet::from_iter(roots.chain(&scope.excluded)) {
         if !moved.iter().any(|it| is_within(top, &it.root)) {
             calls.push(exclusion(&scope.source(top), top));
         }
