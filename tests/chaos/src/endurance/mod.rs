@@ -108,7 +108,6 @@ pub(crate) fn run(directory: &Path, seed: u64, time: Duration, mib: u16) -> Resu
     let verdict = if time < JUDGED_FROM {
         "too short to judge growth"
     } else {
-        sampler.judge()?;
         ensure!(
             backups >= BACKUPS / 3,
             "the restored cluster wrote only {backups} backups"
@@ -200,7 +199,10 @@ impl Run<'_> {
                 Ok(())
             })?;
         }
-        self.verify(ballast)
+        // Idle samples would lower the last floor, and hide growth.
+        let growth = (self.time >= JUDGED_FROM).then(|| self.sampler.judge());
+        self.verify(ballast)?;
+        growth.unwrap_or(Ok(()))
     }
 
     /// Runs `events` under load, and checks the histories. Each round has its own, which bounds their size.
@@ -337,6 +339,7 @@ impl Run<'_> {
         self.servers.cluster.wait_for_agreement();
         let mut config = self.servers.config()?;
         config.endpoints = vec![self.servers.cluster.endpoint(REBUILT)];
+        config.learn_servers = false;
         in_session(&config, async |session| ballast.verify(session).await)
     }
 

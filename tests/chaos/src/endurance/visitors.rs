@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use folkmoot_client::{Client, ClientConfig, NodeKind, WatchOptions};
 use folkmoot_e2e::network::{Host, enter};
 use folkmoot_sim::Dice;
 
+use super::PATIENCE;
 use super::sampler::Sampler;
 use crate::clients::SESSION_TIMEOUT;
 
@@ -17,28 +18,34 @@ pub(super) const OVER_TCP: Host = Host(22);
 const PAUSE: Duration = Duration::from_millis(50);
 const VISIT_MAX: Duration = Duration::from_secs(10);
 
-/// Runs one client after another. Returns the number of those that met no error.
+/// Runs one client after another, at least until both transports have served one. Returns the number of
+/// those that met no error.
 pub(super) fn come_and_go(
     config: &ClientConfig,
     sampler: &Sampler,
     mut dice: Dice,
     ends: &AtomicBool,
 ) -> Result<usize> {
-    let mut served = 0;
-    while !ends.load(Ordering::Relaxed) {
+    let mut served = [0_usize; 2];
+    let mut ended: Option<Instant> = None;
+    while ended.is_none() || served.contains(&0) {
         let config = config.clone().session_timeout(SESSION_TIMEOUT);
-        enter(if dice.chance(250) {
-            OVER_TCP
-        } else {
-            OVER_QUIC
-        })?;
+        let transport = usize::from(dice.chance(250));
+        enter([OVER_QUIC, OVER_TCP][transport])?;
         let visit =
             async { tokio::time::timeout(VISIT_MAX, visit(config, sampler, &mut dice)).await? };
         // The client's tasks end with its runtime, as in a crash. Faults make some visits fail.
-        served += usize::from(crate::runtime()?.block_on(visit).is_ok());
+        served[transport] += usize::from(crate::runtime()?.block_on(visit).is_ok());
         std::thread::sleep(PAUSE);
+        if ends.load(Ordering::Relaxed) {
+            let since = *ended.get_or_insert_with(Instant::now);
+            ensure!(
+                since.elapsed() < PATIENCE,
+                "QUIC and TCP have served only {served:?} short sessions"
+            );
+        }
     }
-    Ok(served)
+    Ok(served.iter().sum())
 }
 
 async fn visit(config: ClientConfig, sampler: &Sampler, dice: &mut Dice) -> Result<()> {
