@@ -119,15 +119,20 @@ fn path(node: usize) -> String {
     format!("{}/{:03}", folder(node), node % FOLDER_NODES)
 }
 
+/// Returns the configuration of a client that outlasts all faults.
+pub(super) fn patient(config: &ClientConfig) -> ClientConfig {
+    let mut config = config.clone().session_timeout(SESSION_TIMEOUT);
+    config.connect_timeout = super::PATIENCE;
+    config.request_timeout(super::PATIENCE)
+}
+
 /// Runs `work` in a session that outlasts all faults.
 pub(super) fn in_session<T>(
     config: &ClientConfig,
     work: impl AsyncFnOnce(&Session) -> Result<T>,
 ) -> Result<T> {
-    let mut config = config.clone().session_timeout(SESSION_TIMEOUT);
-    config.connect_timeout = super::PATIENCE;
     crate::runtime()?.block_on(async {
-        let client = Client::connect(config.request_timeout(super::PATIENCE)).await?;
+        let client = Client::connect(patient(config)).await?;
         let session = client.open_session().await?;
         let result = work(&session).await?;
         session.close().await?;

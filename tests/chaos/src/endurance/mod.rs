@@ -26,7 +26,7 @@ use tempfile::TempDir;
 use crate::clients::{COUNTER, Clients, Load, ROOT, nodes};
 use crate::faults::{Fault, Servers, address, log_in};
 use crate::{CLIENTS, SERVERS, create_hosts, create_nodes, judge, runtime};
-use ballast::{Ballast, in_session};
+use ballast::{Ballast, in_session, patient};
 use sampler::Sampler;
 use samples::Mark;
 use visitors::{OVER_QUIC, OVER_TCP};
@@ -212,7 +212,7 @@ impl Run<'_> {
         events: impl FnOnce(&mut Self, &Clients) -> Result<()>,
     ) -> Result<()> {
         let (config, sampler, seed) = (self.servers.config()?, self.sampler, self.dice.bits());
-        let created = runtime()?.block_on(create_nodes(&config))?;
+        let created = runtime()?.block_on(create_nodes(&patient(&config)))?;
         let clients = Clients::start(&config, &CLIENTS, created, seed, LOAD);
         clients.wait_for_progress();
         let rewrite = |ends: &AtomicBool| {
@@ -224,7 +224,7 @@ impl Run<'_> {
         let dice = Dice::new(seed, "visitors");
         let visit = |ends: &AtomicBool| visitors::come_and_go(&config, sampler, dice, ends);
         self.visitors += beside(visit, || beside(rewrite, || events(self, &clients)))?;
-        let (record, violations) = judge(clients, config.clone())?;
+        let (record, violations) = judge(clients, patient(&config))?;
         ensure!(
             violations.is_empty(),
             "the run violates guarantees:\n{}",
