@@ -67,6 +67,9 @@ const SURVIVED: [Fault; 9] = [
     Fault::DiskSpikes,
 ];
 
+/// Whether a thread of [`beside`] has failed. A process makes only one run.
+static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+
 pub(crate) fn run(directory: &Path, seed: u64, time: Duration, mib: u16) -> Result<()> {
     let title = format!("seed {seed}, {mib} MiB of state");
     println!(
@@ -232,11 +235,17 @@ impl Run<'_> {
         );
         self.replies += record.replies();
         self.report(&record.summary());
+        self.report(&format!("{} MiB rewritten so far", ballast.rewritten_mib()));
         self.check_logs()?;
         in_session(&config, delete_nodes)
     }
 
     fn cause(&mut self, fault: Fault, clients: &Clients) -> Result<()> {
+        ensure!(
+            !HAS_FAILED.load(Ordering::Relaxed),
+            "a background task has failed: see its error above"
+        );
+        self.check_logs()?;
         self.report(fault.describe());
         self.servers.cause(fault, clients, &mut self.dice, None)?;
         self.faults += 1;
@@ -383,7 +392,12 @@ fn beside<T: Send>(
 ) -> Result<T> {
     let ends = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let thread = scope.spawn(|| background(&ends));
+        let thread = scope.spawn(|| {
+            let result = catch_unwind(AssertUnwindSafe(|| background(&ends)));
+            HAS_FAILED.fetch_or(!matches!(result, Ok(Ok(_))), Ordering::Relaxed);
+            let result = result.unwrap_or_else(|panic| resume_unwind(panic));
+            result.inspect_err(|error| eprintln!("{error:#}"))
+        });
         let worked = catch_unwind(AssertUnwindSafe(work));
         ends.store(true, Ordering::Relaxed);
         worked.unwrap_or_else(|panic| resume_unwind(panic))?;
