@@ -332,10 +332,19 @@ impl Run<'_> {
         let (zxid, _) = self.servers.cluster.wait_for_agreement();
         let cli = self.servers.cluster.cli();
         let verify = || cli.run(&["backup", "verify", &self.backups.to_string_lossy()]);
+        let mut told = String::new();
         let is_complete = || {
             let ran = verify();
+            // The first backup, or the one after a gap, takes a while. Waiting would also hide damage,
+            // because the server deletes old files.
+            for damage in ["damaged", "is not valid", "is not a backup"] {
+                assert!(!ran.stderr.contains(damage), "{ran}");
+            }
+            if told != ran.stderr {
+                eprint!("{}", ran.stderr);
+                told.clone_from(&ran.stderr);
+            }
             let verified: Value = serde_json::from_str(&ran.stdout).ok()?;
-            // Before the first backup, there is no report. A report of damage fails the run.
             let _ = ran.succeeded();
             (verified["zxid"].as_u64()? >= zxid).then_some(())
         };
