@@ -155,7 +155,7 @@ fn an_excluded_node_stays_in_zookeeper() -> Result<(), String> {
             (set("/zk/a"), "-a/x/in -a/x", "", ""),
             (set("/zk/a"), "-a/x/in -a/x +a/x", "", ""),
             (set("/zk/b"), "=a", "/a", ""),
-            (set("/zk/b"), "+a/c", "/a /a/c", ""),
+            (set("/zk/b"), "+a/c", "/a/c", ""),
             (create(top, false), "", "/a/x", ""),
             (create(top, false), "-a/x/in -a/x", "", ""),
             (delete("/zk/a"), "", "", ""),
