@@ -282,8 +282,9 @@ impl Progress {
                     return false;
                 }
                 self.moved_at = now;
-                // A peer that has all entries may only have a slow disk, and can take more.
-                if verified < last_sent {
+                // Only a probe's answer can contradict an acknowledgement. Otherwise, the link or
+                // the disk may merely be slow, and a probe would drain the pipeline.
+                if verified < last_sent && last_sent <= self.match_index {
                     self.probe_from(self.next_index);
                 }
                 true
