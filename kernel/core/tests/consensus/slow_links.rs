@@ -47,12 +47,13 @@ fn stall(machine: &mut Consensus, rounds: RangeInclusive<u64>) {
 fn r18_delayed_entries_are_sent_once() {
     let mut machine = sending_leader();
     stall(&mut machine, 2..=31);
-    machine.propose(at(2500), batch(4, 4, 5)).unwrap();
     assert_eq!(appends(&mut machine), [(5, 0); 10]);
+    machine.propose(at(2500), batch(4, 4, 5)).unwrap();
+    assert_eq!(appends(&mut machine), [(5, 5)], "the pipeline continues");
     for matched in [4, 5, 5, 5] {
         machine.handle_message(at(2501), server(2), append_ok(4, 31, matched));
     }
-    assert_eq!(appends(&mut machine), [(5, 5)], "only the new entry");
+    assert_eq!(appends(&mut machine), []);
 }
 
 #[test]
