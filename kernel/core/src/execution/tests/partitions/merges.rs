@@ -134,7 +134,7 @@ fn r66_other_changes_abandon_a_merge_with_its_move() {
     let causes = [
         "failed or was cancelled",
         "failed or was cancelled",
-        "partition 1: it has no owner",
+        "partition 0: one of its replicas is not ready",
         "no longer exists",
         "partition 1: it is moving",
         "its label",
