@@ -24,7 +24,7 @@ const MIGRATION: [(&str, &str); 4] = [
     ),
     (
         "commands/migration/import",
-        "paths scope tree connection live source target check pass returning changes writer verify",
+        "paths scope tree connection live source target check pass excluded returning changes writer verify",
     ),
     ("commands/migration/to_snapshot", "args directory"),
 ];
