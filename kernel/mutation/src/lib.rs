@@ -46,6 +46,8 @@ mutations! {
     AcceptGap = "R2",
     /// After a leader change, clients are not asked to resend unanswered requests.
     RewindLate = "R2",
+    /// A server has delayed requests sent again, without asking whether they are still on their way.
+    RewindUnasked = "R2",
     /// The overlay keeps the changes of transactions that have been applied.
     OverlayKeepsApplied = "R3",
     /// A leader continues to execute on its overlay after a batch was refused.

@@ -126,6 +126,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R6" => execution::a_deletion_shows_in_the_parent,
     "R3" => execution::an_applied_transaction_leaves_the_overlay,
     "R2" => sessions::requests_are_resent_after_a_leader_change,
+    "R2" => sessions::delayed_requests_are_forwarded_once,
     "R6" => execution::effects_are_strict,
     "R48" => consensus::only_durable_entries_are_announced_to_a_quorum,
     "R48" => consensus::a_read_includes_announced_entries,

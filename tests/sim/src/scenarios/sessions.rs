@@ -184,6 +184,27 @@ pub(super) fn requests_are_resent_after_a_leader_change() -> Result<(), String> 
     }
 }
 
+/// A request makes no progress. Its client is asked to resend it only after the leader has answered
+/// a later message. Until then, the request may be waiting for a slow link (rule R2).
+pub(super) fn delayed_requests_are_forwarded_once() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    leader.hold_proposals();
+    leader.hold_barriers();
+    let id = leader.ask(&mut client, create("/a", false));
+    leader.pass(6_500)?;
+    let early = leader.frames(client.stream);
+    if !early.is_empty() {
+        return Err(format!("during the delay, the client receives {early:?}"));
+    }
+    leader.answer_barriers()?;
+    leader.pass(2_500)?;
+    match leader.frames(client.stream).as_slice() {
+        [ServerFrame::Rewind { next }] if *next == id => Ok(()),
+        other => Err(format!("after the answer, the client receives {other:?}")),
+    }
+}
+
 /// The number of nodes that a session can own is limited, so that its end fits into one entry.
 /// Otherwise, the session could never be closed (rule R32).
 pub(super) fn a_sessions_end_fits_one_entry() -> Result<(), String> {

@@ -111,6 +111,22 @@ impl Connections {
         }
     }
 
+    /// Sends a heartbeat of no session, and returns its number.
+    pub(super) fn probe(&mut self, cx: &mut Context) -> Option<u64> {
+        if self.leader.is_none() || mutation::is_on(Mutation::RewindUnasked) {
+            return None;
+        }
+        let sequence = self.heartbeats.take_number();
+        let touch = LeaderMessage::Touch {
+            sequence,
+            arrived: cx.tick(),
+            rtt_micros: 0,
+            sessions: Vec::new(),
+        };
+        self.send_to_leader(cx, touch);
+        Some(sequence)
+    }
+
     /// Forwards a heartbeat for those of its sessions that the connection has.
     pub(super) fn heartbeat(
         &mut self,

@@ -320,7 +320,10 @@ impl Frontend {
                 sequence,
                 sessions,
                 revoked,
-            } => connections.handle_touch_ack(cx, &mut parts.watching, sequence, sessions, revoked),
+            } => {
+                parts.writes.leader_answered(sequence, cx.tick());
+                connections.handle_touch_ack(cx, &mut parts.watching, sequence, sessions, revoked);
+            }
             FrontendMessage::Recording(part) => {
                 parts
                     .reads
@@ -380,7 +383,9 @@ impl Frontend {
     pub(super) fn step(&mut self, cx: &mut Context) -> bool {
         if cx.tick() >= self.next_round {
             self.next_round = cx.tick().plus_millis(ROUND_MS);
-            for session in self.parts.writes.stalled(cx) {
+            let writes = &mut self.parts.writes;
+            let lost = writes.find_lost(cx, |cx| self.connections.probe(cx));
+            for session in lost {
                 self.connections.rewind(cx, &mut self.parts, session);
             }
             self.connections.ask_due(cx, &mut self.parts);

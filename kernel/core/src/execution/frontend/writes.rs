@@ -14,9 +14,11 @@ use folkmoot_proto::{ConnEpoch, RequestId, ServerId, SessionId, Tick, Zxid};
 use crate::execution::context::Context;
 use crate::state::{LEVEL_OF_NODE_WRITES, View};
 
-/// The time without progress after which a session's requests are considered lost, in milliseconds.
+/// The time without progress after which a session's requests may be lost, in milliseconds.
 /// Broken streams are noticed immediately; this covers all other cases.
-const LOST_AFTER_MS: u64 = 3000;
+const PROBE_AFTER_MS: u64 = 3000;
+/// The time that requests get for their commit after the answer to a probe, in milliseconds.
+const COMMIT_MS: u64 = 1000;
 const REQUESTS_PER_MESSAGE: usize = 256;
 /// Requests are joined in one message up to this size. A larger request travels alone.
 const MESSAGE_BYTES_TARGET: usize = 64 * 1024;
@@ -29,6 +31,8 @@ pub(super) struct Writes {
     windows: BTreeMap<SessionId, RequestWindow>,
     /// The size of the requests in the last message to the leader.
     joined_bytes: usize,
+    /// The number of the last probe or heartbeat that the leader answered, and the time of arrival.
+    last_answer: Option<(u64, Tick)>,
 }
 
 /// The ids of a session's requests that were accepted on its stream, and have no reply yet.
@@ -46,8 +50,19 @@ struct RequestWindow {
     is_shared: bool,
     /// Whether a request was not admitted, and the client has not resent it.
     refused: bool,
-    /// The last time at which the session made progress, or the client was asked to resend.
-    moved_at: Tick,
+    progress: Progress,
+}
+
+/// The steps by which a lost request is distinguished from a delayed one. A probe follows the
+/// request in its stream, so its answer shows that the request is no longer on its way (rule R2).
+#[derive(Clone, Copy, Debug)]
+enum Progress {
+    /// The session made progress at this time, or the client was asked to resend.
+    Moved(Tick),
+    /// The number of the first probe since then.
+    Probed(u64),
+    /// The leader's answer to that probe, or to a later one, arrived at this time.
+    Answered(Tick),
 }
 
 /// The reason why a request is answered without the leader.
@@ -66,7 +81,7 @@ impl Writes {
             answered: None,
             is_shared: false,
             refused: false,
-            moved_at: now,
+            progress: Progress::Moved(now),
         };
         self.windows.insert(session, window);
     }
@@ -123,7 +138,7 @@ impl Writes {
             return Some(NotForwarded::AlreadyExecuted);
         }
         if id == last_id.next() {
-            window.moved_at = cx.tick();
+            window.progress = Progress::Moved(cx.tick());
         }
         let Some(leader) = leader else {
             return Some(NotForwarded::NoLeader);
@@ -178,7 +193,7 @@ impl Writes {
         origin: Origin,
     ) -> Option<ServerFrame> {
         let window = self.windows.get_mut(&origin.session)?;
-        window.moved_at = cx.tick();
+        window.progress = Progress::Moved(cx.tick());
         if window.is_shared {
             window.expected = window.expected.max(origin.request.next());
         }
@@ -247,14 +262,49 @@ impl Writes {
         self.windows.keys().copied().collect()
     }
 
-    /// Returns the sessions whose requests have made no progress for too long.
-    pub(super) fn stalled(&self, cx: &Context) -> Vec<SessionId> {
-        let stalled = self.windows.iter().filter(|(session, window)| {
-            let open = cx.state().session(**session);
-            open.is_some_and(|open| window.expected > open.last_id.next())
-                && cx.tick().millis_since(window.moved_at) >= LOST_AFTER_MS
-        });
-        stalled.map(|(session, _)| *session).collect()
+    /// Records the leader's answer to a probe or a heartbeat, which share their numbers.
+    pub(super) fn leader_answered(&mut self, number: u64, now: Tick) {
+        self.last_answer = Some((number, now));
+    }
+
+    /// Returns the sessions whose requests count as lost. While any are in doubt, it calls `probe`
+    /// once, which returns the probe's number, or `None` without a leader.
+    pub(super) fn find_lost(
+        &mut self,
+        cx: &mut Context,
+        mut probe: impl FnMut(&mut Context) -> Option<u64>,
+    ) -> Vec<SessionId> {
+        let (now, answer) = (cx.tick(), self.last_answer.take());
+        let mut sent: Option<u64> = None;
+        let mut lost = Vec::new();
+        for (&session, window) in &mut self.windows {
+            let open = cx.state().session(session);
+            if open.is_none_or(|open| window.expected <= open.last_id.next()) {
+                continue;
+            }
+            if let (Progress::Probed(first), Some((number, at))) = (window.progress, answer)
+                && first <= number
+            {
+                window.progress = Progress::Answered(at);
+            }
+            match window.progress {
+                Progress::Moved(at) if now.millis_since(at) < PROBE_AFTER_MS => {}
+                Progress::Answered(at) if now.millis_since(at) < COMMIT_MS => {}
+                Progress::Answered(_) => lost.push(session),
+                // A probe can be lost too, so it is repeated.
+                Progress::Moved(_) | Progress::Probed(_) => {
+                    sent = sent.or_else(|| probe(cx));
+                    match (sent, window.progress) {
+                        (None, _) => lost.push(session),
+                        (Some(number), Progress::Moved(_)) => {
+                            window.progress = Progress::Probed(number);
+                        }
+                        (Some(_), _) => {}
+                    }
+                }
+            }
+        }
+        lost
     }
 }
 
@@ -267,7 +317,7 @@ impl RequestWindow {
     fn rewind_to(&mut self, next: RequestId, now: Tick) -> ServerFrame {
         self.expected = next;
         self.refused = false;
-        self.moved_at = now;
+        self.progress = Progress::Moved(now);
         ServerFrame::Rewind { next }
     }
 }

@@ -56,6 +56,12 @@ impl Heartbeats {
         before_last.is_none_or(|(_, _, sent)| now.millis_since(*sent) >= LOST_MS)
     }
 
+    /// Returns a number whose acknowledgement reaches no client.
+    pub(super) fn take_number(&mut self) -> u64 {
+        self.next += 1;
+        self.next
+    }
+
     /// Adds a heartbeat, and returns its number for the leader.
     pub(super) fn push(&mut self, source: Source, sequence: u64, now: Tick) -> u64 {
         self.next += 1;
