@@ -31,8 +31,8 @@ pub(super) struct Writes {
     windows: BTreeMap<SessionId, RequestWindow>,
     /// The size of the requests in the last message to the leader.
     joined_bytes: usize,
-    /// The number of the last probe or heartbeat that the leader answered, and the time of arrival.
-    last_answer: Option<(u64, Tick)>,
+    /// The highest number that the leader has answered in this round, and the time of arrival.
+    highest_answer: Option<(u64, Tick)>,
 }
 
 /// The ids of a session's requests that were accepted on its stream, and have no reply yet.
@@ -264,7 +264,8 @@ impl Writes {
 
     /// Records the leader's answer to a probe or a heartbeat, which share their numbers.
     pub(super) fn leader_answered(&mut self, number: u64, now: Tick) {
-        self.last_answer = Some((number, now));
+        // A leader may also answer reports, whose number is zero.
+        self.highest_answer = self.highest_answer.max(Some((number, now)));
     }
 
     /// Returns the sessions whose requests count as lost. While any are in doubt, it calls `probe`
@@ -274,7 +275,7 @@ impl Writes {
         cx: &mut Context,
         mut probe: impl FnMut(&mut Context) -> Option<u64>,
     ) -> Vec<SessionId> {
-        let (now, answer) = (cx.tick(), self.last_answer.take());
+        let (now, answer) = (cx.tick(), self.highest_answer.take());
         let mut sent: Option<u64> = None;
         let mut lost = Vec::new();
         for (&session, window) in &mut self.windows {

@@ -5,7 +5,7 @@ use folkmoot_proto::client::{NotAdmitted, ServerFrame};
 use folkmoot_proto::entry::EntryKind;
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage};
 use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::{LogTime, RequestId};
+use folkmoot_proto::{LogTime, RequestId, Zxid};
 
 use super::clients::{Client, create, create_sized, created, replies};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
@@ -152,6 +152,24 @@ pub(super) fn r2_requests_that_are_lost_unnoticed_are_requested_again_later() {
     cluster.server(server(2)).cut_off = false;
     cluster.pass_ms(5000);
     let next = RequestId(1);
+    assert_eq!(cluster.frames(&client), [ServerFrame::Rewind { next }]);
+}
+
+#[test]
+fn r2_the_answer_to_a_report_does_not_hide_the_answer_to_a_probe() {
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.server(server(2)).cut_off = true;
+    let next = cluster.submit(&mut client, create("/a"));
+    cluster.server(server(2)).cut_off = false;
+    for _ in 0..25 {
+        cluster.pass_ms(200);
+        let answer = FrontendMessage::TouchAck {
+            sequence: 0,
+            sessions: Vec::new(),
+            revoked: Zxid::ZERO,
+        };
+        cluster.peer(server(2), server(1), ExecutionMessage::ToFrontend(answer));
+    }
     assert_eq!(cluster.frames(&client), [ServerFrame::Rewind { next }]);
 }
 
