@@ -31,7 +31,7 @@ impl Consumer {
         }
     }
 
-    /// Sets the time after which an item is lost if it cannot be extended. The default is 30 s.
+    /// Sets the time after which the queue takes back an item that is not extended. The default is 30 s.
     #[must_use]
     pub fn with_ack_timeout(mut self, timeout: Duration) -> Self {
         self.ack_timeout = timeout;
@@ -143,7 +143,8 @@ impl Client {
     /// the work is logged, and the item is delivered again after a growing delay.
     ///
     /// `shutdown` ends the wait for an item, but lets the present one finish. The [`Stop`] means only
-    /// that the item is lost. The work must not block its thread, which also sends the extensions.
+    /// that another worker can get the item. The work must not block its thread, which also sends the
+    /// extensions.
     ///
     /// ```no_run
     /// # use folkmoot_client::{Client, Consumer, ServiceError};

@@ -21,7 +21,7 @@ pub(crate) struct Replay {
     /// File from `folkmoot plugin record`.
     recording: PathBuf,
     /// File or standard name of the recipe that was recorded. Only it can convert the nodes back to
-    /// an earlier state version. It also supplies the state version that recordings of 6c3d24b lack.
+    /// an earlier state version. It also supplies the state version if the recording has none.
     #[arg(long, value_name = "FILE")]
     recorded: Option<PathBuf>,
 }

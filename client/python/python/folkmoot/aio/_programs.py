@@ -97,11 +97,11 @@ async def consume(
     and the item comes again after a growing delay. A shutdown lets the present item finish.
 
     Args:
-        work: Its `Stop` means only that the item is lost, so that another worker can have it.
+        work: Its `Stop` means only that another worker can get the item.
         mount: The mount of the plugin, such as `/queues`.
         name: The name of the queue.
         shutdown: An event. Without it, the main thread uses SIGTERM and the first Ctrl-C.
-        ack_timeout: The seconds without an extension after which an item is lost.
+        ack_timeout: The seconds without an extension after which the queue takes an item back.
         settings: The arguments of `connect`.
     """
     check_work(work)
