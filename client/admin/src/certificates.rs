@@ -269,7 +269,10 @@ impl Admin<'_> {
         authority.register.warn(self.note);
         let failed = status.endpoints.len() - renewed.len();
         if failed > 0 {
-            let text = format!("{failed} servers keep their certificates: try again");
+            let text = format!(
+                "{failed} servers keep their certificates, and {} have new ones: try again",
+                renewed.len()
+            );
             return Err(Code::CertificatesNotRenewed.because(text));
         }
         Ok(renewed)

@@ -229,8 +229,8 @@ impl Server {
                  its network"
             ),
             (Reported::Known(Learner), None) => format!(
-                "server {server} was added, and does not run: run `folkmoot join` on its machine, \
-                 or start it if you have done that"
+                "server {server} was added, and has no connection to the leader: unless it is \
+                 starting, run `folkmoot join` on its machine, or start it if you have done that"
             ),
             (Reported::Known(Learner), Some(0)) => format!(
                 "server {server} has received all data, and votes as soon as the number of voters \
