@@ -1,5 +1,7 @@
 //! Members of a group, each of them a process, and their states as seen by other clients.
 
+use std::time::Duration;
+
 use folkmoot_e2e::{Cli, Cluster, Process, Signal};
 use serde_json::Value;
 
@@ -81,6 +83,34 @@ fn changes_of_members_are_visible_to_all_clients() {
     sees(&watcher, "w3", "alive");
     cli.run(&remove).failed(1, "member-in-use", "w3");
     cluster.wait_for_agreement();
+}
+
+/// A new leader gives the session of a dead process a whole timeout again.
+#[test]
+fn the_wait_for_an_id_begins_again_under_a_new_leader() {
+    let mut cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let first = idle_member(&cli, "workers --id w1 --session-timeout 3");
+    let join = "member join workers --id w1 --session-timeout 60 --timeout 60 -- true";
+    let second = cli.start(&words(join));
+    second.note("the wait", |line| line.contains("waiting up to"));
+
+    cluster.kill(1);
+    first.kill();
+    // The outage uses up the three timeouts.
+    std::thread::sleep(Duration::from_secs(9));
+    cluster.start_server(1);
+    let ended = second.end();
+    assert_eq!(ended.code, Some(0), "{ended}");
+}
+
+#[test]
+fn a_live_member_keeps_its_id_beyond_the_default_wait() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let _first = idle_member(&cli, "workers --id w1 --session-timeout 3");
+    let twin = cli.run(&words("member join workers --id w1 -- true"));
+    twin.failed(1, "member-in-use", "stop its process");
 }
 
 #[test]

@@ -139,8 +139,8 @@ pub(crate) struct Join {
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = duration, requires = "partitions")]
     pub(crate) read_timeout: Duration,
     /// Seconds to wait while another session has the id, as after a crash, or while the leases of a
-    /// replaced cluster can run; 0 fails immediately. [default: three timeouts of that session, and
-    /// no limit for the leases]
+    /// replaced cluster can run; 0 fails immediately. [default: three timeouts of that session under
+    /// one leader, and no limit for the leases]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
     /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{
-    Group, MapError, Member, MemberSpec, NoResponse, PartitionMap, Refusal, Session, SessionInfo,
-    SessionState, WriteError,
+    ClientConfig, Group, MapError, Member, MemberSpec, NoResponse, PartitionMap, Refusal, Session,
+    SessionInfo, SessionState, Term, WriteError, cluster_status,
 };
 use folkmoot_proto::group::live_path;
 use folkmoot_proto::limits::RESTART_DELAY_MS_MAX;
@@ -22,6 +22,7 @@ use crate::supervise::{
 use crate::ui::note;
 
 /// The session timeouts after which the session of a dead process has expired, with any detector.
+/// A new leader can count them from the beginning.
 const EXPIRY_TIMEOUTS: u32 = 3;
 /// The time between two looks at an id that is in use, and between two notes about it.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -30,7 +31,11 @@ const NOTE_EVERY: Duration = Duration::from_secs(5);
 const TERMINATED: u8 = 143;
 
 /// Joins the group, runs the command, and returns its exit code.
-pub(super) async fn run(supervisor: &mut Supervisor, mut arguments: Join) -> Result<u8, Failure> {
+pub(super) async fn run(
+    supervisor: &mut Supervisor,
+    config: &ClientConfig,
+    mut arguments: Join,
+) -> Result<u8, Failure> {
     // The cluster would refuse a longer delay only after the job has ended.
     let longest = Duration::from_millis(RESTART_DELAY_MS_MAX);
     if arguments.restart_delay > Some(longest) {
@@ -41,7 +46,9 @@ pub(super) async fn run(supervisor: &mut Supervisor, mut arguments: Join) -> Res
         arguments.restart_delay = Some(longest);
     }
     let session = supervisor.session().clone();
-    let member = supervisor.wait(enter(&session, &arguments)).await??;
+    let member = supervisor
+        .wait(enter(&session, config, &arguments))
+        .await??;
     let guard = member.guard();
     let variables = [
         ("FOLKMOOT_GROUP", arguments.group.clone()),
@@ -127,7 +134,11 @@ async fn own(
 /// Joins the group. If another session has the id, waits for its end: a process that has crashed
 /// cannot be told from one that is cut off and still works, so neither is evicted (rule R34).
 /// Only `--wait` limits the wait for the leases of a replaced cluster.
-async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
+async fn enter(
+    session: &Session,
+    config: &ClientConfig,
+    arguments: &Join,
+) -> Result<Member, Failure> {
     let spec = MemberSpec {
         address: arguments.address.clone(),
         zone: arguments.zone.clone(),
@@ -138,14 +149,15 @@ async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
     let live = format!("{}/{id}", live_path(&arguments.group));
     let (began, mut note_after) = (Instant::now(), Duration::ZERO);
     let mut leases = LeaseWait::new(arguments.wait);
-    let mut spent_on_leases = Duration::ZERO;
+    // The default wait counts from the first refusal that is seen in the leader's term.
+    let (mut counted_term, mut counted_from) = (None, Duration::ZERO);
     loop {
         match group.join(id, spec.clone()).await {
             Ok(member) => return Ok(member),
             Err(WriteError::Refused(Refusal::MemberInUse { .. })) => {}
             Err(error) if leases.outlasts(error.kind()) => {
                 leases.pause(error).await;
-                spent_on_leases = began.elapsed();
+                counted_from = began.elapsed();
                 continue;
             }
             Err(
@@ -159,7 +171,13 @@ async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
         let timeout = (holder.as_ref()).map_or(session.timeout(), |holder| {
             Duration::from_millis(holder.timeout_ms.into())
         });
-        let default = spent_on_leases + EXPIRY_TIMEOUTS * timeout;
+        if arguments.wait.is_none() {
+            let term = Box::pin(current_term(config.clone())).await;
+            if term > counted_term {
+                (counted_term, counted_from) = (term, began.elapsed());
+            }
+        }
+        let default = counted_from + EXPIRY_TIMEOUTS * timeout;
         let wait = arguments.wait.unwrap_or(default);
         let place = holder.as_ref().and_then(place_of).unwrap_or_default();
         let group = &arguments.group;
@@ -181,6 +199,12 @@ async fn enter(session: &Session, arguments: &Join) -> Result<Member, Failure> {
             }
         }
     }
+}
+
+/// Returns the highest term of the servers, if any of them reports its status to this client.
+async fn current_term(config: ClientConfig) -> Option<Term> {
+    let servers = cluster_status(config).await.ok()?.into_iter();
+    servers.filter_map(|one| Some(one.status.ok()?.term)).max()
 }
 
 /// Returns the session of a live node, if this client may see it.
