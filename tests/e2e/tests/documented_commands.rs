@@ -44,11 +44,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         ZOOKEEPER,
     ),
     (
-        "docs/start/coming-from-zookeeper.md",
-        "folkmoot mount add /zk",
-        ZOOKEEPER,
-    ),
-    (
         "docs/start/moving-from-zookeeper.md",
         "folkmoot ",
         "it needs a ZooKeeper, which `cargo xtask compat` starts",
