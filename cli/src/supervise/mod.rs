@@ -25,7 +25,7 @@ use std::pin::pin;
 use std::process::Child;
 use std::time::Duration;
 
-use folkmoot_client::{GrantGuard, Session, SessionState, StateChanges};
+use folkmoot_client::{ClientConfig, GrantGuard, Session, SessionState, StateChanges};
 use libc::{SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
 use rustix::process::{Pid, getpid, set_child_subreaper};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines};
@@ -82,11 +82,12 @@ pub(crate) async fn with_supervisor(
     let tree = Tree::below_this_process().map_err(cannot_supervise)?;
     let mut signals = Signals::open().map_err(cannot_supervise)?;
     let (client, session) = tokio::select! {
-        opened = connect::open(global, config) => opened?,
+        opened = connect::open(global, config.clone()) => opened?,
         failure = signals.interruption() => return Err(failure),
     };
     let mut supervisor = Supervisor {
         session,
+        config,
         timeout: connect::timeout(global),
         cluster,
         tree,
@@ -202,6 +203,7 @@ impl Claim<'_> {
 /// The session and the signals of a command that runs a job.
 pub(crate) struct Supervisor {
     session: Session,
+    pub(crate) config: ClientConfig,
     timeout: Duration,
     /// The variables that select the cluster of the session.
     cluster: Vec<(&'static str, OsString)>,

@@ -31,11 +31,7 @@ const NOTE_EVERY: Duration = Duration::from_secs(5);
 const TERMINATED: u8 = 143;
 
 /// Joins the group, runs the command, and returns its exit code.
-pub(super) async fn run(
-    supervisor: &mut Supervisor,
-    config: &ClientConfig,
-    mut arguments: Join,
-) -> Result<u8, Failure> {
+pub(super) async fn run(supervisor: &mut Supervisor, mut arguments: Join) -> Result<u8, Failure> {
     // The cluster would refuse a longer delay only after the job has ended.
     let longest = Duration::from_millis(RESTART_DELAY_MS_MAX);
     if arguments.restart_delay > Some(longest) {
@@ -45,9 +41,9 @@ pub(super) async fn run(
         ));
         arguments.restart_delay = Some(longest);
     }
-    let session = supervisor.session().clone();
+    let (session, config) = (supervisor.session().clone(), supervisor.config.clone());
     let member = supervisor
-        .wait(enter(&session, config, &arguments))
+        .wait(enter(&session, &config, &arguments))
         .await??;
     let guard = member.guard();
     let variables = [

@@ -18,7 +18,7 @@ use folkmoot_proto::group::group_path;
 use serde::Serialize;
 
 use crate::args::Global;
-use crate::connect::{self, Interrupts, with_session_or_stale};
+use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::{Code, Failure};
 use crate::supervise::with_supervisor;
 use crate::ui::{Changed, Output, note};
@@ -43,8 +43,7 @@ enum Event<'a> {
 pub(crate) async fn run(global: &Global, command: args::Member) -> Result<u8, Failure> {
     if let args::Member::Join(arguments) = command {
         let program = arguments.command.first().cloned();
-        let config = connect::config(global)?;
-        let body = async |supervisor: &mut _| join::run(supervisor, &config, arguments).await;
+        let body = async |supervisor: &mut _| join::run(supervisor, arguments).await;
         return with_supervisor(global, program, body).await;
     }
     let is_local_read = matches!(command, args::Member::List { .. });
