@@ -319,8 +319,9 @@ async fn read_body<'a>(
         let message = format!("the body has not arrived within {seconds} s: send it at once");
         Err(ApiError::new(ErrorKind::TooSlow, message).retryable())
     })?;
-    // A form cannot have this method, and a script of another site needs the server's consent to it.
-    if parts.method == Method::PUT && parts.uri.path().starts_with(RAW) {
+    // Only PUT writes here. A form cannot have that method, and a script of another site needs the
+    // server's consent to it.
+    if parts.uri.path().starts_with(RAW) {
         return Ok(read);
     }
     // A form of another site cannot have this type, even in a browser that names no origin.

@@ -254,6 +254,9 @@ fn binary_values_pass_raw_and_in_a_transaction_but_not_from_other_sites() {
     let foreign = form.with("sec-fetch-site", "cross-site");
     assert_eq!(send(&foreign, "PUT", path, value).status(), 403);
     assert_eq!(send(&form, "POST", "/v1/nodes/a", b"{}").status(), 415);
+    for method in ["POST", "DELETE", "TRACE"] {
+        assert_eq!(send(&form, method, path, value).status(), 405, "{method}");
+    }
     assert_eq!(
         send(&form, "PUT", "/v1/raw/a/b?ttl_ms=600000", value).status(),
         201
