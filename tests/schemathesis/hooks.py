@@ -82,8 +82,19 @@ def use_existing_names(case):
             case.body |= {"operation": operation} | ({} if has_argument else {"argument": argument})
 
 
+def keep_rules_beyond_schemas(case):
+    """A schema cannot order a list, or say that two parameters of a query exclude each other."""
+    if case.operation.path.endswith("/samples") and is_valid(case, "body") and isinstance(case.body, dict):
+        for sampled in case.body["ranges"]:
+            by_hash = {sample["hash"].lower(): sample for sample in sampled["samples"]}
+            sampled["samples"] = [by_hash[key] for key in sorted(by_hash)]
+    if is_valid(case, "query") and (case.query or {}).get("remove_ttl") in (True, "true"):
+        case.query.pop("ttl_ms", None)
+
+
 @schemathesis.hook
 def before_call(context, case, kwargs):
+    keep_rules_beyond_schemas(case)
     # Stateful tests take their names from earlier responses.
     if case.meta and case.meta.phase.name.value != "stateful" and is_valid(case, "path"):
         use_existing_names(case)
@@ -115,6 +126,4 @@ def valid_request_is_read(context, response, case):
     """The kernel can refuse a request that matches the document, but the API must understand it."""
     if response.status_code == 400 and case.meta and case.meta.generation.mode.is_positive:
         error = response.json()["error"]
-        # A schema cannot say that two parameters of a query exclude each other.
-        is_excluded = "ttl_ms" in (case.query or {}) and "both `ttl_ms`" in error["message"]
-        assert error["code"] != "bad-request" or is_excluded, error["message"]
+        assert error["code"] != "bad-request", error["message"]
