@@ -30,10 +30,12 @@ pub(super) async fn measure(
 ) -> Result<Record> {
     let given = Arguments::command().get_matches();
     eprintln!("saving the samples in {}", progress.display());
-    let build = match arguments.folkmoot {
-        Some(_) => "a binary selected with `--folkmoot`",
-        None if cfg!(debug_assertions) => "cargo profile `dev`",
-        None => "cargo profile `release`, as for `cargo install`",
+    let built = std::env::current_exe()?.with_file_name("folkmoot");
+    let is_other = |program| std::fs::read(program).ok() != std::fs::read(&built).ok();
+    let build = match &arguments.folkmoot {
+        Some(program) if is_other(program) => "a binary selected with `--folkmoot`",
+        _ if cfg!(debug_assertions) => "cargo profile `dev`",
+        _ => "cargo profile `release`, as for `cargo install`",
     };
     let mut record = Record {
         build: build.to_owned(),
