@@ -309,7 +309,7 @@ mod tests {
             ),
             ("voter", 0, None, "does not answer the leader"),
             ("learner", 0, None, "run `folkmoot join`"),
-            ("learner", 10, None, "does not run"),
+            ("learner", 10, None, "was added, and has no connection"),
             ("learner", 0, Some(0), "lacks 10 entries"),
             ("learner", 4, Some(0), "lacks 6 entries"),
             ("learner", 10, Some(0), "has received all data"),
