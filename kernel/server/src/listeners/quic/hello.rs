@@ -15,6 +15,9 @@ const HELLO_BYTES_MAX: usize = 1024;
 
 /// Reads the hello from the control stream, and answers it. Sets `identity` once the client has
 /// proved one.
+///
+/// The control stream stays in `stream` unless the client is admitted. The caller must close the
+/// connection before it drops the stream, or the client can see the stream end without a reason.
 pub(super) async fn greet(
     connection: &Handle,
     proved: Option<Authenticated>,
@@ -22,10 +25,12 @@ pub(super) async fn greet(
     budget: &Budget,
     context: &ClientsContext,
     identity: &mut Option<String>,
+    stream: &mut Option<(Sink, FrameReader)>,
 ) -> Result<(Client, Outgoing, FrameReader), Close> {
     let version = connection.version().ok_or(Close::Version)?;
     let (send, receive) = connection.accept().await.ok_or(Close::Gone)?;
-    let mut reader = FrameReader::new(receive, version, budget.unfinished.clone());
+    let reader = FrameReader::new(receive, version, budget.unfinished.clone());
+    let (_, reader) = stream.insert((send, reader));
     let hello = reader.read_short(HELLO_BYTES_MAX).await?;
     let from = connection.address();
     let denied = match context.services.view.status().has_caught_up {
@@ -76,6 +81,9 @@ pub(super) async fn greet(
     if let Handle::Tcp(connection) = connection {
         connection.admit();
     }
+    let Some((send, reader)) = stream.take() else {
+        unreachable!("the stream was stored above");
+    };
     // Heartbeats are small, and must not wait behind large values.
     if let Sink::Quic(stream) = &send {
         let _ = stream.set_priority(1);
@@ -101,12 +109,15 @@ fn by_certificate(connection: &Handle) -> Result<Authenticated, Rejection> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::sync::{Arc, OnceLock};
+    use std::task::{Context, Wake, Waker};
 
+    use folkmoot_io::pipes;
     use folkmoot_proto::frame;
     use folkmoot_proto::handshake::{Protocol, Version};
     use quinn::crypto::rustls::QuicClientConfig;
     use rustls::pki_types::PrivateKeyDer;
+    use tokio::io::AsyncReadExt as _;
 
     use super::super::{Entrance, Presented, serve};
     use super::*;
@@ -145,6 +156,33 @@ mod tests {
         let socket = std::net::UdpSocket::bind(any).unwrap();
         let server = folkmoot_quic::Endpoint::new(stage, socket, Default::default(), Some(serving));
         (server.unwrap(), client)
+    }
+
+    /// Records whether the connection is closed at the moment when a reader is woken.
+    struct Witness(pipes::Connection, OnceLock<bool>);
+
+    impl Wake for Witness {
+        fn wake(self: Arc<Self>) {
+            let _ = self.1.set(self.0.close_reason().is_some());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_closes_before_its_control_stream_ends() {
+        let (context, _events) = super::super::tests::context();
+        let (ours, theirs) = pipes::Connection::pair();
+        let (writer, mut reader) = theirs.open();
+        // A stream without a hello is refused.
+        drop(writer);
+        let witness = Arc::new(Witness(theirs, OnceLock::new()));
+        let waker = Waker::from(witness.clone());
+        let read = std::pin::pin!(reader.read_u8());
+        assert!(read.poll(&mut Context::from_waker(&waker)).is_pending());
+
+        let ours = Handle::Pipes(ours, "127.0.0.1:0".parse().unwrap());
+        let arrival = (Urgency::New, ConnectionPermits::default());
+        Box::pin(serve(ours, None, arrival, context)).await;
+        assert_eq!(witness.1.get(), Some(&true));
     }
 
     #[tokio::test]

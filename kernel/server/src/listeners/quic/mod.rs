@@ -328,8 +328,9 @@ async fn serve(
     let budget = Budget::new(&account);
     let mut evicted = std::pin::pin!(account.evicted());
     let (mut identity, servers) = (None, context.greeting.servers.subscribe());
+    let mut stream = None;
     let greeted = tokio::select! {
-        greeted = hello::greet(&connection, proved, arrival, &budget, &context, &mut identity) => greeted,
+        greeted = hello::greet(&connection, proved, arrival, &budget, &context, &mut identity, &mut stream) => greeted,
         () = tokio::time::sleep(HELLO_TIMEOUT) => Err(Close::NoHello),
         () = &mut evicted => Err(Close::Evicted),
     };
