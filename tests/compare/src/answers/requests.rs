@@ -97,7 +97,7 @@ impl Choices {
             }
             GET_ACL | GET_EPHEMERALS | COUNT_BELOW => node,
             // ZooKeeper echoes a character beyond U+FFFF as invalid UTF-8. No node can have one.
-            SYNC => body().text(&path.replace(|it: char| it > '\u{ffff}', "")),
+            SYNC => body().text(path.replace(|it: char| it > '\u{ffff}', "")),
             ADD_WATCH => node.int(self.pick(&[0, 1])),
             CHECK_WATCHES | REMOVE_WATCHES => {
                 watched.push(path);
