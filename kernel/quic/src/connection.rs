@@ -116,6 +116,14 @@ impl Connection {
         self.link().lock().quic.rtt()
     }
 
+    /// Returns the numbers of lost packets and of all packets that this side has sent. Only a later
+    /// acknowledgement shows a loss, so a silent peer causes none.
+    #[must_use]
+    pub fn losses(&self) -> (u64, u64) {
+        let path = self.link().lock().quic.stats().path;
+        (path.lost_packets, path.sent_packets)
+    }
+
     /// Returns a [`HandshakeData`](crate::crypto::rustls::HandshakeData).
     #[must_use]
     pub fn handshake_data(&self) -> Option<Box<dyn Any>> {

@@ -86,10 +86,12 @@ pub enum ProblemKind {
     BackupOld,
     /// A peer's state has differed from this server's.
     StateDiffers,
+    /// Many packets to a peer are lost.
+    PacketLoss,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 35] = [
+    pub(crate) const ALL: [Self; 36] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::LostService,
@@ -125,6 +127,7 @@ impl ProblemKind {
         Self::DiskSpace,
         Self::BackupOld,
         Self::StateDiffers,
+        Self::PacketLoss,
     ];
 
     /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`].
@@ -165,6 +168,7 @@ impl ProblemKind {
             Self::DiskSpace => "disk-space",
             Self::BackupOld => "backup-old",
             Self::StateDiffers => "state-differs",
+            Self::PacketLoss => "packet-loss",
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::clients::Clients;
 use crate::faults::{Fault, Servers};
 use crate::{CLIENTS, SERVERS, runtime};
 
-/// The limit for each wait. It exceeds the time for which slow commits must last.
+/// The limit for each wait. It exceeds the time for which a loss of packets must last.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 /// The time for which the headlines must stay right.
@@ -32,7 +32,7 @@ fn words(fault: Fault) -> &'static [&'static str] {
         Fault::OneWayLeader | Fault::LostLink | Fault::Partition => {
             &["the next failure", "entries behind", "sends its clients"]
         }
-        Fault::PacketLoss => &["commits in 3 min"],
+        Fault::PacketLoss => &["packets are lost"],
         Fault::FullDisk => &["is full"],
         Fault::SlowDisks | Fault::DiskSpikes | Fault::SlowDisksBesideKilled => &["slow"],
         Fault::BlockedLogs => &["stderr"],

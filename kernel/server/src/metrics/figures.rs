@@ -23,6 +23,8 @@ pub(crate) struct Figures {
     pub(crate) network_turned: Option<Tick>,
     pub(crate) replication: Option<Replication>,
     pub(crate) leader_changes: u64,
+    /// The lost packets, and all packets, of the messages to each peer.
+    pub(crate) losses: BTreeMap<ServerId, (u64, u64)>,
     pub(crate) certificate_expires: Option<SystemTime>,
 
     // The threads of clients.

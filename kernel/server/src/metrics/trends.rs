@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use folkmoot_proto::Tick;
+use folkmoot_proto::{ServerId, Tick};
 
 use super::figures::{Histogram, between};
 use super::sample::Sample;
@@ -14,6 +14,8 @@ use crate::problems::ProblemKind;
 const SLOW: Duration = Duration::from_millis(100);
 /// The least number of slow ones that counts. One in a hundred must be slow as well.
 const SLOW_MIN: u64 = 10;
+/// The least number of lost packets that counts. One in twenty must be lost as well.
+const LOST_MIN: u64 = 10;
 /// A rolling restart of five servers can change the leader five times.
 const ELECTIONS_MAX: u64 = 6;
 /// The least number of expiries that counts. They must exceed a tenth of the open sessions as well.
@@ -22,11 +24,12 @@ const EXPIRIES_MIN: u64 = 3;
 const KEPT: Duration = Duration::from_mins(10);
 
 /// The counters at one time.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Counts {
     commits: Histogram,
     leader_changes: u64,
     expiries: u64,
+    losses: BTreeMap<ServerId, (u64, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -47,8 +50,9 @@ impl Trends {
             commits: figures.commits,
             leader_changes: figures.leader_changes,
             expiries: figures.expiries,
+            losses: figures.losses.clone(),
         };
-        self.counts.push_back((now, counts));
+        self.counts.push_back((now, counts.clone()));
         self.counts.retain(|(at, _)| between(*at, now) <= KEPT);
         if figures.mismatches > self.mismatches.map_or(0, |(count, _)| count) {
             self.mismatches = Some((figures.mismatches, now));
@@ -69,11 +73,11 @@ impl Trends {
     }
 
     /// Returns each kind, the minutes for which it must last, and its message if it holds now.
-    fn conditions(&self, sample: &Sample, now: &Counts) -> [(ProblemKind, u64, Option<String>); 6] {
+    fn conditions(&self, sample: &Sample, now: &Counts) -> [(ProblemKind, u64, Option<String>); 7] {
         let before = |minutes| {
             let is_within = |at: &Tick| between(*at, sample.now) <= Duration::from_mins(minutes);
             let first = self.counts.iter().find(|(at, _)| is_within(at));
-            first.map_or(*now, |(_, counts)| *counts)
+            first.map_or(now, |(_, counts)| counts)
         };
         // No commit between distant servers is quick.
         let limit = SLOW.max(2 * now.commits.shortest());
@@ -119,6 +123,8 @@ impl Trends {
         });
         [
             (ProblemKind::SlowCommits, 1, slow_commits),
+            // The losses of one outage leave the window before they count.
+            (ProblemKind::PacketLoss, 2, packet_loss(before(1), now)),
             (ProblemKind::Elections, 0, elections),
             (ProblemKind::Expiries, 0, expiries),
             (ProblemKind::DiskSpace, if is_full { 0 } else { 5 }, disk),
@@ -133,6 +139,20 @@ fn slow(before: &Histogram, now: &Histogram, limit: Duration) -> Option<String> 
     let above = |limit| now.count_above(limit) - before.count_above(limit);
     let (slow, all) = (above(limit), above(Duration::ZERO));
     (slow >= SLOW_MIN && 100 * slow > all).then(|| format!("{slow} of {all}"))
+}
+
+/// Describes the links that have lost too many packets between two readings.
+fn packet_loss(before: &Counts, now: &Counts) -> Option<String> {
+    let links = now.losses.iter().filter_map(|(peer, (lost, sent))| {
+        let (lost_before, sent_before) = before.losses.get(peer).unwrap_or(&(0, 0));
+        let (lost, sent) = (lost - lost_before, sent - sent_before);
+        // A loss can show in a later window than its packet.
+        let percent = (100 * lost).checked_div(sent.max(lost))?;
+        (lost >= LOST_MIN && percent >= 5).then(|| format!("{percent} % to server {peer}"))
+    });
+    let links = Vec::from_iter(links).join(", ");
+    (!links.is_empty())
+        .then(|| format!("packets are lost ({links}): look for a faulty or overloaded network"))
 }
 
 #[cfg(test)]
@@ -200,6 +220,23 @@ mod tests {
             figures.mismatches = 1
         });
         assert_eq!(differs, Vec::from_iter(0..60));
+    }
+
+    #[test]
+    fn a_link_must_keep_losing_packets() {
+        let minutes = |lossy: std::ops::Range<u64>, lost, sent| {
+            minutes_with(ProblemKind::PacketLoss, |minute, figures| {
+                // A busy link must not hide the losses of a quiet one.
+                figures.losses.insert(ServerId(1), (0, minute << 20));
+                let link = figures.losses.entry(ServerId(2)).or_default();
+                link.0 += if lossy.contains(&minute) { lost } else { 0 };
+                link.1 += sent;
+            })
+        };
+        assert_eq!(minutes(20..25, 50, 1000), [22, 23, 24]);
+        assert_eq!(minutes(20..25, 49, 1000), [0; 0]);
+        assert_eq!(minutes(20..25, 9, 20), [0; 0]);
+        assert_eq!(minutes(20..22, 500, 0), [0; 0]);
     }
 
     #[test]

@@ -29,6 +29,7 @@ use crate::buffers::Meter;
 use crate::error::RunError;
 use crate::fatal::{Fatal, Task};
 use crate::lock::lock;
+use crate::metrics::Metrics;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
 use crate::tls;
@@ -116,6 +117,7 @@ pub(crate) struct PeersContext {
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) fatal: Fatal,
     pub(crate) problems: Problems,
+    metrics: Option<Metrics>,
     keys: ServerKeys,
     processes: Arc<Mutex<Processes>>,
     /// The tasks that read from peers, with their connections.
@@ -141,6 +143,7 @@ impl PeersContext {
             snapshots: Arc::new(snapshots),
             fatal: services.fatal.clone(),
             problems: services.problems.clone(),
+            metrics: services.metrics.clone(),
             keys: services.keys.clone(),
             processes: Arc::default(),
             incoming: Arc::default(),

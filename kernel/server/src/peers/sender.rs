@@ -20,6 +20,7 @@ const PRIORITY: i32 = 1;
 /// The time for which messages wait for the peer's connection, because a later switch to it can
 /// lose some. Without that connection, the peer cannot reply to them anyway.
 const ACCEPT_WAIT: Duration = Duration::from_millis(500);
+const COUNT_EVERY: Duration = Duration::from_secs(2);
 
 /// The reason the streams to a peer have ended.
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +143,23 @@ impl Sender<'_> {
         tokio::select! {
             Some(error) = failures.recv() => Err(error.into()),
             error = connection.closed() => Err(error.into()),
+            never = self.count_losses(connection) => match never {},
+        }
+    }
+
+    /// Adds a connection's packets to those of the peer's former connections.
+    async fn count_losses(&self, connection: &folkmoot_quic::Connection) -> Infallible {
+        let Some(metrics) = &self.context.metrics else {
+            return std::future::pending().await;
+        };
+        let mut counted = connection.losses();
+        loop {
+            tokio::time::sleep(COUNT_EVERY).await;
+            let before = std::mem::replace(&mut counted, connection.losses());
+            let mut figures = metrics.figures();
+            let (lost, sent) = figures.losses.entry(self.peer).or_default();
+            *lost += counted.0 - before.0;
+            *sent += counted.1 - before.1;
         }
     }
 
