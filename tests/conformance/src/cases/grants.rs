@@ -110,8 +110,9 @@ pub(super) fn lost_grant_reply(stage: &Stage) -> Verdict {
     client.proxy.replies(Traffic::Drop);
     stage.must(held.release());
     let Zxid(token) = until_granted(stage, &mount)?;
-    // The server sends the result before it answers this later write.
+    // The server queues the result before it answers this later write, but can send it afterwards.
     stage.must(stage.direct.sync());
+    eventually(RULE, || Ok((client.proxy.dropped() > 0).then_some(())))?;
     client.proxy.heal();
     same(RULE, &client.reply(request)?["ok"]["token"], &json!(token))?;
     release(&mut client, request)

@@ -81,6 +81,7 @@ struct Shared {
     replied: watch::Sender<()>,
     connections: AtomicUsize,
     packets: AtomicUsize,
+    dropped: AtomicUsize,
     uploaded: AtomicUsize,
 }
 
@@ -242,6 +243,11 @@ impl Proxy {
     /// Returns the number of datagrams and of reads over TCP so far, in both directions.
     pub fn packets(&self) -> usize {
         self.shared.packets.load(SeqCst)
+    }
+
+    /// Returns the bytes that [`Traffic::Drop`] has discarded.
+    pub fn dropped(&self) -> usize {
+        self.shared.dropped.load(SeqCst)
     }
 
     /// Returns the bytes that have passed to the servers over TCP.

@@ -76,6 +76,7 @@ impl Route {
             },
             Exit {
                 server: self.server,
+                shared: Arc::clone(&self.shared),
                 waiting,
                 rules,
                 direction,
@@ -252,6 +253,7 @@ impl Entrance {
 /// The end of that queue.
 struct Exit {
     server: u64,
+    shared: Arc<Shared>,
     waiting: mpsc::UnboundedReceiver<(Instant, Vec<u8>)>,
     rules: watch::Receiver<Rules>,
     direction: Direction,
@@ -290,7 +292,10 @@ impl Exit {
         loop {
             match self.traffic() {
                 Traffic::Pass => return Some(bytes),
-                Traffic::Drop => return None,
+                Traffic::Drop => {
+                    self.shared.dropped.fetch_add(bytes.len(), SeqCst);
+                    return None;
+                }
                 Traffic::HoldOlder(time) if arrived.into_std() >= time => return Some(bytes),
                 Traffic::Hold | Traffic::HoldOlder(_) => self.changed().await,
                 Traffic::Delay(delay) => tokio::select! {
