@@ -99,6 +99,7 @@ impl Driver {
                     }
                 }
                 Input::ReadUntil(time) => (self.read_until, self.is_catching_up) = (time, false),
+                Input::Waiter(waiter) => drop(waiter),
             }
             if began.is_some_and(|began| began.elapsed() >= SLICE) {
                 return;

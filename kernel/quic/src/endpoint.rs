@@ -8,9 +8,11 @@ use std::{fmt, io};
 use bytes::Bytes;
 use folkmoot_stages::Stage;
 use quinn_proto::{ClientConfig, ConnectError, EndpointConfig, ServerConfig, VarInt};
+use tokio::sync::oneshot;
 
 use crate::budget::Budget;
 use crate::driver::Driver;
+use crate::link::Input;
 use crate::receiver::Receiver;
 use crate::router::{Router, Running};
 use crate::socket::Socket;
@@ -133,6 +135,19 @@ impl Endpoint {
             (table.is_stopped || table.quic.open_connections() == 0).then_some(())
         };
         until(&self.router().changed, idle).await;
+    }
+
+    /// Waits until the connections have handled the packets that were passed to them, or the endpoint
+    /// has stopped. A plain yield lets each driver handle only one batch.
+    pub async fn yield_to_packets(&self) {
+        let waits = Vec::from_iter(self.router().drivers.iter().map(|driver| {
+            let (waiter, dropped) = oneshot::channel();
+            driver.post(|work| work.inputs.push_back(Input::Waiter(waiter)));
+            dropped
+        }));
+        for dropped in waits {
+            let _ = dropped.await;
+        }
     }
 
     /// Begins to collect addresses for [`refused`](Self::refused).

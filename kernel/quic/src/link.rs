@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quinn_proto::{
     ConnectionError, ConnectionEvent, ConnectionHandle, Event, StreamEvent, StreamId, VarInt,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use crate::inbox::Inbox;
 use crate::lock;
@@ -37,6 +37,8 @@ pub(crate) enum Input {
     Packet(Arc<Link>, ConnectionEvent),
     /// Follows the packets that arrived before this time.
     ReadUntil(Instant),
+    /// Belongs to a task that waits for the earlier inputs. Dropping it wakes that task.
+    Waiter(oneshot::Sender<()>),
 }
 
 /// An event for which only one task can wait.

@@ -132,3 +132,28 @@ fn a_pause_counts_as_one_timeout() {
         assert!(resumed.elapsed() >= Duration::from_millis(50));
     });
 }
+
+#[test]
+fn a_handshake_can_wait_for_several_batches_of_earlier_packets() {
+    run(async |pair| {
+        let mut connections = Vec::new();
+        for _ in 0..128 {
+            connections.push(pair.connect().await);
+        }
+        let (ours, theirs): (Vec<_>, Vec<_>) = connections.into_iter().unzip();
+        let (endpoint, (result, open)) = (pair.ours.clone(), tokio::sync::oneshot::channel());
+        pair.stage.spawn(async move {
+            let _attempt = endpoint.accept().await;
+            endpoint.yield_to_packets().await;
+            let open = ours.iter().filter(|it| it.close_reason().is_none());
+            result.send(open.count()).unwrap();
+        });
+        let paused = pair.pause();
+        drop(theirs);
+        pair.theirs.wait_idle().await;
+        let _dialling = pair.dial();
+        tokio::task::yield_now().await;
+        drop(paused);
+        assert_eq!(open.await, Ok(0));
+    });
+}

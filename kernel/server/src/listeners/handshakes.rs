@@ -365,6 +365,12 @@ impl Handshakes {
 
     /// Gives out the turns, until the task is aborted. It must run on the threads of the handshakes.
     pub async fn run(&self) {
+        self.run_behind(tokio::task::yield_now).await;
+    }
+
+    /// Does the same. Between two handshakes, it waits for the pending work of the `established`
+    /// connections. If their heartbeats were late, their clients would connect again.
+    pub(super) async fn run_behind<F: Future<Output = ()>>(&self, established: impl Fn() -> F) {
         loop {
             let (now, next, due) = {
                 let (mut queue, now) = (lock(&self.queue), Instant::now());
@@ -374,8 +380,7 @@ impl Handshakes {
             if let Some(turn) = next {
                 // This fails only if a client over TCP has run out of time.
                 let _ = turn.send(());
-                // Established connections go first: all their ready tasks run between two handshakes.
-                tokio::task::yield_now().await;
+                established().await;
             } else if let Some(due) = due {
                 tokio::time::sleep_until(due).await;
             } else if lock(&self.refusals).is_empty() {

@@ -127,11 +127,12 @@ impl ClientsStage {
     /// Serves until the network stage stops, then closes the connections.
     pub(crate) async fn run(mut self) {
         let (context, services) = (&self.context, &self.context.services);
-        let handshakes = context.handshakes.clone();
+        let (handshakes, endpoint) = (context.handshakes.clone(), self.endpoint.clone());
+        let turns = async move { handshakes.run_behind(|| endpoint.yield_to_packets()).await };
         let accepting = [
             (services.fatal).spawn(context.deposits.clone().erase_spent(services.view.clone())),
             (services.fatal).spawn(super::announce_servers(context.clone())),
-            (services.fatal).spawn(async move { handshakes.run().await }),
+            (services.fatal).spawn(turns),
             (services.fatal).spawn(super::accept(self.endpoint.clone(), context.clone())),
         ];
         let (guard, over_tcp) = (
