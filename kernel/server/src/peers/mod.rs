@@ -310,8 +310,8 @@ pub(crate) async fn accept(endpoint: folkmoot_quic::Endpoint, context: PeersCont
                 serve(connection, began, context).await;
             }
         });
-        // Consensus gets a turn between two handshakes, however many arrive.
-        folkmoot_stages::yield_now().await;
+        // The messages of consensus go first, however many handshakes arrive.
+        endpoint.yield_to_packets().await;
     }
     // A leader that its peers cannot reach would be worse than no leader.
     context.fatal.ended(RunError::Socket { what: "peers" });
