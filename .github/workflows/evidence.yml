@@ -15,7 +15,7 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - checks: tools deny api fuzz remedies worlds ci
+          - checks: tools deny api fuzz remedies worlds ci long
           - checks: schemathesis conformance wrong-clients upgrade
           - checks: build typescript dashboard compat answers compare
           - checks: package kubernetes

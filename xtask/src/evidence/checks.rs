@@ -30,7 +30,7 @@ pub(super) const fn check(
     }
 }
 
-/// The quick checks come first. `ci` includes the mutants, and `soak` covers `sim run`.
+/// The quick checks come first. `long` includes the mutants, and `soak` covers `sim run`.
 #[rustfmt::skip]
 pub(super) const CHECKS: &[Check] = &[
     check("tools", 30, &[], ".ci/run tools"),
@@ -65,6 +65,7 @@ pub(super) const CHECKS: &[Check] = &[
     check("disks", 90, &["build"], r#"cargo xtask compare --only disks --folkmoot "$out/folkmoot""#),
     check("worlds", 60, &["tools"], ".ci/run worlds"),
     check("ci", 150, &["tools"], ".ci/run"),
+    check("long", 150, &["tools"], ".ci/run long"),
     check("compare", 120, &["tools", "build", "compat"], r#"cargo xtask compare --minutes 70 \
         --zookeeper "${ZOOKEEPER_3_9:-$out/../../compat/trips/zookeeper-3.9}" \
         --save "$out/performance.json" --folkmoot "$out/folkmoot""#),
