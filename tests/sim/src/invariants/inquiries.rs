@@ -2,7 +2,7 @@
 //! log at their zxid. `access::frames` checks that the reader may have them.
 
 use folkmoot_proto::access::{
-    AccessQuery, Decision, Preview, SetAccess, Usages, Versioned, Whoami,
+    AccessQuery, Decision, Preview, Right, SetAccess, Usages, Versioned, Whoami,
 };
 use folkmoot_proto::client::{NodeTtl, ReadOutcome, ReadRefusal, TtlPage, TtlQuery};
 use folkmoot_proto::ended::{EndCause, EndedSession};
@@ -137,8 +137,12 @@ impl Inquiry<'_> {
                 .tree
                 .at(&Revocations::path(of.id), Zxid(of.zxid.0 - 1));
             let is_demanded = demands.is_some_and(|node| Revocations::parse(&node.data).expiring);
+            let on_demand = match self.sees_details_of(of.id) {
+                true => EndCause::Operator { now: false },
+                false => EndCause::Expired,
+            };
             let is_cause = |expired| match expired {
-                false if is_demanded && of.cause == (EndCause::Operator { now: false }) => true,
+                false if is_demanded && of.cause == on_demand => true,
                 _ => expired == of.cause.is_expiry(),
             };
             of.zxid <= self.zxid && ended.is_some_and(|(at, how)| at == of.zxid && is_cause(how))
@@ -151,6 +155,13 @@ impl Inquiry<'_> {
             SessionQuery::After(_) | SessionQuery::One(_) | SessionQuery::WithPaths(_) => false,
         };
         is_asked && listed.iter().all(is_true)
+    }
+
+    /// Another team learns only whether a session was closed or has expired (rule R54).
+    fn sees_details_of(self, other: SessionId) -> bool {
+        let [own, theirs] = [self.session, other].map(|id| self.oracle.identity_at(id, self.zxid));
+        let rules = self.oracle.documents.at(self.zxid);
+        own == theirs || rules.permits(own, Right::Read, "cluster:access")
     }
 
     /// Returns `None` if the reply is not the expected JSON.
