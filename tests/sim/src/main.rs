@@ -11,6 +11,10 @@ use std::time::{Duration, Instant};
 use clap::{Args, Parser, Subcommand};
 use folkmoot_sim::{Layers, Options, Reached, Report, Seen, run_seed, run_seeds};
 
+/// Worlds make many small allocations, for which the system's allocator is slower.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Deterministic simulation of whole Folkmoot clusters.
 #[derive(Parser)]
 #[command(name = "folkmoot-sim", version)]

@@ -379,7 +379,7 @@ impl World {
     }
 
     fn note_settled(&mut self, client: ClientId) {
-        if self.clients[client.0].unsettled().is_none() {
+        if self.clients[client.0].is_settled() {
             self.settled_at[client.0] = self.ctx.now;
         }
     }

@@ -418,6 +418,10 @@ impl Client {
         })
     }
 
+    pub(crate) fn is_settled(&self) -> bool {
+        self.sessions.iter().all(|session| session.is_settled())
+    }
+
     /// Describes a session that has open requests or reads, if there is one.
     pub(crate) fn unsettled(&self) -> Option<String> {
         let session = self.sessions.iter().find(|session| !session.is_settled())?;
