@@ -103,11 +103,18 @@ impl Client {
         let session = &mut self.sessions[place];
         session.inspect(ctx, &frame)?;
         let tick = self.clock.tick(ctx.now);
+        let can_give_up = matches!(frame, ServerFrame::Reply { .. }) && !session.core.is_over();
         let taken = session.core.handle_frame(tick, server, frame);
         taken.map_err(|error| {
             violation!("protocol", "session {:?} at {server}: {error}", session.id)
         })?;
-        self.carry_out(ctx, place)
+        self.carry_out(ctx, place)?;
+        // The cluster has refused to close the session. Like the library, the client ends its
+        // heartbeats, so that the session expires.
+        if can_give_up && self.sessions[place].core.is_over() {
+            self.leave(ctx, place);
+        }
+        Ok(())
     }
 
     /// Handles the output of a session's state machine.
