@@ -70,6 +70,8 @@ mutations! {
     LogClockRestarts = "R9",
     /// A resent request is executed again.
     ExecuteRepeated = "R10",
+    /// A stream waits for ever for a reply that another stream has acknowledged.
+    AcknowledgedReplyAwaited = "R10",
     /// Completing a wait that has ended returns true to the plugin.
     DeadWaitCompleted = "R11",
     /// A ZooKeeper client that gives up can delete a grant's result that it has not read.

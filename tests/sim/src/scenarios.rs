@@ -133,6 +133,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R48" => followers::a_follower_without_a_vote_waits_for_the_commit_index,
     "R27" => execution::an_observer_receives_the_hashes,
     "R7" => plugins::a_mount_that_keeps_faulting_is_throttled,
+    "R10" => sessions::a_request_with_a_used_id_never_waits,
     "R11" => plugins::an_expired_wait_cannot_be_completed,
     "R12" => plugins::session_end_events_survive_handler_faults,
     "R12" => plugins::a_skipped_event_leaves_no_free_lock_with_waiters,

@@ -40,6 +40,27 @@ pub(super) fn requests_of_an_older_attachment_are_dropped() -> Result<(), String
     }
 }
 
+/// A server that replays its log can attach a stream before it has applied the requests of an earlier
+/// one. The first request then has an id that is used. It gets that id's reply, or the stream ends
+/// (rule R10).
+pub(super) fn a_request_with_a_used_id_never_waits() -> Result<(), String> {
+    for id in [RequestId(1), RequestId(2)] {
+        let mut leader = Leader::new()?;
+        let mut earlier = leader.open(1)?;
+        leader.call_ok(&mut earlier, create("/a", false))?;
+        earlier.acked = RequestId(1);
+        leader.call_ok(&mut earlier, create("/b", false))?;
+        let client = leader.resume(&earlier)?;
+        leader.send(&client, id, create("/c", false));
+        leader.run()?;
+        match (id <= earlier.acked, leader.frames(client.stream).as_slice()) {
+            (true, [ServerFrame::Closing { .. }]) | (false, [ServerFrame::Reply { .. }]) => {}
+            (_, other) => return Err(format!("request {id} gets {other:?}")),
+        }
+    }
+    Ok(())
+}
+
 /// A client is informed that its session has ended only once the entry that ends it is committed.
 /// Until then, the session may survive under another leader (rule R15).
 pub(super) fn only_a_committed_entry_ends_a_session() -> Result<(), String> {

@@ -14,6 +14,7 @@ use super::{Frontend, reads};
 use crate::access::{self, Asker, Permitted};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
+use crate::mutation::{self, Mutation};
 use crate::state::View;
 
 impl Frontend {
@@ -130,7 +131,7 @@ impl Frontend {
             {
                 connections.close_stream(cx, parts, stream, "the request is too large");
             }
-            ClientFrame::Request(request) => self.take_request(cx, session, request),
+            ClientFrame::Request(request) => self.take_request(cx, (stream, session), request),
             ClientFrame::Read(read) => {
                 self.with_reads(|reads, env| reads.read(cx, env, stream, session, read))
             }
@@ -193,7 +194,12 @@ impl Frontend {
         }
     }
 
-    fn take_request(&mut self, cx: &mut Context, session: SessionId, request: Request) {
+    fn take_request(
+        &mut self,
+        cx: &mut Context,
+        (stream, session): (StreamId, SessionId),
+        request: Request,
+    ) {
         let (connections, parts) = (&mut self.connections, &mut self.parts);
         let Some(epoch) = connections.streams().epoch(session) else {
             return;
@@ -204,6 +210,14 @@ impl Frontend {
             .take_request(cx, leader, session, epoch, request)
         {
             None => {}
+            // The stream's first id was outdated, because this server was replaying its log (rule R10).
+            Some(NotForwarded::AlreadyExecuted)
+                if cx.state().reply(session, id).is_none()
+                    && !mutation::is_on(Mutation::AcknowledgedReplyAwaited) =>
+            {
+                let reason = "another stream has used this request id: attach the session again";
+                connections.close_stream(cx, parts, stream, reason);
+            }
             Some(NotForwarded::AlreadyExecuted) => {
                 connections.answer_again(cx, parts, session, id);
                 self.serve_reads(cx);
