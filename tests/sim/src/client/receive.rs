@@ -103,18 +103,11 @@ impl Client {
         let session = &mut self.sessions[place];
         session.inspect(ctx, &frame)?;
         let tick = self.clock.tick(ctx.now);
-        let can_give_up = matches!(frame, ServerFrame::Reply { .. }) && !session.core.is_over();
         let taken = session.core.handle_frame(tick, server, frame);
         taken.map_err(|error| {
             violation!("protocol", "session {:?} at {server}: {error}", session.id)
         })?;
-        self.carry_out(ctx, place)?;
-        // The cluster has refused to close the session. Like the library, the client ends its
-        // heartbeats, so that the session expires.
-        if can_give_up && self.sessions[place].core.is_over() {
-            self.leave(ctx, place);
-        }
-        Ok(())
+        self.carry_out(ctx, place)
     }
 
     /// Handles the output of a session's state machine.
@@ -186,7 +179,13 @@ impl Client {
                 }
                 Output::Lease(view) => session.lease_changed(ctx, view),
                 Output::Move { .. } => self.leave(ctx, place),
-                Output::OpenRefused(_) | Output::Ended { .. } => ctx.claims_changed = true,
+                Output::OpenRefused(_) => ctx.claims_changed = true,
+                // Like the library, the client ends its heartbeats. The cluster may have refused to
+                // close the session, which must then expire.
+                Output::Ended { .. } => {
+                    ctx.claims_changed = true;
+                    self.leave(ctx, place);
+                }
             }
         }
         Ok(())
