@@ -45,8 +45,8 @@ pub struct ClientConfig {
     /// is 10 s. An attempt to connect to a server ends 2 s after its name is resolved. A server also
     /// has this long to answer a change of servers or certificates.
     ///
-    /// If many clients of a process connect at once, an attempt first waits for its turn. That wait
-    /// is at least 4 s shorter than this limit.
+    /// If many clients of a process connect at once, an attempt first waits for its turn. For a
+    /// client's first connection, that wait is at least 4 s shorter than this limit.
     pub connect_timeout: Duration,
     /// The time limit for the reply to a request. The default is 30 s. A write that exceeds it
     /// fails with an unknown outcome, because it may still take effect.

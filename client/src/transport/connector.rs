@@ -13,6 +13,7 @@ use crate::ClientConfig;
 use crate::error::{ConfigError, LinkError, Unreachable};
 use crate::transport::dialler::{ATTEMPT_TIMEOUT, Dialler, first_of};
 use crate::transport::fallback::TURNS;
+use crate::transport::handshakes::Ticket;
 use crate::transport::link::{Greeted, Link};
 use crate::transport::patience::{Patience, jitter, limit, pause_after};
 use crate::transport::renewal::Renewal;
@@ -31,7 +32,7 @@ const HOME_PROVED: Duration = Duration::from_secs(10);
 const RETURN_FACTOR_MAX: u32 = 64;
 /// The time after which a failed round no longer lengthens the pauses.
 const FAILURE_LASTS: Duration = Duration::from_secs(5);
-/// The longest wait behind other handshakes of this process.
+/// The longest wait of a first connection behind the other clients of this process.
 const QUEUE_MAX: Duration = Duration::from_secs(60);
 
 /// Creates the connection that the sessions of a client share.
@@ -383,7 +384,9 @@ impl Connector {
                 Ok(greeted.has_leader().await?.then_some(greeted))
             };
             let endpoint = connector.home.clone();
-            let Ok(Some(greeted)) = dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check).await else {
+            let attempt = || dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check);
+            let ticket = Ticket::new(Urgency::New, connector.config.session_timeout);
+            let Ok(Some(greeted)) = ticket.run(None, attempt).await else {
                 continue;
             };
             let mut state = connector.state.lock().await;
@@ -460,10 +463,6 @@ impl Connector {
             if cluster.is_some() {
                 // Sessions wait, and known addresses must get their next attempt. The look-up goes on.
                 dialler.resolve_timeout = ATTEMPT_TIMEOUT;
-                // They can be waiting for a round that a new session has begun.
-                dialler.rank = dialler.urgency.min(Urgency::Resuming);
-                let half_lease = QUEUE_MAX.min(self.config.session_timeout / 2);
-                dialler.queue_until = dialler.queue_until.min(Instant::now() + half_lease);
             }
             async move {
                 match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check).await {
@@ -473,21 +472,31 @@ impl Connector {
             }
         });
         let is_busy = |(_, error): &(String, LinkError)| error.is_busy();
-        first_of(attempts.collect(), &self.patience, is_busy, &mut failed)
-            .await
-            .ok_or(Unreachable(failed))
+        let (rank, until) = self.place_in_queue(cluster, dialler.urgency);
+        let round = || first_of(attempts.collect(), &self.patience, is_busy, &mut failed);
+        let ticket = Ticket::new(rank, self.config.session_timeout);
+        ticket.run(until, round).await.ok_or(Unreachable(failed))
+    }
+
+    /// Returns the rank of a round among those of this process, and the end of its wait for them.
+    fn place_in_queue(
+        &self,
+        cluster: Option<ClusterId>,
+        urgency: Urgency,
+    ) -> (Urgency, Option<Instant>) {
+        if cluster.is_some() {
+            // Sessions can be waiting for a round that a new one has begun. They get no deadline: if all
+            // began at theirs, the process would be too busy to finish any handshake.
+            return (urgency.min(Urgency::Resuming), None);
+        }
+        // The rest of the time is for the attempts, which begin one after the other.
+        let spare = (self.config.connect_timeout).saturating_sub(2 * ATTEMPT_TIMEOUT);
+        (urgency, Some(Instant::now() + spare.min(QUEUE_MAX)))
     }
 
     pub(super) fn dialler(&self, urgency: Urgency) -> Dialler {
-        // The rest of the time is for the attempts, which begin one after the other.
-        let spare = self
-            .config
-            .connect_timeout
-            .saturating_sub(2 * ATTEMPT_TIMEOUT);
         Dialler {
             urgency,
-            rank: urgency,
-            queue_until: Instant::now() + spare.min(QUEUE_MAX),
             skipped: 0,
             patience: self.patience.clone(),
             renewal: self.renewal.clone(),

@@ -14,10 +14,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::error::LinkError;
 use crate::transport::fallback::{Answer, Dial, TURNS};
-use crate::transport::handshakes::Ticket;
 use crate::transport::link::Greeted;
-use crate::transport::patience::{Patience, lapse};
-use crate::transport::progress::{self, Progress, after_queue, limit_after_queue};
+use crate::transport::patience::{Patience, lapse, limit};
+use crate::transport::progress::{self, Progress};
 use crate::transport::renewal::Renewal;
 use crate::transport::sockets::Sockets;
 use crate::transport::wire::{CLOSED, failed};
@@ -39,15 +38,11 @@ pub(super) struct Dialler {
     pub(super) names: Names,
     /// The time limit for a name. The second of two name servers is asked only after five seconds.
     pub(super) resolve_timeout: Duration,
-    /// The time from which handshakes no longer wait for others of this process.
-    pub(super) queue_until: Instant,
     /// The cluster to which the server must belong.
     pub(super) cluster: Option<ClusterId>,
     pub(super) closing: watch::Sender<bool>,
     pub(super) sockets: Arc<Sockets>,
     pub(super) urgency: Urgency,
-    /// The urgency among the handshakes of this process.
-    pub(super) rank: Urgency,
     /// The number of a name's addresses that come last, because their servers may be unfit.
     pub(super) skipped: usize,
     pub(super) patience: Arc<Patience>,
@@ -81,12 +76,12 @@ impl Dialler {
         }
         self.renewal.renew().await;
         let attempt = async { then(self.connect_any(addresses).await?).await };
-        let result = limit_after_queue(within, TURNS + 4, attempt).await;
+        let result = limit(within, TURNS + 4, attempt).await;
         result.unwrap_or(Err(LinkError::NoAnswer { after: within }))
     }
 
     async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Answer {
-        let until = watch::Sender::new(Instant::now() + ADDRESSES_TIMEOUT);
+        let until = Instant::now() + ADDRESSES_TIMEOUT;
         let attempts = addresses.into_iter().map(|address| {
             // `close` may have missed a new socket.
             let socket = self.sockets.towards(address);
@@ -100,19 +95,7 @@ impl Dialler {
                 cluster: self.cluster,
                 closing: self.closing.subscribe(),
             };
-            let (until, queue_until) = (until.clone(), self.queue_until);
-            let rank = self.rank;
-            async move {
-                let ticket = Ticket::new(address, rank);
-                if ticket.wait(queue_until).await {
-                    until.send_replace(Instant::now() + ADDRESSES_TIMEOUT);
-                }
-                let until = *until.borrow();
-                // In a box, because an attempt that waits does not need its memory.
-                ticket
-                    .run(Box::pin(dial.run(until, ADDRESSES_TIMEOUT)))
-                    .await
-            }
+            dial.run(until, ADDRESSES_TIMEOUT)
         });
         let mut failed = Vec::new();
         // Unless a server is busy, the attempts that have begun end by themselves, with their errors.
@@ -122,7 +105,7 @@ impl Dialler {
             LinkError::is_busy,
             &mut failed,
         );
-        let first = limit_after_queue(ADDRESSES_TIMEOUT + STAGGER / 2, TURNS + 2, first).await;
+        let first = limit(ADDRESSES_TIMEOUT + STAGGER / 2, TURNS + 2, first).await;
         first.flatten().unwrap_or_else(|| {
             let after = ADDRESSES_TIMEOUT;
             let silence = LinkError::NoAnswer { after };
@@ -142,7 +125,7 @@ impl Dialler {
 }
 
 /// Returns the result of the first attempt that succeeds. Attempts start at intervals of [`STAGGER`],
-/// or of more while servers are slow, and at once after a doubtful one. The errors of attempts that fail
+/// or of more while servers are slow or one is answering, and at once after a doubtful one. The errors of attempts that fail
 /// before are added to `failed`. The progress of the latest attempt is also that of the caller.
 ///
 /// If a server `is_busy`, this does not wait long for silent ones: the next round is the better chance.
@@ -161,27 +144,27 @@ pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(
             latest = reports;
             progress::report(Progress::Running);
         }
-        let pause = move || async move {
+        let reports = latest.clone();
+        let mut pause = pin!(async {
             match has_begun {
-                true => patience.wait(STAGGER).await,
+                true => {
+                    patience.wait(STAGGER).await;
+                    progress::await_hello(reports).await;
+                }
                 // The last attempt gets the turns for the rest of its handshake.
                 false => lapse(2 * STAGGER, TURNS).await,
             }
-        };
-        let mut pause = pin!(after_queue(latest.clone(), pause));
+        });
         loop {
             tokio::select! {
                 biased;
                 joined = running.join_next(), if !running.is_empty() || attempts.len() == 0 => {
                     // A task fails only while the runtime is being shut down.
                     match joined?.ok()? {
-                        Ok(first) => {
-                            // A later attempt can still be queued, which stops the caller's timers.
-                            progress::report(Progress::Running);
-                            return Some(first);
-                        }
+                        Ok(first) => return Some(first),
                         Err(error) => failed.push(error),
                     }
+                    progress::report(Progress::Running);
                 }
                 Ok(()) = latest.changed() => {
                     let reported = *latest.borrow_and_update();
@@ -210,6 +193,7 @@ mod tests {
     use crate::ClientConfig;
     use crate::transport::connector::Connector;
     use crate::transport::connector::tests::{credentials, welcome};
+    use crate::transport::fallback::HELLO_HEAD_START;
 
     #[tokio::test]
     async fn a_silent_server_does_not_hold_up_the_next_attempt_at_a_busy_one() {
@@ -227,39 +211,29 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_next_attempt_begins_at_once_after_a_doubtful_one_and_not_beside_a_queued_one() {
-        for (first, winner, is_quick) in
-            [(Progress::Doubtful, 1, true), (Progress::Queued, 0, false)]
-        {
-            let attempt = |number: u32| async move {
-                if number == 0 {
-                    progress::report(first);
-                    lapse(10 * STAGGER, 1).await;
+    async fn the_progress_of_an_attempt_decides_when_the_next_one_begins() {
+        let (never, soon) = (10 * STAGGER, STAGGER / 2);
+        for (reported, fails_after, delay) in [
+            (Progress::Doubtful, never, Duration::ZERO),
+            (Progress::Running, never, STAGGER),
+            (Progress::Answering, never, STAGGER + HELLO_HEAD_START),
+            (Progress::Answering, soon, STAGGER),
+            (Progress::Answering, 2 * STAGGER, 2 * STAGGER),
+        ] {
+            let began = Instant::now();
+            let attempt = |is_first: bool| async move {
+                if !is_first {
+                    return Ok(began.elapsed());
                 }
-                Ok::<_, LinkError>(number)
+                progress::report(reported);
+                lapse(fails_after, 1).await;
+                Err(failed("refused".to_owned()))
             };
-            let (attempts, mut failed) = (vec![attempt(0), attempt(1)], Vec::new());
-            let (patience, began) = (Patience::new(Duration::from_secs(10)), Instant::now());
+            let (attempts, mut failed) = (vec![attempt(true), attempt(false)], Vec::new());
+            let patience = Patience::new(Duration::from_secs(10));
             let found = first_of(attempts, &patience, LinkError::is_busy, &mut failed).await;
-            assert_eq!((found, began.elapsed() < STAGGER), (Some(winner), is_quick));
+            assert_eq!(found, Some(delay), "{reported:?}");
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_time_limit_applies_again_after_an_answer_beside_a_queued_attempt() {
-        let attempt = |reported: Progress| async move {
-            progress::report(reported);
-            lapse(3 * STAGGER, 1).await;
-            Ok::<_, LinkError>(())
-        };
-        let attempts = vec![attempt(Progress::Running), attempt(Progress::Queued)];
-        let (patience, mut failed) = (Patience::new(Duration::from_secs(10)), Vec::new());
-        let hanging = async {
-            first_of(attempts, &patience, LinkError::is_busy, &mut failed).await;
-            std::future::pending::<()>().await;
-        };
-        let (limited, _) = progress::track(limit_after_queue(ATTEMPT_TIMEOUT, 1, hanging));
-        assert_eq!(timeout(2 * ATTEMPT_TIMEOUT, limited).await, Ok(None));
     }
 
     /// Makes the host refuse packets for this port, which no other test can take meanwhile.
@@ -281,10 +255,10 @@ mod tests {
         refuse(&udp);
         let dialler = Connector::new(credentials()).unwrap().dialler(Urgency::New);
         let addresses = vec![udp.local_addr().unwrap()];
-        let (attempt, reports) = progress::track(dialler.connect_any(addresses));
+        let (attempt, mut reports) = progress::track(dialler.connect_any(addresses));
         tokio::select! {
             biased;
-            () = progress::reaches(reports, Progress::Doubtful) => {}
+            Ok(_) = reports.wait_for(|now| *now == Progress::Doubtful) => {}
             _ = attempt => panic!("the attempt has used all its time"),
         }
     }

@@ -26,7 +26,7 @@ use crate::transport::wire::{Wire, failed};
 /// it, and it exceeds the round trip to another continent.
 const HEAD_START: Duration = Duration::from_millis(300);
 /// The further time for the hello, if the handshake has passed. Some firewalls drop only later packets.
-const HELLO_HEAD_START: Duration = Duration::from_millis(500);
+pub(super) const HELLO_HEAD_START: Duration = Duration::from_millis(500);
 /// The time without an answer after which a probe finds out whether the host refuses UDP.
 const PROBE_AFTER: Duration = Duration::from_millis(20);
 /// Too short for a QUIC packet, so that a server ignores it.
@@ -168,6 +168,7 @@ impl Dial {
     }
 
     async fn greet(&self, wire: Wire) -> Answer {
+        progress::report(Progress::Answering);
         Greeted::new(wire, self.settings.token.clone(), self.cluster).await
     }
 

@@ -1,10 +1,10 @@
 //! Limits the handshakes of this process, across its clients and runtimes.
 //!
-//! A thousand handshakes at once would all take so long that their clients begin further ones. Each
-//! address has a queue of its own, so that a dead server delays no handshake with another.
+//! A thousand handshakes at once would all take so long that their clients begin further ones. A client
+//! waits once for a whole round of attempts, so that their timers do not count the wait, and it does not
+//! reach the front of several queues at the same time.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,51 +16,56 @@ use tokio::time::{Instant, timeout};
 
 use crate::transport::fallback::TURNS;
 use crate::transport::patience::lapse;
-use crate::transport::progress::{self, Progress};
+use crate::transport::progress;
 
-/// The places for handshakes with one address. A server answers this many before it refuses any.
+/// The places for rounds of attempts. A server answers this many handshakes before it refuses any.
 const PLACES: usize = 32;
-/// The time for which a handshake keeps its place, unless this process is busy. A slower one waits for
-/// the network, and a distant server would otherwise get too few.
+/// The time for which a round keeps its place, unless this process is busy. A slower one waits for the
+/// network, and a distant or dead server would otherwise hold up all others.
 const HOLD: Duration = Duration::from_millis(100);
-/// The interval at which a waiting handshake checks that the server answers the others.
+/// The interval at which a waiting round shows that its runtime is running.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// The time after which a place is free even if the runtime of its holder stands still.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
-
-type Queues = Mutex<BTreeMap<SocketAddr, Queue>>;
+/// The longest session timeout that counts for the order.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// The queues, with the id of their process. A child of `fork` takes the next free entry, because a
 /// thread that it lacks can hold the lock of its parent's.
-struct Processes([(AtomicU32, Queues); 8]);
+struct Processes([(AtomicU32, Mutex<Queue>); 8]);
 
 static PROCESSES: Processes = Processes::new();
 
 impl Processes {
     const fn new() -> Self {
-        Self([const { (AtomicU32::new(0), Mutex::new(BTreeMap::new())) }; 8])
+        Self([const { (AtomicU32::new(0), Mutex::new(Queue::new())) }; 8])
     }
 
-    fn queues(&self, process: u32) -> Option<&Queues> {
-        self.0.iter().find_map(|(owner, queues)| {
+    fn queue(&self, process: u32) -> Option<&Mutex<Queue>> {
+        self.0.iter().find_map(|(owner, queue)| {
             let claim = owner.compare_exchange(0, process, Ordering::Relaxed, Ordering::Relaxed);
-            (claim.is_ok() || claim == Err(process)).then_some(queues)
+            (claim.is_ok() || claim == Err(process)).then_some(queue)
         })
     }
 }
 
-/// The order in a queue: by urgency, and then by arrival.
-type Rank = (Urgency, u64);
+/// The order in a queue: by urgency, by the time at which a session would expire, and by arrival.
+type Rank = (Urgency, Instant, u64);
 
-/// The handshakes with one address, each with the time at which it last asked for a place.
-#[derive(Default)]
+/// The rounds of a process, each with the time at which it last asked for a place.
 struct Queue {
     admitted: BTreeMap<Rank, Instant>,
     waiting: BTreeMap<Rank, (Instant, Arc<Notify>)>,
-    answered: Option<Instant>,
 }
 
 impl Queue {
+    const fn new() -> Self {
+        Self {
+            admitted: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+        }
+    }
+
     fn admit(&mut self, now: Instant) {
         let is_live = |asked: Instant| now - asked < ABANDONED_AFTER;
         self.admitted.retain(|_, asked| is_live(*asked));
@@ -76,42 +81,54 @@ impl Queue {
     }
 }
 
-/// The claim of one handshake to a place.
-pub(super) struct Ticket {
-    /// `None` if the handshake needs no place.
-    queues: Option<&'static Queues>,
-    address: SocketAddr,
+/// The claim of one round to a place.
+pub(super) struct Ticket<'a> {
+    /// `None` if the round needs no place.
+    queue: Option<&'a Mutex<Queue>>,
     rank: Rank,
 }
 
-impl Ticket {
-    pub(super) fn new(address: SocketAddr, urgency: Urgency) -> Self {
+impl<'a> Ticket<'a> {
+    pub(super) fn new(urgency: Urgency, session_timeout: Duration) -> Self {
+        let expiry = Instant::now() + session_timeout.min(TIMEOUT_MAX);
+        Self::at(PROCESSES.queue(std::process::id()), urgency, expiry)
+    }
+
+    fn at(queue: Option<&'a Mutex<Queue>>, urgency: Urgency, expiry: Instant) -> Self {
         static ARRIVALS: AtomicU64 = AtomicU64::new(0);
-        let queues = PROCESSES.queues(std::process::id());
         Self {
-            queues: queues.filter(|_| urgency != Urgency::Operator),
-            address,
-            rank: (urgency, ARRIVALS.fetch_add(1, Ordering::Relaxed)),
+            queue: queue.filter(|_| urgency != Urgency::Operator),
+            rank: (urgency, expiry, ARRIVALS.fetch_add(1, Ordering::Relaxed)),
         }
     }
 
-    /// Waits for a place, but not beyond the first check after `until`. Returns whether it has waited.
-    pub(super) async fn wait(&self, until: Instant) -> bool {
-        let (wake, mut checked) = (Arc::new(Notify::new()), None);
-        while !self.ask(&wake) && Instant::now() < until {
-            let answered = self.with_queue(|queue, _| queue.answered).flatten();
-            progress::report(match answered >= checked {
-                true => Progress::Queued,
-                false => Progress::Doubtful,
-            });
-            checked = Some(Instant::now());
+    /// Waits for a place, but not beyond the first check after `until`. Then runs the round, and passes
+    /// the place on.
+    pub(super) async fn run<Round: Future>(
+        self,
+        until: Option<Instant>,
+        round: impl FnOnce() -> Round,
+    ) -> Round::Output {
+        let wake = Arc::new(Notify::new());
+        while !self.ask(&wake) && until.is_none_or(|until| Instant::now() < until) {
             let _ = timeout(CHECK_EVERY, wake.notified()).await;
         }
-        progress::report(Progress::Running);
-        checked.is_some()
+        // In a box, because a round that waits does not need its memory.
+        let (round, reports) = progress::track(Box::pin(round()));
+        let mut round = pin!(round);
+        let hold = async {
+            lapse(HOLD, TURNS).await;
+            progress::await_hello(reports).await;
+        };
+        tokio::select! {
+            biased;
+            result = &mut round => return result,
+            () = hold => drop(self),
+        }
+        round.await
     }
 
-    /// Returns whether the handshake may begin.
+    /// Returns whether the round may begin.
     fn ask(&self, wake: &Arc<Notify>) -> bool {
         let has_place = self.with_queue(|queue, now| {
             match queue.admitted.get_mut(&self.rank) {
@@ -124,124 +141,123 @@ impl Ticket {
         has_place.unwrap_or(true)
     }
 
-    /// Runs the handshake, and passes its place on.
-    pub(super) async fn run<T, E>(
-        self,
-        handshake: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        let mut handshake = pin!(async {
-            let answer = handshake.await?;
-            self.with_queue(|queue, now| queue.answered = Some(now));
-            Ok(answer)
-        });
-        tokio::select! {
-            biased;
-            result = &mut handshake => return result,
-            () = progress::reaches(progress::own(), Progress::Doubtful) => {}
-            () = lapse(HOLD, TURNS) => {}
-        }
-        self.leave();
-        handshake.await
+    fn with_queue<T>(&self, change: impl FnOnce(&mut Queue, Instant) -> T) -> Option<T> {
+        let mut queue = self.queue?.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(change(&mut queue, Instant::now()))
     }
+}
 
-    fn leave(&self) {
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
         self.with_queue(|queue, now| {
             queue.admitted.remove(&self.rank);
             queue.waiting.remove(&self.rank);
             queue.admit(now);
         });
     }
-
-    fn with_queue<T>(&self, change: impl FnOnce(&mut Queue, Instant) -> T) -> Option<T> {
-        let mut queues = self.queues?.lock().unwrap_or_else(PoisonError::into_inner);
-        let queue = queues.entry(self.address).or_default();
-        let result = change(queue, Instant::now());
-        if queue.admitted.is_empty() && queue.waiting.is_empty() {
-            queues.remove(&self.address);
-        }
-        Some(result)
-    }
-}
-
-impl Drop for Ticket {
-    fn drop(&mut self) {
-        self.leave();
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
     use super::*;
+    use crate::transport::progress::Progress;
 
-    /// Each test has ports of its own. Nothing is sent to them.
-    fn ticket(port: u16, urgency: Urgency) -> Ticket {
-        Ticket::new(([127, 0, 0, 1], port).into(), urgency)
+    fn ticket(queue: &Mutex<Queue>, urgency: Urgency) -> Ticket<'_> {
+        Ticket::at(Some(queue), urgency, Instant::now() + TIMEOUT_MAX)
     }
 
-    fn far() -> Instant {
-        Instant::now() + Duration::from_secs(3600)
-    }
-
-    fn may_begin(ticket: &Ticket) -> bool {
+    fn may_begin(ticket: &Ticket<'_>) -> bool {
         ticket.ask(&Arc::default())
     }
 
-    fn crowd(port: u16, count: usize) -> Vec<Ticket> {
-        let all: Vec<_> = (0..count).map(|_| ticket(port, Urgency::New)).collect();
+    fn crowd(queue: &Mutex<Queue>, count: usize) -> Vec<Ticket<'_>> {
+        let new = |_| ticket(queue, Urgency::New);
+        let all: Vec<_> = (0..count).map(new).collect();
         assert_eq!(all.iter().filter(|one| may_begin(one)).count(), PLACES);
         all
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_free_place_goes_to_a_resuming_session_and_other_servers_have_their_own() {
-        let mut new = crowd(11, PLACES + 1);
-        let resuming = ticket(11, Urgency::Resuming);
+    async fn a_free_place_goes_to_a_resuming_session_and_operators_need_none() {
+        let queue = Mutex::new(Queue::new());
+        let mut new = crowd(&queue, PLACES + 1);
+        let resuming = ticket(&queue, Urgency::Resuming);
         assert!(!may_begin(&resuming));
-        assert!(may_begin(&ticket(11, Urgency::Operator)));
-        assert!(may_begin(&ticket(12, Urgency::New)));
+        assert!(may_begin(&ticket(&queue, Urgency::Operator)));
         new.remove(0);
         assert!(!may_begin(new.last().unwrap()));
         assert!(may_begin(&resuming));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn handshakes_that_stand_still_send_others_elsewhere_and_lose_their_places() {
-        let (_stopped, began) = (crowd(13, 10 * PLACES), Instant::now());
-        let last = ticket(13, Urgency::New);
-        let (waiting, reports) = progress::track(last.wait(far()));
-        let doubt = progress::reaches(reports, Progress::Doubtful);
-        let (has_waited, doubt) = tokio::join!(waiting, timeout(2 * CHECK_EVERY, doubt));
-        assert!(has_waited && doubt.is_ok());
-        assert!(began.elapsed() < ABANDONED_AFTER + 2 * CHECK_EVERY);
+    async fn a_short_session_overtakes_longer_ones() {
+        let queue = Mutex::new(Queue::new());
+        let mut long = crowd(&queue, 2 * PLACES);
+        let short = Ticket::at(Some(&queue), Urgency::New, Instant::now());
+        assert!(!may_begin(&short));
+        long.remove(0);
+        assert!(may_begin(&short));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_in_a_queue_that_moves_does_not_count() {
-        let (mut all, began) = (tokio::task::JoinSet::new(), Instant::now());
-        for _ in 0..20 * PLACES {
-            let attempt = async {
-                let ticket = ticket(14, Urgency::New);
-                ticket.wait(far()).await;
-                ticket.run(timeout(HOLD, lapse(HOLD / 2, 1))).await
+    async fn a_round_keeps_its_place_longer_if_its_server_is_answering() {
+        for (reported, is_free) in [(Progress::Running, true), (Progress::Answering, false)] {
+            let queue = Mutex::new(Queue::new());
+            let round = async || {
+                progress::report(reported);
+                tokio::time::sleep(2 * HOLD).await;
+                queue.lock().unwrap().admitted.is_empty()
             };
-            all.spawn(progress::track(progress::limit_after_queue(HOLD, 1, attempt)).0);
+            assert_eq!(ticket(&queue, Urgency::New).run(None, round).await, is_free);
         }
-        assert!(all.join_all().await.iter().all(|one| *one == Some(Ok(()))));
-        assert!(began.elapsed() >= 10 * HOLD);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_handshake_whose_time_runs_out_begins_without_a_place() {
-        let (_others, last) = (crowd(15, PLACES), ticket(15, Urgency::New));
-        assert!(last.wait(Instant::now() + CHECK_EVERY).await);
-        assert!(!may_begin(&last));
+    async fn rounds_whose_runtime_stands_still_lose_their_places() {
+        let queue = Mutex::new(Queue::new());
+        let (_stopped, began) = (crowd(&queue, 10 * PLACES), Instant::now());
+        let last = ticket(&queue, Urgency::New);
+        let waited = last.run(None, || ready(began.elapsed())).await;
+        assert!((ABANDONED_AFTER..ABANDONED_AFTER + 2 * CHECK_EVERY).contains(&waited));
+    }
+
+    /// However long the queue is, it neither stops nor lets its rest go at once.
+    #[tokio::test(start_paused = true)]
+    async fn rounds_that_get_no_answer_begin_at_a_steady_rate() {
+        static QUEUE: Mutex<Queue> = Mutex::new(Queue::new());
+        let (began, (report, begun)) = (Instant::now(), std::sync::mpsc::channel());
+        let batches = 100;
+        for _ in 0..batches * PLACES {
+            let report = report.clone();
+            let round = move || {
+                report.send(began.elapsed()).unwrap();
+                pending::<()>()
+            };
+            tokio::spawn(ticket(&QUEUE, Urgency::Resuming).run(None, round));
+        }
+        tokio::time::sleep(2 * batches as u32 * HOLD).await;
+        let times: Vec<_> = begun.try_iter().collect();
+        assert_eq!(times.len(), batches * PLACES);
+        let mut pairs = times.iter().zip(&times[PLACES..]);
+        assert!(pairs.all(|(earlier, later)| *later >= *earlier + HOLD));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_round_whose_time_runs_out_begins_without_a_place() {
+        let queue = Mutex::new(Queue::new());
+        let (_others, began) = (crowd(&queue, PLACES), Instant::now());
+        let last = ticket(&queue, Urgency::New);
+        let waited = last.run(Some(began + CHECK_EVERY), || ready(began.elapsed()));
+        assert_eq!(waited.await, CHECK_EVERY);
     }
 
     #[test]
     fn a_child_process_does_not_need_the_lock_of_its_parent() {
         let processes = Processes::new();
-        let _held = processes.queues(7).unwrap().lock().unwrap();
-        assert!(processes.queues(8).unwrap().try_lock().is_ok());
-        assert!(processes.queues(7).unwrap().try_lock().is_err());
+        let _held = processes.queue(7).unwrap().lock().unwrap();
+        assert!(processes.queue(8).unwrap().try_lock().is_ok());
+        assert!(processes.queue(7).unwrap().try_lock().is_err());
     }
 }
