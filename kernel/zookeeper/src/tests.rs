@@ -31,9 +31,8 @@ fn sent(gateway: &mut Gateway) -> (Vec<Request>, usize) {
     (requests, reads)
 }
 
-/// Otherwise, the client's first write would get the reply to that request, and not be executed.
-#[test]
-fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection() {
+/// Returns a gateway that has attached a resumed session at request 5, and its first write.
+fn resumed() -> (Gateway, Request) {
     let mut gateway = Gateway::new(GatewayConfig::new(ConnectionId(1)), NOW);
     gateway.connected(NOW, CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
     let mut hello = vec![0; 44];
@@ -48,12 +47,7 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
         zxid: Zxid(20),
     };
     kernel(&mut gateway, attached);
-    let answer = |id, reply: Reply| ServerFrame::Reply {
-        id: RequestId(id),
-        zxid: Zxid(21),
-        reply,
-    };
-    let (requests, reads) = sent(&mut gateway);
+    let (mut requests, reads) = sent(&mut gateway);
     assert_eq!(
         (requests[0].id, requests.len(), reads),
         (RequestId(6), 1, 0)
@@ -68,17 +62,31 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
     };
     kernel(&mut gateway, completion);
     assert_eq!(sent(&mut gateway), (Vec::new(), 0));
+    (gateway, requests.remove(0))
+}
 
+fn first_reply(reply: Reply) -> ServerFrame {
+    let (id, zxid) = (RequestId(6), Zxid(21));
+    ServerFrame::Reply { id, zxid, reply }
+}
+
+/// Otherwise, the client's first write would get the reply to an earlier request, and not be executed.
+/// Or the gateway would write the result of a call again that the client has deleted.
+#[test]
+fn a_resumed_session_is_not_served_if_its_earlier_connection_has_further_requests() {
+    let (mut gateway, _) = resumed();
     let of_earlier_connection = Ok(Outcome::Written(vec![Written::Deleted]));
-    kernel(&mut gateway, answer(6, of_earlier_connection));
-    let (requests, reads) = sent(&mut gateway);
-    assert_eq!(
-        (requests[0].id, requests.len(), reads),
-        (RequestId(7), 1, 0)
-    );
+    from_kernel(&mut gateway, NOW, first_reply(of_earlier_connection));
+    assert_eq!(sent(&mut gateway), (Vec::new(), 0));
+    assert!(gateway.clients.get(&CLIENT).is_none_or(|it| it.is_closed()));
+}
 
-    let Operation::ZooKeeper(write) = &requests[0].operation else {
-        panic!("not a write: {requests:?}");
+#[test]
+fn a_resumed_session_is_served_after_the_reply_to_its_own_first_write() {
+    let (mut gateway, first) = resumed();
+    let kernel = |gateway: &mut Gateway, frame| from_kernel(gateway, NOW, frame);
+    let Operation::ZooKeeper(write) = &first.operation else {
+        panic!("not a write: {first:?}");
     };
     let [WriteOperation::Refused(refusal)] = write.operations.as_slice() else {
         panic!("not refused: {write:?}");
@@ -88,7 +96,7 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
         reason: refusal.to_string(),
         code: refusal.code().to_owned(),
     });
-    kernel(&mut gateway, answer(7, refused));
+    kernel(&mut gateway, first_reply(refused));
     let (requests, reads) = sent(&mut gateway);
     assert_eq!((requests.len(), reads), (0, 2));
 
@@ -98,7 +106,7 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
     kernel(&mut gateway, ServerFrame::ReadReply { id, zxid, result });
     kernel(&mut gateway, found(2));
     let (requests, _) = sent(&mut gateway);
-    assert_eq!((requests[0].id, requests.len()), (RequestId(8), 1));
+    assert_eq!((requests[0].id, requests.len()), (RequestId(7), 1));
 }
 
 #[test]

@@ -59,7 +59,8 @@ impl Client {
                     self.find_waits(cx);
                     self.find_root(cx);
                 }
-                false => self.probe(text, cx),
+                // The attachment was an old one, and so are the results of calls that came with it.
+                false => self.close(cx),
             };
         }
         if let Some((limit, reason)) = reply.as_ref().err().and_then(errors::limit_of) {

@@ -68,7 +68,7 @@ enum Progress {
 /// The reason why a request is answered without the leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NotForwarded {
-    /// It gets its stored reply (rule R10).
+    /// It gets its stored reply, unless that is acknowledged (rule R10).
     AlreadyExecuted,
     NoLeader,
 }
