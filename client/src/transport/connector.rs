@@ -385,7 +385,7 @@ impl Connector {
             };
             let endpoint = connector.home.clone();
             let attempt = || dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, check);
-            let ticket = Ticket::new(Urgency::New, connector.config.session_timeout);
+            let ticket = Ticket::new(&connector.config, Urgency::New);
             let Ok(Some(greeted)) = ticket.run(None, attempt).await else {
                 continue;
             };
@@ -474,7 +474,7 @@ impl Connector {
         let is_busy = |(_, error): &(String, LinkError)| error.is_busy();
         let (rank, until) = self.place_in_queue(cluster, dialler.urgency);
         let round = || first_of(attempts.collect(), &self.patience, is_busy, &mut failed);
-        let ticket = Ticket::new(rank, self.config.session_timeout);
+        let ticket = Ticket::new(&self.config, rank);
         ticket.run(until, round).await.ok_or(Unreachable(failed))
     }
 

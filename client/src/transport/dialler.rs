@@ -125,8 +125,9 @@ impl Dialler {
 }
 
 /// Returns the result of the first attempt that succeeds. Attempts start at intervals of [`STAGGER`],
-/// or of more while servers are slow or one is answering, and at once after a doubtful one. The errors of attempts that fail
-/// before are added to `failed`. The progress of the latest attempt is also that of the caller.
+/// or of more while servers are slow. The next one starts at once after a doubtful one, and later if the
+/// latest one's server is answering by then. The errors of attempts that fail before are added to `failed`.
+/// The progress of the latest attempt is also that of the caller.
 ///
 /// If a server `is_busy`, this does not wait long for silent ones: the next round is the better chance.
 pub(super) async fn first_of<T: Send + 'static, E: Send + 'static>(

@@ -2,7 +2,8 @@
 //!
 //! A thousand handshakes at once would all take so long that their clients begin further ones. A client
 //! waits once for a whole round of attempts, so that their timers do not count the wait, and it does not
-//! reach the front of several queues at the same time.
+//! reach the front of several queues at the same time. Only clients with the same endpoints share a queue,
+//! so that a dead cluster delays no other.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -14,14 +15,15 @@ use folkmoot_io::urgency::Urgency;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use crate::ClientConfig;
 use crate::transport::fallback::TURNS;
 use crate::transport::patience::lapse;
 use crate::transport::progress;
 
 /// The places for rounds of attempts. A server answers this many handshakes before it refuses any.
 const PLACES: usize = 32;
-/// The time for which a round keeps its place, unless this process is busy. A slower one waits for the
-/// network, and a distant or dead server would otherwise hold up all others.
+/// The time for which a round keeps its place, unless this process is busy or its server is answering.
+/// A slower one waits for the network, and a distant or dead server would otherwise hold up all others.
 const HOLD: Duration = Duration::from_millis(100);
 /// The interval at which a waiting round shows that its runtime is running.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -30,42 +32,38 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 /// The longest session timeout that counts for the order.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
+type Queues = Mutex<BTreeMap<Arc<[String]>, Queue>>;
+
 /// The queues, with the id of their process. A child of `fork` takes the next free entry, because a
 /// thread that it lacks can hold the lock of its parent's.
-struct Processes([(AtomicU32, Mutex<Queue>); 8]);
+struct Processes([(AtomicU32, Queues); 8]);
 
 static PROCESSES: Processes = Processes::new();
 
 impl Processes {
     const fn new() -> Self {
-        Self([const { (AtomicU32::new(0), Mutex::new(Queue::new())) }; 8])
+        Self([const { (AtomicU32::new(0), Mutex::new(BTreeMap::new())) }; 8])
     }
 
-    fn queue(&self, process: u32) -> Option<&Mutex<Queue>> {
-        self.0.iter().find_map(|(owner, queue)| {
+    fn queues(&self, process: u32) -> Option<&Queues> {
+        self.0.iter().find_map(|(owner, queues)| {
             let claim = owner.compare_exchange(0, process, Ordering::Relaxed, Ordering::Relaxed);
-            (claim.is_ok() || claim == Err(process)).then_some(queue)
+            (claim.is_ok() || claim == Err(process)).then_some(queues)
         })
     }
 }
 
-/// The order in a queue: by urgency, by the time at which a session would expire, and by arrival.
+/// The order in a queue: by urgency, by a session timeout from the arrival, and by the arrival itself.
 type Rank = (Urgency, Instant, u64);
 
-/// The rounds of a process, each with the time at which it last asked for a place.
+/// The rounds with one list of endpoints, each with the time at which it last asked for a place.
+#[derive(Default)]
 struct Queue {
     admitted: BTreeMap<Rank, Instant>,
     waiting: BTreeMap<Rank, (Instant, Arc<Notify>)>,
 }
 
 impl Queue {
-    const fn new() -> Self {
-        Self {
-            admitted: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-        }
-    }
-
     fn admit(&mut self, now: Instant) {
         let is_live = |asked: Instant| now - asked < ABANDONED_AFTER;
         self.admitted.retain(|_, asked| is_live(*asked));
@@ -84,21 +82,23 @@ impl Queue {
 /// The claim of one round to a place.
 pub(super) struct Ticket<'a> {
     /// `None` if the round needs no place.
-    queue: Option<&'a Mutex<Queue>>,
+    queues: Option<&'a Queues>,
+    endpoints: Arc<[String]>,
     rank: Rank,
 }
 
 impl<'a> Ticket<'a> {
-    pub(super) fn new(urgency: Urgency, session_timeout: Duration) -> Self {
-        let expiry = Instant::now() + session_timeout.min(TIMEOUT_MAX);
-        Self::at(PROCESSES.queue(std::process::id()), urgency, expiry)
+    pub(super) fn new(config: &ClientConfig, urgency: Urgency) -> Self {
+        Self::at(PROCESSES.queues(std::process::id()), config, urgency)
     }
 
-    fn at(queue: Option<&'a Mutex<Queue>>, urgency: Urgency, expiry: Instant) -> Self {
+    fn at(queues: Option<&'a Queues>, config: &ClientConfig, urgency: Urgency) -> Self {
         static ARRIVALS: AtomicU64 = AtomicU64::new(0);
+        let due = Instant::now() + config.session_timeout.min(TIMEOUT_MAX);
         Self {
-            queue: queue.filter(|_| urgency != Urgency::Operator),
-            rank: (urgency, expiry, ARRIVALS.fetch_add(1, Ordering::Relaxed)),
+            queues: queues.filter(|_| urgency != Urgency::Operator),
+            endpoints: config.endpoints.as_slice().into(),
+            rank: (urgency, due, ARRIVALS.fetch_add(1, Ordering::Relaxed)),
         }
     }
 
@@ -142,8 +142,13 @@ impl<'a> Ticket<'a> {
     }
 
     fn with_queue<T>(&self, change: impl FnOnce(&mut Queue, Instant) -> T) -> Option<T> {
-        let mut queue = self.queue?.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(change(&mut queue, Instant::now()))
+        let mut queues = self.queues?.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = queues.entry(self.endpoints.clone()).or_default();
+        let result = change(queue, Instant::now());
+        if queue.admitted.is_empty() && queue.waiting.is_empty() {
+            queues.remove(&self.endpoints);
+        }
+        Some(result)
     }
 }
 
@@ -164,15 +169,19 @@ mod tests {
     use super::*;
     use crate::transport::progress::Progress;
 
-    fn ticket(queue: &Mutex<Queue>, urgency: Urgency) -> Ticket<'_> {
-        Ticket::at(Some(queue), urgency, Instant::now() + TIMEOUT_MAX)
+    fn config(endpoint: &str) -> ClientConfig {
+        ClientConfig::new([endpoint], "", "", "")
+    }
+
+    fn ticket(queue: &Queues, urgency: Urgency) -> Ticket<'_> {
+        Ticket::at(Some(queue), &config("unused:1"), urgency)
     }
 
     fn may_begin(ticket: &Ticket<'_>) -> bool {
         ticket.ask(&Arc::default())
     }
 
-    fn crowd(queue: &Mutex<Queue>, count: usize) -> Vec<Ticket<'_>> {
+    fn crowd(queue: &Queues, count: usize) -> Vec<Ticket<'_>> {
         let new = |_| ticket(queue, Urgency::New);
         let all: Vec<_> = (0..count).map(new).collect();
         assert_eq!(all.iter().filter(|one| may_begin(one)).count(), PLACES);
@@ -180,12 +189,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_free_place_goes_to_a_resuming_session_and_operators_need_none() {
-        let queue = Mutex::new(Queue::new());
+    async fn a_free_place_goes_to_a_resuming_session_and_other_clusters_have_their_own() {
+        let queue = Mutex::new(BTreeMap::new());
         let mut new = crowd(&queue, PLACES + 1);
         let resuming = ticket(&queue, Urgency::Resuming);
         assert!(!may_begin(&resuming));
         assert!(may_begin(&ticket(&queue, Urgency::Operator)));
+        assert!(may_begin(&Ticket::at(
+            Some(&queue),
+            &config("other:1"),
+            Urgency::New
+        )));
         new.remove(0);
         assert!(!may_begin(new.last().unwrap()));
         assert!(may_begin(&resuming));
@@ -193,9 +207,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_short_session_overtakes_longer_ones() {
-        let queue = Mutex::new(Queue::new());
+        let queue = Mutex::new(BTreeMap::new());
         let mut long = crowd(&queue, 2 * PLACES);
-        let short = Ticket::at(Some(&queue), Urgency::New, Instant::now());
+        let short = config("unused:1").session_timeout(Duration::from_secs(1));
+        let short = Ticket::at(Some(&queue), &short, Urgency::New);
         assert!(!may_begin(&short));
         long.remove(0);
         assert!(may_begin(&short));
@@ -204,11 +219,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_round_keeps_its_place_longer_if_its_server_is_answering() {
         for (reported, is_free) in [(Progress::Running, true), (Progress::Answering, false)] {
-            let queue = Mutex::new(Queue::new());
+            let queue = Mutex::new(BTreeMap::new());
             let round = async || {
                 progress::report(reported);
                 tokio::time::sleep(2 * HOLD).await;
-                queue.lock().unwrap().admitted.is_empty()
+                queue.lock().unwrap().is_empty()
             };
             assert_eq!(ticket(&queue, Urgency::New).run(None, round).await, is_free);
         }
@@ -216,7 +231,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rounds_whose_runtime_stands_still_lose_their_places() {
-        let queue = Mutex::new(Queue::new());
+        let queue = Mutex::new(BTreeMap::new());
         let (_stopped, began) = (crowd(&queue, 10 * PLACES), Instant::now());
         let last = ticket(&queue, Urgency::New);
         let waited = last.run(None, || ready(began.elapsed())).await;
@@ -226,7 +241,7 @@ mod tests {
     /// However long the queue is, it neither stops nor lets its rest go at once.
     #[tokio::test(start_paused = true)]
     async fn rounds_that_get_no_answer_begin_at_a_steady_rate() {
-        static QUEUE: Mutex<Queue> = Mutex::new(Queue::new());
+        static QUEUE: Queues = Mutex::new(BTreeMap::new());
         let (began, (report, begun)) = (Instant::now(), std::sync::mpsc::channel());
         let batches = 100;
         for _ in 0..batches * PLACES {
@@ -246,7 +261,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_round_whose_time_runs_out_begins_without_a_place() {
-        let queue = Mutex::new(Queue::new());
+        let queue = Mutex::new(BTreeMap::new());
         let (_others, began) = (crowd(&queue, PLACES), Instant::now());
         let last = ticket(&queue, Urgency::New);
         let waited = last.run(Some(began + CHECK_EVERY), || ready(began.elapsed()));
@@ -256,8 +271,8 @@ mod tests {
     #[test]
     fn a_child_process_does_not_need_the_lock_of_its_parent() {
         let processes = Processes::new();
-        let _held = processes.queue(7).unwrap().lock().unwrap();
-        assert!(processes.queue(8).unwrap().try_lock().is_ok());
-        assert!(processes.queue(7).unwrap().try_lock().is_err());
+        let _held = processes.queues(7).unwrap().lock().unwrap();
+        assert!(processes.queues(8).unwrap().try_lock().is_ok());
+        assert!(processes.queues(7).unwrap().try_lock().is_err());
     }
 }
