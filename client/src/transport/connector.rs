@@ -478,7 +478,7 @@ impl Connector {
         ticket.run(until, round).await.ok_or(Unreachable(failed))
     }
 
-    /// Returns the rank of a round among those of this process, and the end of its wait for them.
+    /// Returns the rank of a round in its queue, and the end of its wait there.
     fn place_in_queue(
         &self,
         cluster: Option<ClusterId>,

@@ -5,7 +5,7 @@
 //! reach the front of several queues at the same time. Only clients with the same endpoints share a queue,
 //! so that a dead cluster delays no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,7 +32,9 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 /// The longest session timeout that counts for the order.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-type Queues = Mutex<BTreeMap<Arc<[String]>, Queue>>;
+/// The configured endpoints of a client, whose order does not count.
+type Endpoints = Arc<BTreeSet<String>>;
+type Queues = Mutex<BTreeMap<Endpoints, Queue>>;
 
 /// The queues, with the id of their process. A child of `fork` takes the next free entry, because a
 /// thread that it lacks can hold the lock of its parent's.
@@ -56,7 +58,7 @@ impl Processes {
 /// The order in a queue: by urgency, by a session timeout from the arrival, and by the arrival itself.
 type Rank = (Urgency, Instant, u64);
 
-/// The rounds with one list of endpoints, each with the time at which it last asked for a place.
+/// The rounds with the same endpoints, each with the time at which it last asked for a place.
 #[derive(Default)]
 struct Queue {
     admitted: BTreeMap<Rank, Instant>,
@@ -83,7 +85,7 @@ impl Queue {
 pub(super) struct Ticket<'a> {
     /// `None` if the round needs no place.
     queues: Option<&'a Queues>,
-    endpoints: Arc<[String]>,
+    endpoints: Endpoints,
     rank: Rank,
 }
 
@@ -97,7 +99,7 @@ impl<'a> Ticket<'a> {
         let due = Instant::now() + config.session_timeout.min(TIMEOUT_MAX);
         Self {
             queues: queues.filter(|_| urgency != Urgency::Operator),
-            endpoints: config.endpoints.as_slice().into(),
+            endpoints: Arc::new(config.endpoints.iter().cloned().collect()),
             rank: (urgency, due, ARRIVALS.fetch_add(1, Ordering::Relaxed)),
         }
     }
@@ -203,6 +205,15 @@ mod tests {
         new.remove(0);
         assert!(!may_begin(new.last().unwrap()));
         assert!(may_begin(&resuming));
+    }
+
+    #[test]
+    fn the_order_of_the_endpoints_does_not_count() {
+        let key = |endpoints: [&str; 2]| {
+            let config = ClientConfig::new(endpoints, "", "", "");
+            Ticket::at(None, &config, Urgency::New).endpoints.clone()
+        };
+        assert_eq!(key(["a:1", "b:1"]), key(["b:1", "a:1"]));
     }
 
     #[tokio::test(start_paused = true)]

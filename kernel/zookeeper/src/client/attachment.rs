@@ -73,7 +73,7 @@ impl Client {
     ///
     /// A server that has crashed can attach the session before it has applied the last requests of an
     /// earlier connection. The next request would then have the id of one of these, and get its reply
-    /// in place of being executed. Such a connection ends here, or in the kernel (rule R10).
+    /// in place of being executed. The gateway or the kernel ends such a connection (rule R10).
     pub(super) fn probe(&mut self, text: String, cx: &mut Shared) {
         let refusal = Refusal::BadArguments {
             reason: text.clone(),
