@@ -323,6 +323,10 @@ impl Reader<'_> {
                 self.since(*arrived, |rules| self.has(rules, *right, target))
             }
             (Asked::Document, Err(refusal)) if refusal.is_access_denied() => !sees_all,
+            // The gateway's read of a session's waits can arrive after its identity has lost access.
+            (Asked::Own, Err(refusal)) if refusal.is_access_denied() => {
+                !rules.admits(&self.stream.credential)
+            }
             (_, Err(refusal)) => !refusal.is_access_denied(),
             (Asked::Document, Ok(_)) => sees_all,
             (Asked::Sessions, Ok(ReadOutcome::Sessions(listed))) => {
