@@ -142,6 +142,10 @@ pub(crate) async fn handshake(
     failed: impl FnOnce(&folkmoot_quic::ConnectionError),
 ) -> Option<folkmoot_quic::Connection> {
     let from = canonical(from);
+    if accepted.as_ref().is_err_and(is_stray) {
+        tracing::debug!(%from, "a packet of a {who} belongs to no handshake");
+        return None;
+    }
     match async { accepted?.await }.await {
         Ok(connection) => return Some(connection),
         // Clients try several servers at once, and keep the first that answers. A peer gives up an
@@ -155,6 +159,13 @@ pub(crate) async fn handshake(
         }
     }
     None
+}
+
+/// Returns whether a first packet was refused because it begins no handshake. After a restart, a server
+/// still gets the later packets of handshakes with its former process, and cannot decrypt them.
+fn is_stray(error: &folkmoot_quic::ConnectionError) -> bool {
+    matches!(error, folkmoot_quic::ConnectionError::TransportError(error)
+        if error.code == folkmoot_quic::TransportErrorCode::PROTOCOL_VIOLATION)
 }
 
 /// Returns whether a handshake failed only because the other side stopped answering, or gave it up.
@@ -332,4 +343,25 @@ fn transport(protocol: Protocol) -> TransportConfig {
             .keep_alive_interval(Some(CLIENT_KEEP_ALIVE));
     }
     config
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_quic::{ConnectionError, TransportErrorCode};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stray_packet_is_no_failed_handshake() {
+        let no_common_protocol = TransportErrorCode::crypto(120);
+        for (code, is_failure) in [
+            (TransportErrorCode::PROTOCOL_VIOLATION, false),
+            (no_common_protocol, true),
+        ] {
+            let (from, mut has_failed) = ((Ipv4Addr::LOCALHOST, 1).into(), false);
+            let refused = Err(ConnectionError::TransportError(code.into()));
+            handshake(from, refused, "peer", |_| has_failed = true).await;
+            assert_eq!(has_failed, is_failure, "{code:?}");
+        }
+    }
 }
