@@ -11,7 +11,7 @@ mod election;
 mod latch;
 #[path = "../../../tests/plugins/tests/recipes/lock.rs"]
 mod lock;
-#[path = "../../../tests/plugins/tests/recipes/queue.rs"]
+#[path = "../../../tests/plugins/tests/recipes/queue/mod.rs"]
 mod queue;
 #[path = "../../../tests/plugins/tests/recipes/rate_limit.rs"]
 mod rate_limit;
