@@ -633,6 +633,8 @@ mutations! {
     KeepLead = "R69",
     /// A server never sends its clients away.
     KeepClients = "R69",
+    /// A server that is paused again and again has no fault.
+    ExcuseAllPauses = "R69",
     /// A server compares its disk with the quickest one, and not with those of a majority.
     CompareWithQuickest = "R69",
     /// Each spike counts as a hang, although all servers have such spikes.

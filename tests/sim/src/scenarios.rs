@@ -345,6 +345,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R69" => replacements::a_long_migration_is_no_fault_of_the_leader,
     "R69" => slow_disks::a_leader_whose_disk_alone_is_slow_gives_way,
     "R69" => slow_disks::clients_leave_a_follower_whose_disk_hangs,
+    "R69" => slow_disks::clients_leave_a_follower_that_is_paused_again_and_again,
     "R69" => slow_disks::a_server_that_each_commit_needs_keeps_its_place,
     "R69" => slow_disks::spikes_on_all_disks_do_not_move_the_lead_around,
     "R69" => slow_disks::a_fault_that_follows_the_lead_moves_it_ever_more_rarely,

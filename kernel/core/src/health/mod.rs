@@ -12,6 +12,7 @@
 mod comparison;
 mod lead;
 mod links;
+mod pauses;
 mod peers;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use folkmoot_proto::{LogIndex, ServerId, Tick};
 use self::comparison::{Comparison, is_outdone};
 use self::lead::{Burden, Candidate, Lead};
 pub use self::links::Links;
+use self::pauses::Pauses;
 pub use self::peers::Peers;
 pub use self::verdict::{Fault, Report, Service, SlowDisk, Verdict};
 use self::writes::Writes;
@@ -34,8 +36,6 @@ use crate::mutation::{self, Mutation};
 
 /// The shortest and the longest time between two reviews. Consensus takes thousands of turns in a second.
 pub const REVIEW_EVERY_MS: (u64, u64) = (25, 100);
-/// A longer time between two reviews is a pause of this process. It explains the delays of a fit server.
-const PAUSE_MS: u64 = 400;
 /// The time without a leader after which a server has a fault. Noticing the loss takes up to a second more.
 const LEADERLESS_MS: u64 = 900;
 /// The same for any other delay. The fault ends below half of this.
@@ -46,8 +46,6 @@ const WELL_MS: u64 = 300;
 const REPORT_EVERY_MS: u64 = 250;
 /// The time for which a change must last, so that the reports of all servers can show it.
 const LASTS_MS: u64 = 2 * REPORT_EVERY_MS;
-/// The turns that hang in a series before that is a fault. The first can contain a pause of the process.
-const HANGS_MAX: u32 = 3;
 
 /// The state of a server outside consensus.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,8 +59,6 @@ pub struct Symptoms {
     /// Whether it still compiles a plugin that is in use, and whether it has failed to.
     pub is_loading: bool,
     pub lacks_plugin: bool,
-    /// Whether other threads have run since the last review, for much longer than a turn takes.
-    pub has_hung: bool,
 }
 
 /// The decisions of a leader.
@@ -80,12 +76,9 @@ pub struct Health {
     writes: Writes,
     lead: Lead,
     reviewed_at: Tick,
-    /// The start, or the end of the last pause without a fault.
+    pauses: Pauses,
+    /// The start, or the end of the last pause that explains the delays before it.
     resumed_at: Tick,
-    /// The end of the last pause. The messages of peers can still be unread.
-    paused_at: Option<Tick>,
-    /// The number of turns that have hung one soon after the other, and the end of the last.
-    hung: Option<(u32, Tick)>,
     /// The length of the present stall of execution.
     execution_ms: u64,
     /// The last time with a leader, without one, with a delay, and without a better server.
@@ -111,9 +104,8 @@ impl Health {
             writes: Writes::new(now),
             lead,
             reviewed_at: now,
+            pauses: Pauses::default(),
             resumed_at: now,
-            paused_at: None,
-            hung: None,
             execution_ms: 0,
             led_at: now,
             leaderless_at: now,
@@ -208,7 +200,7 @@ impl Health {
         self.observe(now, vitals, own);
         let delay_ms = self.find_fault(vitals, own);
         let is_usable =
-            own.is_listed && vitals.leader.is_some() && self.fault != Some(Fault::Network);
+            own.is_listed && vitals.leader.is_some() && self.fault != Some(Fault::Stalls);
         let latencies = Latencies {
             delay_ms: is_usable.then_some(delay_ms),
             latest_ms: self.writes.last_ms(now).max(self.age(vitals.writing_since)),
@@ -254,21 +246,14 @@ impl Health {
     }
 
     fn observe(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) {
-        if now.millis_since(core::mem::replace(&mut self.reviewed_at, now)) > PAUSE_MS {
-            (self.paused_at, self.delayed_at) = (Some(now), now);
-            if self.fault.is_none() {
-                self.resumed_at = now;
-            }
+        let before = core::mem::replace(&mut self.reviewed_at, now);
+        let was_paused = self.pauses.observe(before, now);
+        if was_paused && matches!(self.fault, None | Some(Fault::Stalls)) {
+            self.resumed_at = now;
         }
-        self.hung = match own.has_hung {
-            true => Some((
-                self.hung.map_or(1, |(count, _)| count.saturating_add(1)),
-                now,
-            )),
-            false => self
-                .hung
-                .filter(|(_, end)| now.millis_since(*end) < FAULT_MS),
-        };
+        if was_paused || self.pauses.fault_since.is_some() {
+            self.delayed_at = now;
+        }
         match vitals.leader {
             Some(_) => self.led_at = now,
             None => self.leaderless_at = now,
@@ -312,7 +297,6 @@ impl Health {
             None | Some(Fault::NoLeader) => FAULT_MS,
             Some(_) => FAULT_MS / 2,
         };
-        let hangs = self.hung.is_some_and(|(count, _)| count >= HANGS_MAX);
         let is_leaderless = self.age(Some(self.led_at)) > LEADERLESS_MS;
         // Without a leader, a server falls behind, but can still serve local reads.
         let counts = |fault| fault != Fault::Behind || !is_leaderless;
@@ -323,7 +307,7 @@ impl Health {
         };
         // The causes come first, but their effects can seem to begin a moment earlier.
         let cause = first_beyond(limit_ms).and(first_beyond(limit_ms - REPORT_EVERY_MS));
-        self.fault = (hangs.then_some(Fault::Network))
+        self.fault = (self.pauses.fault_since.map(|_| Fault::Stalls))
             .or(cause.map(|it| it.0))
             .or(is_leaderless.then_some(Fault::NoLeader));
         let delay_ms = delays.iter().map(|it| it.1).max().unwrap_or(0);
@@ -340,8 +324,8 @@ impl Health {
         comparison: Comparison,
     ) -> Service {
         let now = self.reviewed_at;
-        // Without a leader or a network, no heartbeat passes, so any server with both is better.
-        let is_useless = vitals.leader.is_none() || self.fault == Some(Fault::Network);
+        // Without a leader, no heartbeat passes, so any server with one is better.
+        let is_useless = vitals.leader.is_none();
         let is_better = |other: Report| {
             let is_quicker = |its_ms: u64| {
                 delay_ms > comparison.tolerance_ms(other.latencies) && is_outdone(delay_ms, its_ms)
@@ -371,7 +355,12 @@ impl Health {
             };
             !is_useless && other.latencies.delay_ms.is_some_and(is_late)
         };
-        let has_better = any_is_better && has_lasted;
+        let has_better = match self.pauses.fault_since {
+            None => any_is_better && has_lasted,
+            Some(_) if self.service.sends_away() => self.peers.any_last(Tick::ZERO, |it| it.serves),
+            // A server that shares the pauses is not well, from their beginning until after their end.
+            Some(since) => self.peers.any_last(since, |it| it.is_well),
+        };
         if (has_better || self.may_be_cut_off(vitals)) && !mutation::is_on(Mutation::KeepClients) {
             Service::SendsAway(fault)
         } else if self.peers.reports(now).any(is_worse)
@@ -391,7 +380,7 @@ impl Health {
         let has_unread = |at| now.millis_since(at) < peers::REPORT_LASTS_MS;
         vitals.leader.is_none()
             && 2 * vitals.voters.iter().filter(is_silent).count() > vitals.voters.len()
-            && (self.service.sends_away() || !self.paused_at.is_some_and(has_unread))
+            && (self.service.sends_away() || !self.pauses.resumed_at.is_some_and(has_unread))
     }
 
     fn report(&mut self, vitals: &Vitals, own: Symptoms, latencies: Latencies) -> Option<Report> {

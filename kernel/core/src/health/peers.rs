@@ -102,6 +102,18 @@ impl Peers {
         self.reports(now).any(|it| it.fitness.serves)
     }
 
+    /// Returns whether one of the last reports since a time passes a test. They age only against each
+    /// other, because a server that stalls reads few of them.
+    pub(super) fn any_last(&self, since: Tick, test: impl Fn(Fitness) -> bool) -> bool {
+        let all = self.peers.values().filter_map(|peer| match *peer {
+            Peer::Heard(_, report) => report.filter(|(at, _)| *at >= since),
+            Peer::Ended(_) => None,
+        });
+        let newest = all.clone().fold(since, |newest, (at, _)| newest.max(at));
+        let mut last = all.filter(|(at, _)| newest.millis_since(*at) < REPORT_LASTS_MS);
+        last.any(|(_, report)| test(report.fitness))
+    }
+
     fn lacks_reports(&self, peer: ServerId, now: Tick) -> bool {
         let peer = self.peers.get(&peer);
         matches!(peer, Some(Peer::Heard(at, None)) if now.millis_since(*at) < REPORT_LASTS_MS)

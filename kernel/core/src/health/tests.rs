@@ -17,6 +17,7 @@ struct Server {
     own: Symptoms,
     version: Version,
     is_cut_off: bool,
+    is_paused: bool,
 }
 
 impl Server {
@@ -39,6 +40,7 @@ impl Server {
             },
             version: Version::NEWEST,
             is_cut_off: false,
+            is_paused: false,
         }
     }
 
@@ -75,15 +77,24 @@ impl Run {
 
 /// Runs three servers. `change` gets the id, the time since [`START_MS`], and a healthy server.
 fn run(change: impl Fn(u64, u64, &mut Server)) -> Run {
+    run_for(9_000, change)
+}
+
+fn run_for(end_ms: u64, change: impl Fn(u64, u64, &mut Server)) -> Run {
     let (mut all, mut run) = (IDS.map(|id| Health::new(id, at(0))), Run::default());
-    for millis in (0..9_000).step_by(50) {
+    // A server that was paused reads these only after its next review.
+    let mut unread: [Vec<(ServerId, PeerMessage)>; 3] = Default::default();
+    for millis in (0..end_ms).step_by(50) {
         let mut servers = IDS.map(|_| Server::well(millis));
         for (id, server) in (1..).zip(&mut servers).filter(|_| millis >= START_MS) {
             change(id, millis - START_MS, server);
         }
-        for (from, server) in servers.iter().enumerate() {
+        for (from, server) in servers.iter().enumerate().filter(|(_, it)| !it.is_paused) {
             let before = all[from].service;
             let (verdict, succession) = all[from].judge(at(millis), &server.vitals, server.own);
+            for (peer, message) in unread[from].drain(..) {
+                all[from].peers.received(peer, &message, at(millis));
+            }
             run.last_tolerance_ms[from] = verdict.tolerance_ms;
             if verdict.service != before {
                 run.changes[from].push((millis - START_MS, verdict.service));
@@ -99,9 +110,11 @@ fn run(change: impl Fn(u64, u64, &mut Server)) -> Run {
             for to in
                 (0..3).filter(|to| *to != from && !server.is_cut_off && !servers[*to].is_cut_off)
             {
-                all[to]
-                    .peers
-                    .received(IDS[from], message.as_ref().unwrap_or(&OTHER), at(millis));
+                let message = message.clone().unwrap_or(OTHER);
+                match servers[to].is_paused {
+                    true => unread[to].push((IDS[from], message)),
+                    false => all[to].peers.received(IDS[from], &message, at(millis)),
+                }
             }
         }
     }
@@ -289,19 +302,85 @@ fn a_pause_of_the_whole_process_is_no_fault_and_no_partition() {
     assert_eq!(server.verdict(&mut health, 8_000).service, Service::Waits);
 }
 
+/// Returns whether a server is paused. It repeats these lengths of a pause and a run for 30 s.
+fn is_paused(pattern: &[(u64, u64)], millis: u64) -> bool {
+    let mut at = millis % pattern.iter().map(|it| it.0 + it.1).sum::<u64>();
+    for (paused_ms, running_ms) in pattern {
+        match at.checked_sub(paused_ms + running_ms) {
+            Some(later) => at = later,
+            None => return at < *paused_ms && millis < 30_000,
+        }
+    }
+    unreachable!()
+}
+
+const STALLS: [&[(u64, u64)]; 8] = [
+    &[(500, 100)],
+    &[(700, 50)],
+    &[(750, 600)],
+    &[(1_000, 50)],
+    &[(1_500, 200)],
+    &[(3_000, 100)],
+    &[(8_000, 2_000)],
+    &[(5_000, 1_000), (500, 1_000)],
+];
+
 #[test]
-fn turns_that_hang_again_and_again_are_no_pauses() {
-    let (mut health, mut server) = (Health::new(IDS[0], at(0)), Server::well(0));
-    for (millis, has_hung, fault) in [
-        (10_000, true, None),
-        (11_400, false, None),
-        (12_000, true, None),
-        (13_000, true, Some(Fault::Network)),
-        (13_025, false, Some(Fault::Network)),
-        (13_000 + FAULT_MS, false, None),
+fn a_server_that_is_mostly_paused_sends_its_clients_away_until_that_ends() {
+    let services = |pattern, read_every_ms| {
+        let run = run_for(40_000, |id, millis, server| {
+            server.is_paused = id == 3 && is_paused(pattern, millis);
+            server.is_cut_off = id == 3 && millis % read_every_ms > 1_000;
+            // The others still serve with this delay, but are not well.
+            if id != 3 && (29_000..31_000).contains(&millis) {
+                server.own.executing_since = Some(at(START_MS + millis - WELL_MS - 1));
+            }
+        });
+        run.services()
+    };
+    for pattern in STALLS {
+        // Connections end in long pauses, so some runs get no report.
+        for read_every_ms in [1, 5_000] {
+            let [first, second, mut third] = services(pattern, read_every_ms);
+            assert_eq!([first, second], [[], []], "{pattern:?}");
+            third.dedup_by_key(|it| it.sends_away());
+            third.retain(|it| *it != Service::Waits);
+            let expected = [Service::SendsAway(Fault::Stalls), Service::Serves];
+            assert_eq!(third, expected, "{pattern:?} {read_every_ms}");
+        }
+    }
+    // They are short, rare, or too few.
+    for pattern in [
+        &[(300, 100)],
+        &[(500, 700)],
+        &[(3_000, 3_500)],
+        &[(20_000, 100)],
     ] {
-        server.own.has_hung = has_hung;
-        assert_eq!(server.verdict(&mut health, millis).fault, fault);
+        assert_eq!(services(pattern, 1), [[]; 3], "{pattern:?}");
+    }
+}
+
+#[test]
+fn nobody_sends_its_clients_to_a_server_that_shares_its_pauses_or_needs_it() {
+    for pattern in STALLS {
+        // The last server resumes later than the others, and the second has no leader.
+        let shared = run_for(40_000, |id, millis, server| {
+            let is_late = id == 3 && is_paused(pattern, millis.saturating_sub(50));
+            server.is_paused = is_paused(pattern, millis) || (is_late && pattern[0].1 > 50);
+            let has_none = id == 2 && millis < 30_000 && pattern[0].1 < 500;
+            server.vitals.leader.take_if(|_| has_none);
+        });
+        let needed = run_for(30_000, |id, millis, server| {
+            (server.is_paused, server.is_cut_off) =
+                (id == 3 && is_paused(pattern, millis), id == 2);
+            (server.vitals.commit, server.vitals.awaits_commit) = (LogIndex(START_MS), true);
+        });
+        let services = [shared.services().concat(), needed.services()[2].clone()];
+        let is_gone = |it: &Service| *it == Service::SendsAway(Fault::Stalls);
+        assert!(
+            !services.concat().iter().any(is_gone),
+            "{pattern:?}: {services:?}"
+        );
     }
 }
 

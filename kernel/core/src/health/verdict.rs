@@ -21,6 +21,8 @@ pub enum Fault {
     NoCommit,
     #[error("its thread for the network has stalled: check its processors and its log")]
     Network,
+    #[error("it stalls again and again: check its host, its processors and its log")]
+    Stalls,
 }
 
 /// What a server does with its clients.

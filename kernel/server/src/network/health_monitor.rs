@@ -74,7 +74,7 @@ impl HealthMonitor {
         if !self.health.is_due(now) {
             return;
         }
-        let has_hung = (self.services.watchdog).review(self.health.peers.any_serves(now));
+        (self.services.watchdog).review(self.health.peers.any_serves(now));
         let (status, view) = (consensus.status(), &self.services.view);
         let executed = view.status();
         let is_following = status.leader.is_some() && status.commit_index.0 > 0;
@@ -99,7 +99,6 @@ impl HealthMonitor {
             is_listed: self.is_level
                 && role.is_some_and(|role| role.is_voter() || role == ServerRole::Observer),
             applied: executed.applied_index,
-            has_hung,
             executing_since: view.stalled_since(now),
             is_loading,
             lacks_plugin: view.lacks_plugin(),

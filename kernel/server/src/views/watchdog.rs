@@ -18,15 +18,14 @@ impl Watchdog {
             && self.has_serving_peer.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the process has run for a while without the network stage. A pause of the whole
-    /// process can have one look before it, and one after it.
-    pub(crate) fn review(&self, has_serving_peer: bool) -> bool {
+    /// Records that the network stage runs.
+    pub(crate) fn review(&self, has_serving_peer: bool) {
+        // A pause of the whole process can have one look before it, and one after it.
         let has_hung = self.looks.swap(0, Ordering::Relaxed) > 2;
         // After a hang, the reports of the peers are still unread.
         if has_serving_peer || !has_hung {
             (self.has_serving_peer).store(has_serving_peer, Ordering::Relaxed);
         }
-        has_hung
     }
 }
 
@@ -38,11 +37,16 @@ mod tests {
     fn a_hung_network_thread_loses_its_clients_only_to_a_server_that_serves() {
         for has_serving_peer in [true, false] {
             let watchdog = Watchdog::default();
-            assert!(!watchdog.review(has_serving_peer));
-            let alarms = (0..20).filter(|_| watchdog.look()).count();
-            assert_eq!(alarms, usize::from(has_serving_peer));
-            assert!(watchdog.review(has_serving_peer));
-            assert!(!watchdog.look() && !watchdog.look() && !watchdog.review(true));
+            let alarms = |looks| (0..looks).filter(|_| watchdog.look()).count();
+            watchdog.review(has_serving_peer);
+            assert_eq!(alarms(20), usize::from(has_serving_peer));
+            // After a hang, no peer seems to serve.
+            watchdog.review(false);
+            assert_eq!(alarms(20), usize::from(has_serving_peer));
+            watchdog.review(true);
+            assert_eq!(alarms(2), 0);
+            watchdog.review(false);
+            assert_eq!(alarms(20), 0);
         }
     }
 }

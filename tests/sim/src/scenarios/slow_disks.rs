@@ -66,6 +66,21 @@ pub(super) fn clients_leave_a_follower_whose_disk_hangs() -> Result<(), String> 
     })
 }
 
+pub(super) fn clients_leave_a_follower_that_is_paused_again_and_again() -> Result<(), String> {
+    let plan = |paused: &[usize], pause_ms| Plan {
+        paused: paused.to_vec(),
+        pause_ms,
+        ..lasting(&[0, 0, 0])
+    };
+    for pause_ms in [(1_000, 50), (1_500, 200), (3_000, 100)] {
+        check(&plan(&[1], pause_ms), |it| {
+            it.elections_ms.is_empty() && it.sent_away == 1
+        })?;
+    }
+    check(&plan(&[1], (1_500, 2_000)), is_calm)?;
+    check(&plan(&[0, 1, 2], (600, 200)), |it| it.sent_away == 0)
+}
+
 pub(super) fn a_server_that_each_commit_needs_keeps_its_place() -> Result<(), String> {
     check(&lasting(&[2_000, 2_000, 0]), is_calm)?;
     check(&lasting(&[120, 120, 0]), is_calm)?;

@@ -1,5 +1,5 @@
-//! Worlds whose only faults are slow disks, a dead server and transfers. They check the bounds of the
-//! guarantees while these faults last.
+//! Worlds whose only faults are slow disks, pauses, a dead server and transfers. They check the bounds of
+//! the guarantees while these faults last.
 
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation};
@@ -36,6 +36,10 @@ pub(crate) struct Plan {
     pub(crate) follows_lead: bool,
     /// The server that dies after 5 s.
     pub(crate) dead: Option<usize>,
+    /// The servers that are paused again and again.
+    pub(crate) paused: Vec<usize>,
+    /// The length of each pause, and of the time between two.
+    pub(crate) pause_ms: (u64, u64),
     pub(crate) transfer_every_ms: Option<u64>,
     /// Whether the writers rest.
     pub(crate) is_idle: bool,
@@ -58,9 +62,8 @@ impl Plan {
             seed,
             disks: (0..voters).map(disk).collect(),
             dead: dice.chance(400).then(|| dice.below(voters) as usize),
-            follows_lead: false,
-            transfer_every_ms: None,
             is_idle: dice.chance(150),
+            ..Self::default()
         }
     }
 
@@ -317,6 +320,14 @@ impl Trial<'_> {
                     .is_some_and(|every| millis % every == 0)
             }) {
                 self.world.servers[leader].transfer_leadership(&mut self.world.ctx, None);
+            }
+            for paused in &plan.paused {
+                let (server, ctx) = (&mut self.world.servers[place(*paused)], &mut self.world.ctx);
+                match millis % (plan.pause_ms.0 + plan.pause_ms.1) {
+                    0 => server.resume(ctx),
+                    at if at == plan.pause_ms.1 => server.pause(ctx),
+                    _ => {}
+                }
             }
             self.write(millis);
             self.check_leases();
