@@ -52,6 +52,11 @@ const FLOOD_LASTS: Duration = Duration::from_secs(1);
 const WAITING_MAX: usize = 4096;
 /// The connections beyond the server's limit that operators may have.
 const OPERATORS_MAX: usize = 64;
+/// The time for which a server lacks the time for handshakes before that is a problem. It is normal for
+/// a moment after each start, and after the failure of another server.
+const OVERLOAD_LASTS: Duration = Duration::from_secs(5);
+/// The time without such a refusal that ends an overload.
+const OVERLOAD_GAP: Duration = Duration::from_secs(2);
 /// The time without a refusal after which the problem ends.
 const PROBLEM_LASTS: Duration = Duration::from_secs(10);
 
@@ -72,6 +77,8 @@ struct Queue<T> {
     old_demand: Range<Instant>,
     /// The urgency that got the last turn.
     last: Urgency,
+    /// The first and the last refusal of the latest overload.
+    overload: Option<(Instant, Instant)>,
 }
 
 impl<T> Queue<T> {
@@ -85,6 +92,7 @@ impl<T> Queue<T> {
             has_old_clients: false,
             old_demand: now..now,
             last: Urgency::New,
+            overload: None,
         }
     }
 
@@ -175,6 +183,14 @@ impl<T> Queue<T> {
             .then_some(self.free_at)
     }
 
+    /// Records a refusal for lack of time, and returns whether the overload has lasted.
+    fn refused(&mut self, now: Instant) -> bool {
+        let present = self.overload.filter(|(_, last)| now < *last + OVERLOAD_GAP);
+        let first = present.map_or(now, |(first, _)| first);
+        self.overload = Some((first, now));
+        now >= first + OVERLOAD_LASTS
+    }
+
     fn answered(&mut self, time: Duration) {
         self.answer = (7 * self.answer + time.clamp(ANSWER.0, ANSWER.1)) / 8;
     }
@@ -263,7 +279,7 @@ impl Handshakes {
                 *count += 1;
             }
         }
-        if has_room && !has_time {
+        if has_room && !has_time && lock(&self.queue).refused(Instant::now()) {
             self.refused(
                 "more connect than it has time for: they try again, and if this lasts, \
                  let clients keep their connections, or add processors or observers",
@@ -457,6 +473,23 @@ mod tests {
             }
         }
         assert!(services.problems.list()[0].message.contains("add memory"));
+    }
+
+    #[test]
+    fn a_lack_of_time_is_a_problem_only_if_it_lasts() {
+        let services = Arc::new(Services::idle().0);
+        let handshakes = Handshakes::new("clients", 1, services.clone());
+        assert!(handshakes.decide(Urgency::New, false).is_none());
+        assert!(services.problems.list().is_empty());
+        let now = Instant::now();
+        lock(&handshakes.queue).overload = Some((now - OVERLOAD_LASTS, now + OVERLOAD_LASTS));
+        assert!(handshakes.decide(Urgency::New, false).is_none());
+        assert!(services.problems.list()[0].message.contains("processors"));
+
+        let (mut queue, began) = queue::<()>(1);
+        let has_lasted = |second: &u64| queue.refused(began + Duration::from_secs(*second));
+        let seconds = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11, 12, 14].into_iter();
+        assert_eq!(Vec::from_iter(seconds.filter(has_lasted)), [11, 12]);
     }
 
     #[test]
