@@ -211,7 +211,8 @@ impl Servers for Own {
     }
 
     fn leader(&self) -> usize {
-        self.cluster.leader_of(SERVERS) as usize - 1
+        // One server can be down.
+        self.cluster.leader_of(SERVERS - 1) as usize - 1
     }
 
     fn kill(&mut self, server: usize) {

@@ -211,6 +211,8 @@ struct Storm {
     /// The term and the lost sessions at the last verdict. The next one covers all that follows.
     term: u64,
     lost: u64,
+    /// These are zero during the start, because the idle clients take a part of the processors for good.
+    calm: Rates,
 }
 
 /// The state before an event.
@@ -218,7 +220,14 @@ struct Before {
     at_ms: u64,
     counts: Vec<Counts>,
     generators: Usage,
-    rate: f64,
+}
+
+/// The writes per second of a calm cluster. Each write through a follower takes a further round trip, and
+/// an event can move the writer or the lead.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rates {
+    at_leader: f64,
+    at_follower: f64,
 }
 
 impl Storm {
@@ -239,13 +248,13 @@ impl Storm {
         };
         let (mut cluster, context) = (cluster, context());
         let endpoints = cluster.endpoints();
-        let start_writer = || match fleet.library {
+        let start_writer = |first| match fleet.library {
             Library::Current | Library::Released => {
-                Writer::start::<Folkmoot>(endpoints.clone(), context.clone())
+                Writer::start::<Folkmoot>(endpoints.clone(), first, context.clone())
             }
-            _ => Writer::start::<ZooKeeper>(endpoints.clone(), context.clone()),
+            _ => Writer::start::<ZooKeeper>(endpoints.clone(), first, context.clone()),
         };
-        let writer = start_writer();
+        let writer = start_writer(0);
         baseline(&writer).await?;
         let (empty, term) = (Usage::of(&cluster.processes()), cluster.term());
         let folder = context.parent().unwrap_or(disk);
@@ -254,11 +263,11 @@ impl Storm {
             follower: 0,
             term,
             lost: 0,
+            calm: Rates::default(),
             generators: Generators::start(fleet, &endpoints, folder, zookeeper)?,
             cluster,
         };
-        // The idle clients take a part of the processors for good, so there is no former rate.
-        let before = storm.before(0.0)?;
+        let before = storm.before()?;
         let started = storm
             .settle(Event::Start, (0, None), &before, &writer)
             .await?;
@@ -270,8 +279,20 @@ impl Storm {
             eprintln!("the clients have not calmed down: skipping the other events");
             return Ok(costs);
         }
-        let writer = start_writer();
-        let rate = baseline(&writer).await?;
+        let leader = storm.cluster.leader();
+        let in_other_role = baseline(&start_writer(leader.max(1))).await?;
+        let writer = start_writer(0);
+        let (at_leader, at_follower) = match (leader, baseline(&writer).await?) {
+            (0, rate) => (rate, in_other_role),
+            (_, rate) => (in_other_role, rate),
+        };
+        eprintln!(
+            "writes per second: {at_leader:.0} at the leader, {at_follower:.0} at a follower"
+        );
+        storm.calm = Rates {
+            at_leader,
+            at_follower,
+        };
         for &event in Event::value_variants() {
             let is_selected = arguments.events.is_empty() || arguments.events.contains(&event);
             match event {
@@ -279,7 +300,7 @@ impl Storm {
                 Event::Start => {}
                 Event::Spread if fleet.library != Library::Current => {}
                 Event::Spread => record(event, storm.spread().await?),
-                _ => record(event, storm.undergo(event, &writer, rate).await?),
+                _ => record(event, storm.undergo(event, &writer).await?),
             }
         }
         Ok(costs)
@@ -295,20 +316,19 @@ impl Storm {
         [percent(servers), percent(generators), bytes as f64 / 1024.0]
     }
 
-    fn before(&mut self, rate: f64) -> Result<Before> {
+    fn before(&mut self) -> Result<Before> {
         let counts = self.generators.counts()?;
         self.generators.reset_lags();
         Ok(Before {
             at_ms: now_ms(),
             counts,
             generators: Usage::of(&self.generators.processes()),
-            rate,
         })
     }
 
-    async fn undergo(&mut self, event: Event, writer: &Writer, rate: f64) -> Result<Outcome> {
+    async fn undergo(&mut self, event: Event, writer: &Writer) -> Result<Outcome> {
         self.follower = (self.cluster.leader() + 1) % SERVERS;
-        let before = self.before(rate)?;
+        let before = self.before()?;
         let (cluster, mut leaders_gone) = (&mut self.cluster, 0);
         let killed = match event {
             Event::KillFollower => Some(self.follower),
@@ -378,7 +398,11 @@ impl Storm {
         };
         let generators = Usage::of(&self.generators.processes()).since(before.generators);
         let generators_percent = 100.0 * generators.cpu / seconds(before.at_ms, now_ms());
-        let back = writes_are_back(writer, before.rate, last).await;
+        let rate = match writer.server() == Some(self.cluster.leader()) {
+            true => self.calm.at_leader,
+            false => self.calm.at_follower,
+        };
+        let back = writes_are_back(writer, rate, last).await;
         let is_follower = matches!(event, Event::PauseFollower | Event::KillFollower);
         // A client that returns to its first server leaves another one, and does not count.
         let left = |at: usize| counts[at].left[at] - before.counts[at].left[at];
@@ -409,7 +433,7 @@ impl Storm {
 
     /// Waits until each server has nine tenths of its share of the clients.
     async fn spread(&mut self) -> Result<Outcome> {
-        let before = self.before(0.0)?;
+        let before = self.before()?;
         let share = self.fleet.clients * 9 / 10 / SERVERS as u64;
         let is_spread = |cluster: &dyn Servers| {
             (0..SERVERS).all(|server| cluster.connections(server) >= Some(share))
