@@ -123,9 +123,10 @@ pub(super) fn command(library: Library, zookeeper: Option<&Path>) -> Result<Comm
             let Program::ZooKeeper { classpath, .. } = Program::zookeeper(zookeeper, false)? else {
                 bail!("ZooKeeper has no jars");
             };
-            // Each client has two threads.
-            let mut java = Command::new("java");
-            java.args(["-Xss256k", "-cp", &classpath]);
+            // Each client has two threads, and hundreds are runnable in a storm. At the same priority,
+            // they keep a server's threads waiting for most of an election timeout.
+            let mut java = Command::new("nice");
+            java.args(["-n", "10", "java", "-Xss256k", "-cp", &classpath]);
             java.arg(source("IdleClients.java"));
             java
         }
