@@ -171,7 +171,7 @@ impl Server {
         Some(match spare {
             // Nobody expects more of a single server, such as that of `folkmoot dev`.
             _ if self.voters.len() == 1 => return None,
-            None => "no majority of the voters works at present".to_owned(),
+            None => "a working majority cannot be confirmed".to_owned(),
             Some(0) => "the next failure of a server stops the cluster".to_owned(),
             Some(1) => "the cluster survives the failure of one more server".to_owned(),
             Some(more) => format!("the cluster survives the failure of {more} more servers"),
@@ -282,7 +282,7 @@ mod tests {
         assert!(leader_of(&["voter", "observer"]).redundancy().is_empty());
         let mut leader = leader_of(&["voter"; 5]);
         for (survived, line) in [
-            (None, "no majority of the voters works at present"),
+            (None, "a working majority cannot be confirmed"),
             (Some(0), "the next failure of a server stops the cluster"),
             (
                 Some(1),

@@ -214,7 +214,7 @@ impl ClusterStatus {
 fn reserve(leader: &Server, spare: Option<u32>) -> String {
     let reserve = match spare {
         _ if leader.voters.len() == 1 => "It is the only voter.".to_owned(),
-        None => "No majority of the voters works at present.".to_owned(),
+        None => "A working majority cannot be confirmed.".to_owned(),
         Some(0) => "The next failure of a server stops the cluster.".to_owned(),
         Some(1) => "The cluster survives the failure of one server.".to_owned(),
         Some(more) => format!("The cluster survives the failure of {more} servers."),
