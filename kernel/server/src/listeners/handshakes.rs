@@ -55,7 +55,7 @@ const OPERATORS_MAX: usize = 64;
 /// The time for which a server lacks the time for handshakes before that is a problem. It is normal for
 /// a moment after each start, and after the failure of another server.
 const OVERLOAD_LASTS: Duration = Duration::from_secs(5);
-/// The time without such a refusal that ends an overload.
+/// The time without such a refusal that ends an overload before it has become a problem.
 const OVERLOAD_GAP: Duration = Duration::from_secs(2);
 /// The time without a refusal after which the problem ends.
 const PROBLEM_LASTS: Duration = Duration::from_secs(10);
@@ -185,8 +185,13 @@ impl<T> Queue<T> {
 
     /// Records a refusal for lack of time, and returns whether the overload has lasted.
     fn refused(&mut self, now: Instant) -> bool {
-        let present = self.overload.filter(|(_, last)| now < *last + OVERLOAD_GAP);
-        let first = present.map_or(now, |(first, _)| first);
+        let first = match self.overload {
+            Some((first, last)) if now < last + OVERLOAD_GAP => first,
+            Some((first, last)) if last >= first + OVERLOAD_LASTS && now < last + PROBLEM_LASTS => {
+                first
+            }
+            _ => now,
+        };
         self.overload = Some((first, now));
         now >= first + OVERLOAD_LASTS
     }
@@ -488,8 +493,8 @@ mod tests {
 
         let (mut queue, began) = queue::<()>(1);
         let has_lasted = |second: &u64| queue.refused(began + Duration::from_secs(*second));
-        let seconds = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11, 12, 14].into_iter();
-        assert_eq!(Vec::from_iter(seconds.filter(has_lasted)), [11, 12]);
+        let seconds = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11, 12, 21, 31].into_iter();
+        assert_eq!(Vec::from_iter(seconds.filter(has_lasted)), [11, 12, 21]);
     }
 
     #[test]
