@@ -180,6 +180,7 @@ pub struct Problems(Arc<Mutex<BTreeMap<ProblemKind, Failures>>>);
 #[derive(Debug)]
 struct Failures {
     count: u64,
+    /// The last time at which a failure began or ended.
     last: Instant,
     message: String,
     /// The last message for each subject that still fails.
@@ -222,8 +223,14 @@ impl Problems {
     /// Records that a subject works. Returns whether it has failed before.
     pub fn end(&self, kind: ProblemKind, subject: &str) -> bool {
         let mut problems = self.lock();
-        let failures = problems.get_mut(&kind);
-        failures.is_some_and(|failures| failures.present.remove(subject).is_some())
+        let Some(failures) = problems.get_mut(&kind) else {
+            return false;
+        };
+        let has_failed = failures.present.remove(subject).is_some();
+        if has_failed {
+            failures.last = Instant::now();
+        }
+        has_failed
     }
 
     /// Begins and logs a problem, or ends it without a `message`. One that continues counts once.
@@ -293,6 +300,19 @@ mod tests {
         assert!(problems.end(kind, "a"));
         assert!(!problems.end(kind, "a"));
         assert_eq!(listed(), (3, false, "b fails again".to_owned()));
+    }
+
+    #[test]
+    fn the_age_of_an_ended_problem_counts_from_its_end() {
+        let (problems, kind) = (Problems::default(), ProblemKind::Unfit);
+        let age_after_end = || {
+            problems.lock().get_mut(&kind).unwrap().last -= std::time::Duration::from_secs(30);
+            problems.end(kind, "");
+            problems.list()[0].age_ms
+        };
+        problems.begin(kind, "", "it fails");
+        assert!(age_after_end() < 30_000);
+        assert!(age_after_end() >= 30_000, "it ends only once");
     }
 
     #[test]
