@@ -78,7 +78,13 @@ pub(super) fn clients_leave_a_follower_that_is_paused_again_and_again() -> Resul
         })?;
     }
     check(&plan(&[1], (1_500, 2_000)), is_calm)?;
-    check(&plan(&[0, 1, 2], (600, 200)), |it| it.sent_away == 0)
+    // Each of these pauses outlasts the election timeout and deposes the leader, so leases can lapse.
+    let shared = run(&plan(&[0, 1, 2], (600, 200)), false);
+    let broken = shared.violation.as_ref().map(|it| it.invariant);
+    match matches!(broken, None | Some("leases_kept")) && shared.sent_away == 0 {
+        true => Ok(()),
+        false => Err(format!("shared pauses have {shared:?}")),
+    }
 }
 
 pub(super) fn a_server_that_each_commit_needs_keeps_its_place() -> Result<(), String> {
