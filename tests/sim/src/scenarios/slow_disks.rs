@@ -23,7 +23,8 @@ fn everywhere(delay: Delay) -> Plan {
 /// Runs a world, which must keep all bounds, and have the expected outcome.
 fn check(plan: &Plan, is_expected: impl Fn(&Outcome) -> bool) -> Result<(), String> {
     let outcome = run(plan, false);
-    match outcome.violation.is_none() && outcome.lost_leases == 0 && is_expected(&outcome) {
+    let keeps_leases = outcome.lost_leases == 0 || plan.leases_may_lapse;
+    match outcome.violation.is_none() && keeps_leases && is_expected(&outcome) {
         true => Ok(()),
         false => Err(format!("{plan:?} has {outcome:?}")),
     }
@@ -78,13 +79,12 @@ pub(super) fn clients_leave_a_follower_that_is_paused_again_and_again() -> Resul
         })?;
     }
     check(&plan(&[1], (1_500, 2_000)), is_calm)?;
-    // Each of these pauses outlasts the election timeout and deposes the leader, so leases can lapse.
-    let shared = run(&plan(&[0, 1, 2], (600, 200)), false);
-    let broken = shared.violation.as_ref().map(|it| it.invariant);
-    match matches!(broken, None | Some("leases_kept")) && shared.sent_away == 0 {
-        true => Ok(()),
-        false => Err(format!("shared pauses have {shared:?}")),
-    }
+    // Each of these pauses outlasts the election timeout, and deposes the leader.
+    let shared = Plan {
+        leases_may_lapse: true,
+        ..plan(&[0, 1, 2], (600, 200))
+    };
+    check(&shared, |it| it.sent_away == 0)
 }
 
 pub(super) fn a_server_that_each_commit_needs_keeps_its_place() -> Result<(), String> {

@@ -40,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) paused: Vec<usize>,
     /// The length of each pause, and of the time between two.
     pub(crate) pause_ms: (u64, u64),
+    /// Whether the faults are too severe for clients to renew their leases. All other bounds still hold.
+    pub(crate) leases_may_lapse: bool,
     pub(crate) transfer_every_ms: Option<u64>,
     /// Whether the writers rest.
     pub(crate) is_idle: bool,
@@ -135,7 +137,7 @@ pub(crate) fn run(plan: &Plan, verbose: bool) -> Outcome {
         asked_ms: [0; CLIENTS],
         lapsed: BTreeSet::new(),
         has_crashed: false,
-        excused_until_ms: 0,
+        excused_until_ms: if plan.leases_may_lapse { u64::MAX } else { 0 },
     };
     let failure = trial.set_up().and_then(|()| trial.suffer()).err();
     let violation = failure.or(trial.outcome.violation.take());
@@ -326,6 +328,10 @@ impl Trial<'_> {
                 match millis % (plan.pause_ms.0 + plan.pause_ms.1) {
                     0 => server.resume(ctx),
                     at if at == plan.pause_ms.1 => server.pause(ctx),
+                    // Timeouts leave out the pauses of the leader.
+                    at if at > plan.pause_ms.1 && leader == Some(place(*paused)) => {
+                        self.leaderless_ms += STEP_MS;
+                    }
                     _ => {}
                 }
             }
