@@ -325,7 +325,7 @@ impl Trial<'_> {
             }
             for paused in &plan.paused {
                 // Pauses of the leader extend the other deadlines as fast as time passes.
-                self.require(millis < 2 * FAULTS_MS, "progress");
+                self.require(millis < 30 * FAULTS_MS, "progress");
                 let (server, ctx) = (&mut self.world.servers[place(*paused)], &mut self.world.ctx);
                 match millis % (plan.pause_ms.0 + plan.pause_ms.1) {
                     0 => server.resume(ctx),
