@@ -171,8 +171,14 @@ impl Execution {
         intent: Intent,
         refused: Refused,
     ) {
-        if self.begin(now) {
-            (self.frontend).announce_refusal(&mut self.cx, credential, (intent, refused));
+        let refusal = (intent, refused);
+        if self.awaits_state {
+            // The refusal waits as it does without a leader, and `replace_state` keeps it.
+            self.cx.advance_clock(now);
+            (self.frontend).announce_refusal(&mut self.cx, None, credential, refusal);
+        } else if self.begin(now) {
+            let leader = self.frontend.leader();
+            (self.frontend).announce_refusal(&mut self.cx, leader, credential, refusal);
             self.handle_own_messages();
         }
     }

@@ -216,10 +216,11 @@ impl Frontend {
     pub(super) fn announce_refusal(
         &mut self,
         cx: &mut Context,
+        leader: Option<ServerId>,
         credential: Credential,
         refusal: (Intent, Refused),
     ) {
-        (self.announcements).refuse(cx, self.connections.leader(), (credential, None), refusal);
+        (self.announcements).refuse(cx, leader, (credential, None), refusal);
     }
 
     /// Removes and returns the numbers of the announcements that were applied.

@@ -445,6 +445,22 @@ fn r57_a_refusal_that_a_full_queue_has_dropped_is_sent_again() {
 }
 
 #[test]
+fn r57_a_refusal_during_the_installation_of_a_snapshot_is_logged_after_it() {
+    let (mut cluster, mut client) = cluster();
+    apply_teams(&mut cluster, &mut client);
+    let (now, intent) = (cluster.now(), Intent::new("back-up", "", "cluster:backups"));
+    cluster.replace_machine_after(server(3), |execution| {
+        let credential = Credential::named("pay/api");
+        assert_eq!(execution.announce(credential.clone(), intent.clone()), None);
+        execution.announce_refusal(now, credential, intent, Refused::denied(&"no"));
+    });
+    cluster.pass_ms(1_000);
+    assert_eq!(refusals(&cluster), ["pay/api +0"]);
+    cluster.pass_ms(30_000);
+    assert_eq!(refusals(&cluster), ["pay/api +0"]);
+}
+
+#[test]
 fn r57_a_refused_recording_has_a_line() {
     let (mut cluster, mut client) = cluster();
     apply_teams(&mut cluster, &mut client);

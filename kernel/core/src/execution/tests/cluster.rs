@@ -8,6 +8,7 @@ use folkmoot_proto::{Digest, Now, RequestId, ServerId, WallTime};
 use super::clients::Client;
 use super::plugins::TestPlugins;
 use crate::consensus::ConsensusEvent;
+use crate::execution::Execution;
 pub(super) use crate::execution::testbed::Proposals;
 use crate::execution::testbed::{self, Plugins, Server, Testbed};
 use crate::state::{State, View};
@@ -43,6 +44,15 @@ impl Cluster {
 
     /// Replaces a server's state by a snapshot of the same position.
     pub(super) fn replace_machine(&mut self, id: ServerId) {
+        self.replace_machine_after(id, |_| {});
+    }
+
+    /// The same, and calls `meanwhile` while the server waits for the snapshot's state.
+    pub(super) fn replace_machine_after(
+        &mut self,
+        id: ServerId,
+        meanwhile: impl FnOnce(&mut Execution),
+    ) {
         let (meta, records) = {
             let state = self.server(id).execution.state_mut();
             let view = state
@@ -56,6 +66,7 @@ impl Cluster {
         let now = self.now();
         let execution = &mut self.server(id).execution;
         execution.handle_consensus(now, ConsensusEvent::SnapshotInstalled { meta });
+        meanwhile(execution);
         execution.replace_state(now, state);
     }
 
