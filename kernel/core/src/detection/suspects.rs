@@ -140,13 +140,13 @@ impl Detection {
         }
         self.next_update = now.plus_millis(UPDATE_INTERVAL_MS);
         let mut recorded = 0;
-        turn.transact(|draft| {
-            draft.as_far_as_fits(&changes, |draft, change| {
+        turn.transact(|builder| {
+            builder.as_far_as_fits(&changes, |builder, change| {
                 let suspect = change.why.is_some();
                 let why = change.why.as_deref().map(plain);
                 let why = why.as_deref().unwrap_or(RECOVERED);
                 let (group, member) = (&change.group, &change.member);
-                groups::set_suspect(draft, (group, member), change.session, suspect, why)?;
+                groups::set_suspect(builder, (group, member), change.session, suspect, why)?;
                 recorded += 1;
                 Ok(())
             })

@@ -223,36 +223,36 @@ impl Context {
     /// Checks that the result of a request fits into the state and its quotas (rules R51, R55).
     pub(super) fn check_fits(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         session: SessionId,
         reply: &Reply,
     ) -> Result<(), Refusal> {
         if reply.is_ok() {
             self.quotas
-                .check(draft, Some(session), draft.restores_plugin)?;
-            results::check_write(self.memory, draft, session)?;
+                .check(builder, Some(session), builder.restores_plugin)?;
+            results::check_write(self.memory, builder, session)?;
         }
-        self.memory.check_request(draft, reply)
+        self.memory.check_request(builder, reply)
     }
 
     /// The same for the call of a recipe.
     pub(super) fn check_call_fits(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         session: SessionId,
         reply: &Reply,
     ) -> Result<(), Refusal> {
         if reply.is_ok() {
             self.quotas
-                .check(draft, Some(session), draft.deletes_node())?;
-            results::check_call(self.memory, draft, session, reply)?;
+                .check(builder, Some(session), builder.deletes_node())?;
+            results::check_call(self.memory, builder, session, reply)?;
         }
-        self.memory.check_call(draft, reply)
+        self.memory.check_call(builder, reply)
     }
 
     /// Returns whether the transaction of an event's handler fits.
-    pub(super) fn fits_event(&mut self, draft: &TransactionBuilder) -> bool {
-        self.memory.fits_event(draft) && self.quotas.check(draft, None, true).is_ok()
+    pub(super) fn fits_event(&mut self, builder: &TransactionBuilder) -> bool {
+        self.memory.fits_event(builder) && self.quotas.check(builder, None, true).is_ok()
     }
 
     pub(super) fn act(&mut self, action: ExecutionAction) {

@@ -53,7 +53,7 @@ impl MemoryLimit {
     /// Checks a request's transaction, together with the reply that its session keeps.
     pub(super) fn check_request(
         self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         reply: &Reply,
     ) -> Result<(), Refusal> {
         // An operator must be able to replace the server that lacks memory.
@@ -61,29 +61,29 @@ impl MemoryLimit {
             matches!(effect, Effect::CreateNode { path, data, .. }
             if path.starts_with(JOIN_SECRET_PREFIX) && data.len() as u64 <= SMALL_REPLY_BYTES)
         };
-        let effects = draft.written().0;
+        let effects = builder.written().0;
         let joins = !effects.is_empty() && effects.iter().all(is_join_secret);
         // The record of a removed mount must not keep the plugin that fills the memory.
         let unmounts = matches!(reply, Ok(Outcome::Unmounted));
-        self.check(draft, reply, joins || unmounts)
+        self.check(builder, reply, joins || unmounts)
     }
 
     /// The same for the call of a recipe, which drains the state if it deletes a node.
     pub(super) fn check_call(
         self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         reply: &Reply,
     ) -> Result<(), Refusal> {
-        self.check(draft, reply, draft.deletes_node())
+        self.check(builder, reply, builder.deletes_node())
     }
 
     fn check(
         self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         reply: &Reply,
         may_exceed: bool,
     ) -> Result<(), Refusal> {
-        let (before, after) = draft.state_bytes();
+        let (before, after) = builder.state_bytes();
         // The effects of a refused request are undone.
         let after = if reply.is_ok() { after } else { before };
         let after = after + reply_bytes(reply).saturating_sub(SMALL_REPLY_BYTES);
@@ -94,8 +94,8 @@ impl MemoryLimit {
     }
 
     /// Returns whether the transaction of an event's handler fits.
-    pub(super) fn fits_event(self, draft: &TransactionBuilder) -> bool {
-        let (before, after) = draft.state_bytes();
+    pub(super) fn fits_event(self, builder: &TransactionBuilder) -> bool {
+        let (before, after) = builder.state_bytes();
         after <= before.max(self.ceiling())
     }
 

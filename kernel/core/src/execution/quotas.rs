@@ -36,11 +36,11 @@ impl Quotas {
     /// A rollback counts as one, because the faulty plugin may have filled the quota.
     pub(super) fn check(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         session: Option<SessionId>,
         drains: bool,
     ) -> Result<(), Refusal> {
-        let view = draft.view();
+        let view = builder.view();
         let has_quotas = view.counters().quotas > 0 && !mutation::is_on(Mutation::SpaceUnlimited);
         let Some(access) = has_quotas.then(|| view.access()).flatten() else {
             return Ok(());
@@ -48,7 +48,7 @@ impl Quotas {
         if core::mem::replace(&mut self.version, access.version()) != access.version() {
             self.reached.clear();
         }
-        for (name, was) in draft.spaces_before() {
+        for (name, was) in builder.spaces_before() {
             let Some(quota) = access.document().quota.get(name) else {
                 continue;
             };

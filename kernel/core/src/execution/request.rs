@@ -80,10 +80,10 @@ pub(in crate::execution) fn least_growth<'a>(
 /// Refuses an operation that can lead to a lock, a leadership or a partition, while clients of the
 /// replaced cluster may rely on theirs (rule R61).
 pub(in crate::execution) fn check_former_leases(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     operation: &Operation,
 ) -> Result<(), Refusal> {
-    let millis = remaining_wait_ms(draft.view(), draft.stamp().log_time);
+    let millis = remaining_wait_ms(builder.view(), builder.stamp().log_time);
     if millis == 0 || mutation::is_on(Mutation::GrantDuringFormerLeases) {
         return Ok(());
     }

@@ -65,9 +65,13 @@ pub(super) fn result_share(view: &impl View, room: MemoryLimit, held: u64) -> u6
 }
 
 /// Returns whether a call frees more space than its results take.
-pub(super) fn frees_space(draft: &TransactionBuilder, reply: &Reply) -> bool {
-    let (before, after) = draft.state_bytes();
-    let completed = draft.written().1.iter().map(|completion| &completion.reply);
+pub(super) fn frees_space(builder: &TransactionBuilder, reply: &Reply) -> bool {
+    let (before, after) = builder.state_bytes();
+    let completed = builder
+        .written()
+        .1
+        .iter()
+        .map(|completion| &completion.reply);
     after + completed.chain([reply]).map(reply_bytes).sum::<u64>() < before
 }
 
@@ -76,20 +80,24 @@ pub(super) fn frees_space(draft: &TransactionBuilder, reply: &Reply) -> bool {
 /// Large results always count: a team could otherwise turn nodes into results, and refill its quota.
 pub(super) fn check_call(
     room: MemoryLimit,
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     session: SessionId,
     reply: &Reply,
 ) -> Result<(), Refusal> {
-    let Some(excess) = Excess::find(draft.view(), room, session) else {
+    let Some(excess) = Excess::find(builder.view(), room, session) else {
         return Ok(());
     };
-    let completed = draft.written().1.iter().map(|completion| &completion.reply);
+    let completed = builder
+        .written()
+        .1
+        .iter()
+        .map(|completion| &completion.reply);
     let is_large = completed
         .chain([reply])
         .any(|reply| reply_bytes(reply) > SMALL_REPLY_BYTES);
     // Each call of a ZooKeeper client is a wait.
-    match is_large || (matches!(reply, Ok(Outcome::Waiting(_))) && !frees_space(draft, reply)) {
-        true => excess.check(draft.deletes_node()),
+    match is_large || (matches!(reply, Ok(Outcome::Waiting(_))) && !frees_space(builder, reply)) {
+        true => excess.check(builder.deletes_node()),
         false => Ok(()),
     }
 }
@@ -97,14 +105,14 @@ pub(super) fn check_call(
 /// Checks a write, which can create the node of a result.
 pub(super) fn check_write(
     room: MemoryLimit,
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     session: SessionId,
 ) -> Result<(), Refusal> {
-    let view = draft.view();
+    let view = builder.view();
     if view.counters().team_sums == 0 {
         return Ok(());
     }
-    for effect in draft.written().0 {
+    for effect in builder.written().0 {
         let (Effect::CreateNode { path, .. } | Effect::SetNode { path, .. }) = effect else {
             continue;
         };

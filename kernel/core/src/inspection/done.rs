@@ -37,18 +37,18 @@ pub(super) enum Likeness {
 type Written = (usize, usize);
 
 impl Done {
-    pub(crate) fn new(called: &Called, draft: &TransactionBuilder) -> Self {
+    pub(crate) fn new(called: &Called, builder: &TransactionBuilder) -> Self {
         Self {
             result: called.result.clone(),
-            effects: own_effects(draft).cloned().collect(),
-            completions: draft.written().1.to_vec(),
+            effects: own_effects(builder).cloned().collect(),
+            completions: builder.written().1.to_vec(),
             cost: called.cost,
             is_migrated: false,
         }
     }
 
-    pub(super) fn written(draft: &TransactionBuilder) -> Written {
-        (own_effects(draft).count(), draft.written().1.len())
+    pub(super) fn written(builder: &TransactionBuilder) -> Written {
+        (own_effects(builder).count(), builder.written().1.len())
     }
 
     /// Removes the writes of the migration that preceded the call.
@@ -131,8 +131,8 @@ impl Done {
 
 /// Returns the effects without a session's revocations, which the kernel can add. They name its
 /// grants at other mounts.
-fn own_effects(draft: &TransactionBuilder) -> impl Iterator<Item = &Effect> {
-    draft.written().0.iter().filter(|effect| match effect {
+fn own_effects(builder: &TransactionBuilder) -> impl Iterator<Item = &Effect> {
+    builder.written().0.iter().filter(|effect| match effect {
         Effect::CreateNode { path, .. } | Effect::SetNode { path, .. } => !is_reserved(path),
         _ => true,
     })

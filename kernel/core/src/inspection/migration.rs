@@ -51,23 +51,23 @@ impl Migrations {
     /// everything. Returns nothing if the nodes could not be converted.
     pub(super) fn trial(
         &mut self,
-        mut draft: TransactionBuilder,
+        mut builder: TransactionBuilder,
         upgrade: &Upgrade,
         call: Call<'_>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Option<Done>) {
         self.expect(upgrade.from, upgrade.to);
-        let (mark, before) = (draft.mark(), Done::written(&draft));
+        let (mark, before) = (builder.mark(), Done::written(&builder));
         let is_migrated = upgrade.from.state_version != upgrade.to.state_version;
         let mut converted = Ok(());
         if is_migrated {
-            (draft, converted) = self.convert(draft, upgrade, &call, plugins);
+            (builder, converted) = self.convert(builder, upgrade, &call, plugins);
         }
         let done = match converted {
             Ok(()) => {
-                let (after, called) = (Done::written(&draft), call.make(draft, plugins));
-                draft = called.0;
-                let done = Done::new(&called.1, &draft);
+                let (after, called) = (Done::written(&builder), call.make(builder, plugins));
+                builder = called.0;
+                let done = Done::new(&called.1, &builder);
                 Some(match is_migrated {
                     true => done.without_migration(before, after),
                     false => done,
@@ -80,13 +80,13 @@ impl Migrations {
                 None
             }
         };
-        draft.roll_back(mark);
-        (draft, done)
+        builder.roll_back(mark);
+        (builder, done)
     }
 
     fn convert(
         &mut self,
-        draft: TransactionBuilder,
+        builder: TransactionBuilder,
         upgrade: &Upgrade,
         call: &Call<'_>,
         plugins: &mut dyn PluginRuntime,
@@ -97,7 +97,7 @@ impl Migrations {
             (true, None) => {
                 let failure = "only the recorded recipe can convert the nodes back: name its \
                                component with --recorded";
-                return (draft, Err(failure.to_owned()));
+                return (builder, Err(failure.to_owned()));
             }
         };
         let migration = Call {
@@ -109,7 +109,7 @@ impl Migrations {
             },
             recorded: call.recorded.clone(),
         };
-        let (draft, called) = migration.make(draft, plugins);
+        let (builder, called) = migration.make(builder, plugins);
         self.nanos += called.cost.nanos;
         self.unpaid = Some(called.cost);
         let converted = match called.result {
@@ -120,7 +120,7 @@ impl Migrations {
             )),
             Err(fault) => Err(format!("{who} had a fault in the migration: {fault}")),
         };
-        (draft, converted)
+        (builder, converted)
     }
 
     /// Returns the part `migration` of a report. It is null if the state versions were the same.

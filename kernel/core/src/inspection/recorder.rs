@@ -214,7 +214,7 @@ impl Recorder {
     /// sessions.
     pub(crate) fn called(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         call: Call<'_>,
         done: Done,
         seen: &BTreeSet<SessionId>,
@@ -225,8 +225,8 @@ impl Recorder {
         }
         let (mount, recipe) = (call.mount.id, call.mount.digest);
         let call = Box::new(RecordedCall {
-            zxid: draft.stamp().zxid,
-            log_time: draft.stamp().log_time,
+            zxid: builder.stamp().zxid,
+            log_time: builder.stamp().log_time,
             session: call.session,
             call: call.function,
             done,
@@ -234,9 +234,9 @@ impl Recorder {
         let item = Item::Call { call };
         for recording in self.recording_calls(mount) {
             // With a document, the call cannot have changed a session that is new to the recording.
-            recording.meet(draft.view(), seen.iter().copied());
+            recording.meet(builder.view(), seen.iter().copied());
             if recording.recipe.replace(recipe) != Some(recipe) {
-                let layout = NodeLayout::installed(draft.view(), recipe);
+                let layout = NodeLayout::installed(builder.view(), recipe);
                 recording.push(&Item::Layout { layout });
             }
             recording.calls += 1;

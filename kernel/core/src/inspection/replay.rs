@@ -115,7 +115,7 @@ fn compare(
                 };
                 let mount = with(candidate);
                 let trial =
-                    |draft, call: Call<'_>| migrations.trial(draft, &upgrade, call, plugins);
+                    |builder, call: Call<'_>| migrations.trial(builder, &upgrade, call, plugins);
                 let done;
                 (state, done) = repeat(state, &mount, &known, &call, trial);
                 let Some(done) = done else { continue };
@@ -156,10 +156,10 @@ fn repeat(
         // Recipes cannot see it.
         wall_time: WallTime::ZERO,
     };
-    let mut draft = TransactionBuilder::new(Lender::default().lend(state), stamp, stamp.log_time);
-    let mark = draft.mark();
+    let mut builder = TransactionBuilder::new(Lender::default().lend(state), stamp, stamp.log_time);
+    let mark = builder.mark();
     if matches!(recorded.call, GuestCall::OnEvent { .. }) {
-        let dequeued = draft.effect(Effect::DequeueEvents {
+        let dequeued = builder.effect(Effect::DequeueEvents {
             mount: mount.id,
             count: 1,
         });
@@ -172,7 +172,7 @@ fn repeat(
         function: recorded.call.clone(),
         recorded: Some(Arc::clone(callers)),
     };
-    let (mut draft, done) = trial(draft, call);
-    draft.roll_back(mark);
-    (draft.into_speculative(), done)
+    let (mut builder, done) = trial(builder, call);
+    builder.roll_back(mark);
+    (builder.into_speculative(), done)
 }

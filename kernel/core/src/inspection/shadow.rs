@@ -83,13 +83,13 @@ impl Shadow {
     pub(crate) fn begin(
         &mut self,
         now: Tick,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         (session, request): (SessionId, RequestId),
         name: &str,
         (candidate, millis): (Digest, u32),
     ) -> Result<Outcome, Refusal> {
-        let team = Inspector::new(draft.view(), session, target_of(name));
-        let subject = subject_of(draft.view(), name, candidate)?;
+        let team = Inspector::new(builder.view(), session, target_of(name));
+        let subject = subject_of(builder.view(), name, candidate)?;
         check_count(
             "milliseconds of a shadow",
             millis as usize,
@@ -97,10 +97,10 @@ impl Shadow {
         )?;
         let shadows = 1 + self.0.iter().filter(|other| other.team == team).count();
         check_count(&format!("shadows of {}", team.name()), shadows, 1)?;
-        let deadline = draft.clock().plus_millis(u64::from(millis) + REPORT_MS);
+        let deadline = builder.clock().plus_millis(u64::from(millis) + REPORT_MS);
         let memo = Memo::Shadow.to_compact();
-        draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
-        let ticket = Ticket(draft.stamp().zxid.0);
+        builder.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
+        let ticket = Ticket(builder.stamp().zxid.0);
         let mut comparison = Comparison {
             ticket,
             session,
@@ -121,9 +121,9 @@ impl Shadow {
         };
         // The report names the state versions even if no call arrives.
         if let Subject::Mount(mount) = comparison.subject
-            && let Some(mount) = draft.view().mount(mount)
+            && let Some(mount) = builder.view().mount(mount)
         {
-            let [from, to] = comparison.layouts(draft.view(), mount.digest);
+            let [from, to] = comparison.layouts(builder.view(), mount.digest);
             comparison.migrations.expect(from, to);
         }
         self.0.push(comparison);
@@ -149,7 +149,7 @@ impl Shadow {
     pub(crate) fn call_candidates(
         &mut self,
         now: Tick,
-        mut draft: TransactionBuilder,
+        mut builder: TransactionBuilder,
         call: &Call<'_>,
         time: &mut MigrationTime,
         plugins: &mut dyn PluginRuntime,
@@ -161,10 +161,10 @@ impl Shadow {
             if !comparison.has_time(now, sharers) || !plugins.is_ready(comparison.candidate) {
                 continue;
             }
-            let [from, to] = comparison.layouts(draft.view(), call.mount.digest);
+            let [from, to] = comparison.layouts(builder.view(), call.mount.digest);
             let path = call.mount.path.as_str();
             if from.state_version != to.state_version
-                && !time.admits_shadow(draft.view(), path, now)
+                && !time.admits_shadow(builder.view(), path, now)
             {
                 continue;
             }
@@ -186,13 +186,15 @@ impl Shadow {
                 ..call.clone()
             };
             let done;
-            (draft, done) = comparison.migrations.trial(draft, &upgrade, call, plugins);
+            (builder, done) = comparison
+                .migrations
+                .trial(builder, &upgrade, call, plugins);
             if let Some(cost) = comparison.migrations.unpaid.take() {
-                time.charge(draft.view(), path, now, cost);
+                time.charge(builder.view(), path, now, cost);
             }
             candidates.extend(done.map(|done| (comparison.ticket, done)));
         }
-        (draft, candidates)
+        (builder, candidates)
     }
 
     /// Compares what the candidates did with what the recipe did.
@@ -314,7 +316,7 @@ impl Comparison {
         }
         if let Some(wait) = wait {
             let report = self.report(turn.tick()).to_string().into_bytes();
-            turn.transact(|draft| draft.complete(&wait, Ok(Outcome::Invoked(report))));
+            turn.transact(|builder| builder.complete(&wait, Ok(Outcome::Invoked(report))));
         }
         false
     }

@@ -608,15 +608,15 @@ fn open_breaker(turn: &mut impl Turn, map: MapId, breaker: Breaker) {
 }
 
 fn change_map(turn: &mut impl Turn, map: MapId, change: impl FnOnce(&mut MapRecord)) {
-    turn.transact(|draft| {
-        let Some(mut record) = draft.view().map(map).cloned() else {
+    turn.transact(|builder| {
+        let Some(mut record) = builder.view().map(map).cloned() else {
             return Ok(());
         };
         change(&mut record);
         if record.breaker.is_some() {
-            notes::forget_hot_keys(draft, &record.group)?;
+            notes::forget_hot_keys(builder, &record.group)?;
         }
-        put_map(draft, map, record)
+        put_map(builder, map, record)
     });
 }
 

@@ -28,22 +28,22 @@ use crate::transaction::tree::{check_count, check_limit};
 
 /// Sets or removes the limits of a map.
 pub(crate) fn limit(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     LimitRanges { group, limits }: &LimitRanges,
 ) -> Result<(), Refusal> {
-    let (map, record) = known_map(draft, group)?;
-    put_limits(draft, (map, group.as_str()), *limits)?;
+    let (map, record) = known_map(builder, group)?;
+    put_limits(builder, (map, group.as_str()), *limits)?;
     // New limits are a reason for another plan.
-    put_map(draft, map, record)
+    put_map(builder, map, record)
 }
 
 pub(super) fn put_limits(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, group): (MapId, &str),
     limits: Option<RangeLimits>,
 ) -> Result<(), Refusal> {
     if let Some(RangeLimits { min, max }) = limits {
-        if !has_ranges(draft.view(), map) {
+        if !has_ranges(builder.view(), map) {
             return Err(bad(format!(
                 "the map of {group} consists of names: only ranges can be split and merged"
             )));
@@ -55,9 +55,9 @@ pub(super) fn put_limits(
         }
         check_count("partitions of a map", max as usize, MAP_PARTITIONS_MAX)?;
     } else {
-        notes::forget_hot_keys(draft, group)?;
+        notes::forget_hot_keys(builder, group)?;
     }
-    put_json(draft, &range_limits_path(group), limits.as_ref())
+    put_json(builder, &range_limits_path(group), limits.as_ref())
 }
 
 pub(super) fn has_ranges(view: &impl View, map: MapId) -> bool {
@@ -73,40 +73,40 @@ pub(super) fn has_ranges(view: &impl View, map: MapId) -> bool {
 
 /// Splits a range at an operator's points.
 pub(crate) fn request_split(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     call: &SplitRange,
 ) -> Result<Partitions, Refusal> {
-    let partitions = split(draft, &call.group, (call.partition, &call.points), None)?;
+    let partitions = split(builder, &call.group, (call.partition, &call.points), None)?;
     Ok(Partitions { partitions })
 }
 
 /// Splits a range into parts that share its weights, and continue its residence.
 pub(super) fn split(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     (partition, points): (PartitionId, &[u64]),
     reason: Option<String>,
 ) -> Result<Vec<PartitionId>, Refusal> {
-    let (map, record) = known_map(draft, group)?;
-    let whole = known_partition(draft, (map, &record), partition)?;
+    let (map, record) = known_map(builder, group)?;
+    let whole = known_partition(builder, (map, &record), partition)?;
     let parts = parts(&whole, points).map_err(bad)?;
-    replace(draft, (map, &record), partition, parts, reason)
+    replace(builder, (map, &record), partition, parts, reason)
 }
 
 /// Splits a range into halves, each with all its weights and a new residence.
 pub(super) fn halve(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     partition: PartitionId,
 ) -> Result<(), Refusal> {
-    let whole = known_partition(draft, (map, record), partition)?;
+    let whole = known_partition(builder, (map, record), partition)?;
     let (first, last) = divisible(&whole.key).map_err(bad)?;
     let mut halves = parts(&whole, &[first.midpoint(last) + 1]).map_err(bad)?;
     for half in &mut halves {
         half.spec.clone_from(&whole.spec);
-        half.assignment.since = draft.stamp().log_time;
+        half.assignment.since = builder.stamp().log_time;
     }
-    replace(draft, (map, record), partition, halves, None).map(drop)
+    replace(builder, (map, record), partition, halves, None).map(drop)
 }
 
 /// The reason why points do not split a partition.
@@ -180,13 +180,13 @@ pub fn merged_weight(one: u64, other: u64) -> u64 {
 
 /// Replaces a range by its parts. Its token becomes invalid, and its owner keeps all parts.
 fn replace(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     partition: PartitionId,
     mut parts: Vec<PartitionRecord>,
     reason: Option<String>,
 ) -> Result<Vec<PartitionId>, Refusal> {
-    let before = known_partition(draft, (map, record), partition)?.assignment;
+    let before = known_partition(builder, (map, record), partition)?.assignment;
     if before.movement.is_some() {
         return Err(busy(record, partition, "it is moving"));
     }
@@ -196,16 +196,16 @@ fn replace(
         record.partitions as usize + more,
         MAP_PARTITIONS_MAX,
     )?;
-    check_partitions(draft, &record.group, more)?;
+    check_partitions(builder, &record.group, more)?;
     let owner = before.owner.filter(|owner| {
         let name = record.members.get(owner.member.0 as usize);
-        let lives = name.and_then(|name| draft.view().incarnation(&record.group, name));
+        let lives = name.and_then(|name| builder.view().incarnation(&record.group, name));
         lives == Some(owner.incarnation)
     });
     let Some(owner) = owner else {
         return Err(busy(record, partition, "it has no owner"));
     };
-    let zxid = draft.stamp().zxid;
+    let zxid = builder.stamp().zxid;
     let token = match mutation::is_on(Mutation::SplitKeepsToken) {
         true => owner.token,
         false => zxid,
@@ -221,12 +221,12 @@ fn replace(
         partition,
         parts,
     };
-    succeed(draft, record, (effect, count), &Origin { from, reason })
+    succeed(builder, record, (effect, count), &Origin { from, reason })
 }
 
 /// Writes the effect that creates `count` ranges, and the notes on them. Returns their ids.
 pub(super) fn succeed(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     record: &MapRecord,
     (effect, count): (Effect, usize),
     origin: &Origin,
@@ -238,9 +238,9 @@ pub(super) fn succeed(
         u32::MAX.into(),
     )?;
     let new = Vec::from_iter((first..).take(count).map(PartitionId));
-    draft.effect(effect)?;
-    notes::put_origin(draft, &record.group, &new, origin)?;
-    declines::pass_on(draft, &record.group, &origin.from, &new)?;
+    builder.effect(effect)?;
+    notes::put_origin(builder, &record.group, &new, origin)?;
+    declines::pass_on(builder, &record.group, &origin.from, &new)?;
     Ok(new)
 }
 

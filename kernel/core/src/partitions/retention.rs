@@ -129,7 +129,7 @@ impl Retention {
             return;
         }
         if is_unused(turn.view(), &search.group) {
-            turn.transact(|draft| remove_nodes(draft, &search.group).map(drop));
+            turn.transact(|builder| remove_nodes(builder, &search.group).map(drop));
             self.search = self.begin(turn.view(), now);
             return;
         }
@@ -198,8 +198,8 @@ impl Search {
         let found = core::iter::from_fn(|| self.found.pop_first());
         let ids: Vec<String> = found.take(MEMBERS_PER_TURN).map(|(_, id)| id).collect();
         let mut again = None;
-        turn.transact(|draft| {
-            again = remove(draft, &self.group, &ids)?;
+        turn.transact(|builder| {
+            again = remove(builder, &self.group, &ids)?;
             Ok(())
         });
         again
@@ -241,11 +241,11 @@ impl Gone {
 /// Removes those of the members that are still due, and that the group's map does not name. Returns
 /// when a permit ends that names one of them.
 fn remove(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     ids: &[String],
 ) -> Result<Option<LogTime>, Refusal> {
-    let (view, now) = (draft.view(), draft.stamp().log_time);
+    let (view, now) = (builder.view(), builder.stamp().log_time);
     let mut map = view.map_of(group).map(|(map, it)| (map, it.clone()));
     let mut ids: Vec<(&String, Option<MemberIndex>)> = ids.iter().map(|id| (id, None)).collect();
     let mut again: Option<LogTime> = None;
@@ -268,21 +268,21 @@ fn remove(
         });
     }
     for (id, number) in ids {
-        let view = draft.view();
+        let view = builder.view();
         let is_crowded = count(view, &members_path(group)) > CROWDED;
         let at = Gone::find(view, group, id).and_then(|gone| gone.removal(is_crowded));
         if at.is_none_or(|at| at > now) {
             continue;
         }
-        remove_record(draft, group, id)?;
+        remove_record(builder, group, id)?;
         if let Some(((_, record), number)) = map.as_mut().zip(number)
             && let Some(name) = record.members.get_mut(number.0 as usize)
         {
             name.clear();
         }
     }
-    if let Some((map, record)) = map.filter(|_| draft.len() > 0) {
-        put_map(draft, map, record)?;
+    if let Some((map, record)) = map.filter(|_| builder.len() > 0) {
+        put_map(builder, map, record)?;
     }
     Ok(again)
 }

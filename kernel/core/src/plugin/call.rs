@@ -45,15 +45,15 @@ impl Call<'_> {
     /// Calls the recipe. A call whose writes do not fit into the transaction is a fault.
     pub(crate) fn make(
         self,
-        draft: TransactionBuilder,
+        builder: TransactionBuilder,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Called) {
         let mount = self.mount;
         let scope = Scope {
             context: CallContext {
                 session: self.session,
-                zxid: draft.stamp().zxid,
-                now: draft.stamp().log_time,
+                zxid: builder.stamp().zxid,
+                now: builder.stamp().log_time,
             },
             mount: mount.id,
             root: root_of(mount),
@@ -66,17 +66,17 @@ impl Call<'_> {
             digest: mount.digest,
         };
         // Another call of this transaction can have completed waits, when a mount is changed.
-        let ended_before = draft.written().1.len();
-        let sessions = Sessions::new(draft.view(), &self, scope.root.clone());
-        let view = TxnView::new(draft, scope, sessions);
+        let ended_before = builder.written().1.len();
+        let sessions = Sessions::new(builder.view(), &self, scope.root.clone());
+        let view = TxnView::new(builder, scope, sessions);
         let (view, result) = plugins.call(key, &mount.config, self.function, view);
         let (wrote, host_calls) = (view.wrote(), view.host_calls());
         let ended_waits = view.written().1.len() > ended_before;
         let dropped_lines = view.dropped_lines();
-        let (draft, lines, seen) = view.into_parts();
+        let (builder, lines, seen) = view.into_parts();
         let fault = |kind, message| Err(PluginFault { kind, message });
         let result = match result {
-            _ if draft.has_overflowed() => fault(
+            _ if builder.has_overflowed() => fault(
                 FaultKind::TooLarge,
                 "the call's writes do not fit into a transaction".to_owned(),
             ),
@@ -92,7 +92,7 @@ impl Call<'_> {
             dropped_lines,
             seen,
         };
-        (draft, called)
+        (builder, called)
     }
 }
 

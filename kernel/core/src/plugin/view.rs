@@ -33,7 +33,7 @@ pub struct TxnView(Box<TxnViewInner>);
 /// Boxed, so that moving a view into or out of a runtime only moves a pointer.
 #[derive(Debug)]
 struct TxnViewInner {
-    draft: TransactionBuilder,
+    builder: TransactionBuilder,
     scope: Scope,
     sessions: Sessions,
     randoms: u64,
@@ -55,9 +55,9 @@ pub(super) struct Scope {
 }
 
 impl TxnView {
-    pub(super) fn new(draft: TransactionBuilder, scope: Scope, sessions: Sessions) -> Self {
+    pub(super) fn new(builder: TransactionBuilder, scope: Scope, sessions: Sessions) -> Self {
         Self(Box::new(TxnViewInner {
-            draft,
+            builder,
             scope,
             sessions,
             randoms: 0,
@@ -70,7 +70,7 @@ impl TxnView {
 
     /// Returns the transaction, the logged lines and the seen sessions after the call.
     pub(super) fn into_parts(self) -> (TransactionBuilder, Vec<String>, BTreeSet<SessionId>) {
-        (self.0.draft, self.0.log, self.0.sessions.into_seen())
+        (self.0.builder, self.0.log, self.0.sessions.into_seen())
     }
 
     #[must_use]
@@ -96,16 +96,16 @@ impl TxnView {
     /// Returns the effects of the transaction so far, and the waits that it completes.
     #[must_use]
     pub fn written(&self) -> (&[Effect], &[Completion]) {
-        self.0.draft.written()
+        self.0.builder.written()
     }
 
     /// Makes a call and undoes all of its effects, so that the real call can follow. A runtime can
     /// use this to check that a warm instance behaves like a new one (rule R14).
     pub fn dry_run<R>(&mut self, call: impl FnOnce(&mut Self) -> R) -> R {
-        let mark = self.0.draft.mark();
+        let mark = self.0.builder.mark();
         let (randoms, lines, wrote) = (self.0.randoms, self.0.log.len(), self.0.wrote);
         let result = call(self);
-        self.0.draft.roll_back(mark);
+        self.0.builder.roll_back(mark);
         self.0.log.truncate(lines);
         (self.0.randoms, self.0.wrote) = (randoms, wrote);
         result
@@ -118,7 +118,7 @@ impl TxnView {
     /// [`TreeError::BadPath`] and [`TreeError::NoNode`].
     pub fn read(&self, path: &str) -> Result<(Vec<u8>, Stat), TreeError> {
         let path = self.absolute(path)?;
-        let node = self.0.draft.view().node(path.as_str());
+        let node = self.0.builder.view().node(path.as_str());
         let node = node.ok_or(TreeError::NoNode)?;
         Ok((node.data.to_vec(), node.stat))
     }
@@ -130,7 +130,7 @@ impl TxnView {
     /// [`TreeError::BadPath`].
     pub fn stat(&self, path: &str) -> Result<Option<Stat>, TreeError> {
         let path = self.absolute(path)?;
-        let node = self.0.draft.view().node(path.as_str());
+        let node = self.0.builder.view().node(path.as_str());
         Ok(node.map(|node| node.stat))
     }
 
@@ -150,15 +150,17 @@ impl TxnView {
     ) -> Result<(Zxid, String), TreeError> {
         let absolute = self.absolute_prefix(path, sequential)?;
         self.begin_write()?;
-        let draft = &mut self.0.draft;
+        let builder = &mut self.0.builder;
         // No session has the id 0, so every refusal is the same as for a session that has ended.
-        let owner = owner.map(|owner| match self.0.sessions.may_own(draft.view(), owner) {
-            true => owner,
-            false => SessionId::ZERO,
-        });
-        let created = tree::create(draft, &absolute, data, owner, sequential)?;
+        let owner = owner.map(
+            |owner| match self.0.sessions.may_own(builder.view(), owner) {
+                true => owner,
+                false => SessionId::ZERO,
+            },
+        );
+        let created = tree::create(builder, &absolute, data, owner, sequential)?;
         let name = created.path.rsplit('/').next().unwrap_or_default();
-        Ok((draft.stamp().zxid, name.to_owned()))
+        Ok((builder.stamp().zxid, name.to_owned()))
     }
 
     /// Sets the value of a node, and returns its new version.
@@ -174,7 +176,12 @@ impl TxnView {
     ) -> Result<u64, TreeError> {
         let path = self.absolute(path)?;
         self.begin_write()?;
-        Ok(tree::set(&mut self.0.draft, path.as_str(), data, expected)?)
+        Ok(tree::set(
+            &mut self.0.builder,
+            path.as_str(),
+            data,
+            expected,
+        )?)
     }
 
     /// Deletes a node without children.
@@ -188,10 +195,10 @@ impl TxnView {
         }
         let path = self.absolute(path)?;
         self.begin_write()?;
-        let draft = &mut self.0.draft;
-        let owner = || draft.view().node(path.as_str())?.stat.ephemeral_owner;
+        let builder = &mut self.0.builder;
+        let owner = || builder.view().node(path.as_str())?.stat.ephemeral_owner;
         self.0.sessions.dismiss(owner);
-        Ok(tree::delete(draft, path.as_str(), expected)?)
+        Ok(tree::delete(builder, path.as_str(), expected)?)
     }
 
     /// Returns the names of a node's children in ascending order: those after `after`, at most
@@ -207,7 +214,7 @@ impl TxnView {
         limit: u32,
     ) -> Result<Vec<String>, TreeError> {
         let path = self.absolute(path)?;
-        let view = self.0.draft.view();
+        let view = self.0.builder.view();
         view.node(path.as_str()).ok_or(TreeError::NoNode)?;
         let limit = usize::try_from(limit.min(CHILDREN_MAX)).unwrap_or(usize::MAX);
         Ok(view.children(path.as_str(), after, limit))
@@ -217,39 +224,40 @@ impl TxnView {
     /// may call it.
     #[must_use]
     pub fn session_is_open(&self, session: SessionId) -> bool {
-        self.0.sessions.is_open(self.0.draft.view(), session)
+        self.0.sessions.is_open(self.0.builder.view(), session)
     }
 
     /// Returns the identity of an open session that uses the mount.
     #[must_use]
     pub fn identity(&self, session: SessionId) -> Option<String> {
-        self.0.sessions.identity(self.0.draft.view(), session)
+        self.0.sessions.identity(self.0.builder.view(), session)
     }
 
     /// Returns whether an open session that uses the mount has a role of the access document.
     #[must_use]
     pub fn has_role(&self, session: SessionId, role: &str) -> bool {
-        (self.0.sessions).has_role(self.0.draft.view(), session, role)
+        (self.0.sessions).has_role(self.0.builder.view(), session, role)
     }
 
     /// Requests an event for the end of a session. Returns false if the session is not open or does
     /// not use the mount, or writes are refused.
     pub fn follow(&mut self, session: SessionId) -> bool {
         let mount = self.0.scope.mount;
-        if !self.0.sessions.is_known(self.0.draft.view(), session) || self.begin_write().is_err() {
+        if !self.0.sessions.is_known(self.0.builder.view(), session) || self.begin_write().is_err()
+        {
             return false;
         }
-        if self.0.draft.view().is_following(mount, session) {
+        if self.0.builder.view().is_following(mount, session) {
             return true;
         }
         let follow = Effect::FollowSession { mount, session };
-        self.0.draft.effect(follow).is_ok()
+        self.0.builder.effect(follow).is_ok()
     }
 
     /// Returns whether a wait of this mount continues at this point of the transaction.
     #[must_use]
     pub fn is_waiting(&self, ticket: Ticket) -> bool {
-        match self.0.draft.view().wait(ticket) {
+        match self.0.builder.view().wait(ticket) {
             Some(wait) => wait.mount == self.0.scope.mount,
             None => mutation::is_on(Mutation::DeadWaitCompleted),
         }
@@ -258,7 +266,7 @@ impl TxnView {
     /// Completes a wait of this mount. Returns false if the wait has already ended (rule R11) or
     /// writes are refused.
     pub fn complete(&mut self, ticket: Ticket, result: Result<Vec<u8>, Rejection>) -> bool {
-        let Some(wait) = self.0.draft.view().wait(ticket).cloned() else {
+        let Some(wait) = self.0.builder.view().wait(ticket).cloned() else {
             return mutation::is_on(Mutation::DeadWaitCompleted);
         };
         if wait.mount != self.0.scope.mount || self.begin_write().is_err() {
@@ -266,7 +274,7 @@ impl TxnView {
         }
         self.0.sessions.dismiss(|| Some(wait.session));
         let reply = result.map(Outcome::Invoked).map_err(refusal_of);
-        self.0.draft.complete(&wait, reply).is_ok()
+        self.0.builder.complete(&wait, reply).is_ok()
     }
 
     /// Sets a timer, and replaces an existing one with this name. It is due after the time of this
@@ -282,7 +290,7 @@ impl TxnView {
         payload: Vec<u8>,
     ) -> Result<(), TreeError> {
         let mount = self.0.scope.mount;
-        let limits = self.0.draft.view().limits();
+        let limits = self.0.builder.view().limits();
         let timers_max = usize::try_from(limits.mount_timers_max).unwrap_or(usize::MAX);
         let payload_max = usize::try_from(limits.value_bytes_max).unwrap_or(usize::MAX);
         if name.len() > SHORT_NAME_BYTES_MAX || payload.len() > payload_max {
@@ -290,7 +298,7 @@ impl TxnView {
                 what: "bytes per timer",
             });
         }
-        let view = self.0.draft.view();
+        let view = self.0.builder.view();
         if view.timer(mount, name).is_none()
             && view.timers_of_mount(mount, timers_max).len() >= timers_max
         {
@@ -299,7 +307,7 @@ impl TxnView {
             });
         }
         self.begin_write()?;
-        Ok(self.0.draft.effect(Effect::SetTimer {
+        Ok(self.0.builder.effect(Effect::SetTimer {
             mount,
             name: name.to_owned(),
             due: due.max(self.0.scope.context.now.plus_millis(1)),
@@ -310,14 +318,14 @@ impl TxnView {
     /// Cancels a timer. Returns false if it does not exist or writes are refused.
     pub fn cancel_timer(&mut self, name: &str) -> bool {
         let mount = self.0.scope.mount;
-        if self.0.draft.view().timer(mount, name).is_none() || self.begin_write().is_err() {
+        if self.0.builder.view().timer(mount, name).is_none() || self.begin_write().is_err() {
             return false;
         }
         let cancel = Effect::CancelTimer {
             mount,
             name: name.to_owned(),
         };
-        self.0.draft.effect(cancel).is_ok()
+        self.0.builder.effect(cancel).is_ok()
     }
 
     /// Returns 64 pseudo-random bits that depend only on the zxid and on the number of earlier

@@ -25,23 +25,23 @@ use crate::state::{LEVEL_OF_ACCESS, LEVEL_OF_GATEWAY_NAMES, View, Wait, usage};
 
 /// Executes the kernel's operation `set-access`.
 pub(crate) fn set(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     caller: SessionId,
     payload: &[u8],
 ) -> Result<Outcome, Refusal> {
-    let access = next(draft.view(), payload)?;
-    check_keeps_control(draft.view(), caller, &access)?;
+    let access = next(builder.view(), payload)?;
+    check_keeps_control(builder.view(), caller, &access)?;
     let version = access.version();
     // An operator's low limit for transactions must not stand in the way of a revocation.
-    draft.bounds = Bounds::WIDEST;
-    end_inquiries(draft, &access)?;
+    builder.bounds = Bounds::WIDEST;
+    end_inquiries(builder, &access)?;
     let access = Arc::new(access);
-    draft.effect(Effect::SetAccess { access })?;
+    builder.effect(Effect::SetAccess { access })?;
     if mutation::is_on(Mutation::CloseCutAtOnce) {
-        let mut sessions = draft.view().sessions();
-        sessions.retain(|session| cut(draft.view(), *session).is_some());
+        let mut sessions = builder.view().sessions();
+        sessions.retain(|session| cut(builder.view(), *session).is_some());
         for session in sessions {
-            end_session(draft, session, true)?;
+            end_session(builder, session, true)?;
         }
     }
     Ok(Outcome::Invoked(json(&Applied { version })))
@@ -49,11 +49,11 @@ pub(crate) fn set(
 
 /// Gives a session of the gateway the identity of its SASL user, who keeps all roles of `zookeeper`.
 pub(crate) fn log_in(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     user: &str,
 ) -> Result<Outcome, Refusal> {
-    let view = draft.view();
+    let view = builder.view();
     check_level(view, LEVEL_OF_GATEWAY_NAMES)?;
     let can_log_in =
         |it: &&Credential| it.identity == ZOOKEEPER || it.identity.starts_with(SASL_PREFIX);
@@ -81,7 +81,7 @@ pub(crate) fn log_in(
         }
         check_room(view, access, &before, &after)?;
     }
-    draft.effect(Effect::IdentifySession {
+    builder.effect(Effect::IdentifySession {
         session,
         credential,
     })?;
@@ -171,9 +171,9 @@ pub(crate) fn check_keeps_control(
 }
 
 /// Ends the previews and shadows of identities that lose a grant. Their waits do not name a target.
-fn end_inquiries(draft: &mut TransactionBuilder, next: &Access) -> Result<(), Refusal> {
-    for ticket in draft.view().waits_of_mount(KERNEL_MOUNT) {
-        let view = draft.view();
+fn end_inquiries(builder: &mut TransactionBuilder, next: &Access) -> Result<(), Refusal> {
+    for ticket in builder.view().waits_of_mount(KERNEL_MOUNT) {
+        let view = builder.view();
         let Some(wait) = memo_of(view, ticket).and(view.wait(ticket)).cloned() else {
             continue;
         };
@@ -188,7 +188,7 @@ fn end_inquiries(draft: &mut TransactionBuilder, next: &Access) -> Result<(), Re
         let keeps_all = !before.is_unlimited() && managed(&before).is_subset(&managed(&after));
         if !(keeps_all || after.is_unlimited() || managed(&after).contains("*")) {
             let denial = after.denial("has lost a right while this request waited: send it again");
-            draft.complete(&wait, Err(denial.into()))?;
+            builder.complete(&wait, Err(denial.into()))?;
         }
     }
     Ok(())
@@ -198,11 +198,11 @@ fn end_inquiries(draft: &mut TransactionBuilder, next: &Access) -> Result<(), Re
 /// from the plugin. It then expires, even if the right returns: it may hold a grant that its client
 /// does not know.
 pub(super) fn result_for(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     wait: &Wait,
     reply: Reply,
 ) -> Result<Reply, Refusal> {
-    let view = draft.view();
+    let view = builder.view();
     let is_of_plugin = matches!(reply, Ok(_) | Err(Refusal::Rejected { .. }));
     let Some(mount) = view
         .access()
@@ -217,7 +217,7 @@ pub(super) fn result_for(
     };
     if reply.is_ok() && view.session(wait.session).is_some() && view.ending(wait.session).is_none()
     {
-        let_expire(draft, wait.session)?;
+        let_expire(builder, wait.session)?;
     }
     Ok(Err(denial.into()))
 }

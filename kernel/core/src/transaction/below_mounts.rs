@@ -64,26 +64,26 @@ struct Changes {
 
 /// Queues an event for each mount whose nodes the transaction has changed. `receipts` are from before
 /// its first write.
-pub(crate) fn notify(draft: &mut TransactionBuilder, receipts: &[String]) -> Result<(), Refusal> {
-    if draft.view().counters().mounts == 0 || mutation::is_on(Mutation::WriteNotQueued) {
+pub(crate) fn notify(builder: &mut TransactionBuilder, receipts: &[String]) -> Result<(), Refusal> {
+    if builder.view().counters().mounts == 0 || mutation::is_on(Mutation::WriteNotQueued) {
         return Ok(());
     }
     let mut changed: BTreeMap<MountId, Changes> = BTreeMap::new();
-    for effect in draft.written().0 {
+    for effect in builder.written().0 {
         let (path, is_foreign) = match effect {
             Effect::CreateNode { path, .. } | Effect::SetNode { path, .. } => (path, true),
             Effect::DeleteNode { path, .. } => (path, !receipts.contains(path)),
             _ => continue,
         };
-        if let Some((mount, relative)) = below_mount(draft, path) {
+        if let Some((mount, relative)) = below_mount(builder, path) {
             let changes = changed.entry(mount).or_default();
             changes.paths.push(relative);
             changes.is_foreign |= is_foreign;
         }
     }
     for (mount, changes) in changed {
-        if let Some(event) = event_of(draft.view(), mount, changes) {
-            draft.queue_event(mount, event)?;
+        if let Some(event) = event_of(builder.view(), mount, changes) {
+            builder.queue_event(mount, event)?;
         }
     }
     Ok(())

@@ -14,37 +14,40 @@ use crate::state::{LEVEL_OF_CLUSTER_RECORD, View};
 
 /// Executes an operator's change.
 pub(crate) fn amend(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     amendment: Amendment,
 ) -> Result<Outcome, Refusal> {
-    let mut record = draft.view().cluster_record();
+    let mut record = builder.view().cluster_record();
     match amendment {
         Amendment::Retire(service) => record.expected.retire(service),
-        Amendment::EndWait => record.wait_ended_in = Some(draft.view().bootstrap().cluster),
+        Amendment::EndWait => record.wait_ended_in = Some(builder.view().bootstrap().cluster),
         Amendment::GatewayTimeout(millis) => {
             record.gateway_timeout_ms = record.gateway_timeout_ms.max(millis);
         }
-        Amendment::RaiseLimit { name, value } => raise_limit(draft, &name, value)?,
+        Amendment::RaiseLimit { name, value } => raise_limit(builder, &name, value)?,
     }
-    store(draft, &record)?;
+    store(builder, &record)?;
     Ok(Outcome::Invoked(b"null".to_vec()))
 }
 
 /// Writes the record, if it differs.
-pub(crate) fn store(draft: &mut TransactionBuilder, record: &ClusterRecord) -> Result<(), Refusal> {
-    check_level(draft.view(), LEVEL_OF_CLUSTER_RECORD)?;
-    if draft.view().cluster_record() == *record {
+pub(crate) fn store(
+    builder: &mut TransactionBuilder,
+    record: &ClusterRecord,
+) -> Result<(), Refusal> {
+    check_level(builder.view(), LEVEL_OF_CLUSTER_RECORD)?;
+    if builder.view().cluster_record() == *record {
         return Ok(());
     }
-    put(draft, CLUSTER, json(record), None)
+    put(builder, CLUSTER, json(record), None)
 }
 
 /// Writes a limit, which takes effect when a server applies the transaction (rule R74).
-fn raise_limit(draft: &mut TransactionBuilder, name: &str, value: u64) -> Result<(), Refusal> {
-    check_level(draft.view(), LEVEL_OF_CLUSTER_RECORD)?;
+fn raise_limit(builder: &mut TransactionBuilder, name: &str, value: u64) -> Result<(), Refusal> {
+    check_level(builder.view(), LEVEL_OF_CLUSTER_RECORD)?;
     let present = match mutation::is_on(Mutation::RaiseFromAppliedLimits) {
-        true => draft.view().limits().clone(),
-        false => recorded_limits(draft.view()),
+        true => builder.view().limits().clone(),
+        false => recorded_limits(builder.view()),
     };
     let raised = present.raised(name, value).map_err(|error| {
         let reason = error.to_string();
@@ -53,5 +56,5 @@ fn raise_limit(draft: &mut TransactionBuilder, name: &str, value: u64) -> Result
     if raised == present {
         return Ok(());
     }
-    put(draft, LIMITS, json(&raised), None)
+    put(builder, LIMITS, json(&raised), None)
 }

@@ -40,22 +40,22 @@ pub(super) fn check_node(
 
 /// Installs a component once more, under one of its names or a further one.
 pub(super) fn add(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     digest: Digest,
     name: String,
 ) -> Result<(), Refusal> {
-    add_if_new(draft, session, digest, name.clone())?;
-    installations::record(draft, digest, name)
+    add_if_new(builder, session, digest, name.clone())?;
+    installations::record(builder, digest, name)
 }
 
 fn add_if_new(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     digest: Digest,
     name: String,
 ) -> Result<(), Refusal> {
-    let view = draft.view();
+    let view = builder.view();
     let is_new = |component: &&Component| component.names().all(|known| known != name);
     let component = view.component(digest).filter(|_| view.access().is_some());
     let Some(component) = component.filter(is_new) else {
@@ -74,7 +74,7 @@ fn add_if_new(
     if component_pool::is_abandoned(digest, component) {
         check_node(view, (&name, &[]), component.size, &component.description)?;
         let names = vec![name];
-        return installations::set_names(draft, digest, names);
+        return installations::set_names(builder, digest, names);
     }
     let mut names = component.aliases.clone();
     names.push(name);
@@ -83,7 +83,7 @@ fn add_if_new(
     } = component;
     check_node(view, (&component.name, &names), *size, description)?;
     names.insert(0, component.name.clone());
-    installations::set_names(draft, digest, names)
+    installations::set_names(builder, digest, names)
 }
 
 /// Returns the names of a component that a session does not manage.

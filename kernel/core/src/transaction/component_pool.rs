@@ -104,11 +104,11 @@ fn check_shares(
 /// alone must not bind the session's team, so the component is abandoned then. So is the previous plugin of
 /// another team, if there is room (rule R71).
 pub(super) fn release(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     digest: Digest,
 ) -> Result<(), Refusal> {
-    let view = draft.view();
+    let view = builder.view();
     let users = users(view, |used| used == digest);
     let rights = rights_of(view, session);
     let may_abandon = view.feature_level() >= LEVEL_OF_REMOVALS
@@ -116,13 +116,13 @@ pub(super) fn release(
     let is_foreign = |user: &User| !rights.has(Right::Manage, user.target());
     let Some((_, first)) = users.first() else {
         let is_needed = may_abandon && former_users(view, digest).iter().any(is_foreign);
-        return match is_needed && abandon(draft, digest)? {
+        return match is_needed && abandon(builder, digest)? {
             true => Ok(()),
-            false => installations::set_names(draft, digest, Vec::new()),
+            false => installations::set_names(builder, digest, Vec::new()),
         };
     };
     let is_only_foreign = may_abandon && users.iter().all(|(_, user)| is_foreign(user));
-    match is_only_foreign && abandon(draft, digest)? {
+    match is_only_foreign && abandon(builder, digest)? {
         true => Ok(()),
         false => Err(Refusal::ComponentInUse {
             by: first.describe(),
@@ -131,12 +131,12 @@ pub(super) fn release(
 }
 
 /// Abandons a component, and returns whether there is room for it.
-fn abandon(draft: &mut TransactionBuilder, digest: Digest) -> Result<bool, Refusal> {
-    installations::set_names(draft, digest, vec![abandoned_name(digest)])?;
-    if !abandoned_fit(draft.view()) {
-        sweep(draft)?;
+fn abandon(builder: &mut TransactionBuilder, digest: Digest) -> Result<bool, Refusal> {
+    installations::set_names(builder, digest, vec![abandoned_name(digest)])?;
+    if !abandoned_fit(builder.view()) {
+        sweep(builder)?;
     }
-    Ok(abandoned_fit(draft.view()))
+    Ok(abandoned_fit(builder.view()))
 }
 
 /// Abandoned components count for no team, so together they get only a quarter of the room.
@@ -148,20 +148,20 @@ fn abandoned_fit(view: &impl View) -> bool {
 }
 
 /// Removes abandoned components that are neither in use nor needed for a rollback.
-pub(super) fn sweep(draft: &mut TransactionBuilder) -> Result<(), Refusal> {
-    let all = draft.view().components().into_iter();
+pub(super) fn sweep(builder: &mut TransactionBuilder) -> Result<(), Refusal> {
+    let all = builder.view().components().into_iter();
     let abandoned = all.filter(|(digest, it)| is_abandoned(*digest, it));
     let mut unused: BTreeSet<Digest> = abandoned.map(|(digest, _)| digest).collect();
     if !unused.is_empty() {
-        for (used, _) in users(draft.view(), |used| unused.contains(&used)) {
+        for (used, _) in users(builder.view(), |used| unused.contains(&used)) {
             unused.remove(&used);
         }
-        for (needed, _) in previous::components(draft.view()) {
+        for (needed, _) in previous::components(builder.view()) {
             unused.remove(&needed);
         }
     }
     let mut swept = unused.into_iter().take(ABANDONED_MAX);
-    swept.try_for_each(|digest| installations::set_names(draft, digest, Vec::new()))
+    swept.try_for_each(|digest| installations::set_names(builder, digest, Vec::new()))
 }
 
 pub(super) fn is_abandoned(digest: Digest, component: &Component) -> bool {

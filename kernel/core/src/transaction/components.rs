@@ -29,18 +29,18 @@ const NEEDS_UPGRADE: &str = "its imports need all servers to have run this relea
 
 /// Stores the next chunk of an upload, given the component's size and the chunk's offset.
 pub(crate) fn take_chunk(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     digest: Digest,
     (size, offset): (u32, u32),
     data: Vec<u8>,
 ) -> Result<Outcome, Refusal> {
     check_count("bytes of a chunk", data.len(), CHUNK_BYTES_MAX)?;
-    if draft.view().component(digest).is_some() {
+    if builder.view().component(digest).is_some() {
         return Ok(Outcome::ChunkStored);
     }
-    let digest = key_of(draft.view(), session, digest);
-    let upload = draft.view().upload(digest);
+    let digest = key_of(builder.view(), session, digest);
+    let upload = builder.view().upload(digest);
     if let Some(upload) = upload
         && upload.session != session
     {
@@ -73,10 +73,10 @@ pub(crate) fn take_chunk(
         return Err(refused("the chunk is too small, and not the last one"));
     }
     if received == 0 {
-        component_pool::sweep(draft)?;
-        component_pool::check_room(draft.view(), session, size)?;
+        component_pool::sweep(builder)?;
+        component_pool::check_room(builder.view(), session, size)?;
     }
-    draft.effect(Effect::PutChunk {
+    builder.effect(Effect::PutChunk {
         digest,
         session,
         size,
@@ -117,20 +117,23 @@ pub(crate) fn claimed_digest(view: &impl View, key: Digest, ticket: Ticket) -> D
 /// Seals a complete upload. The request waits for the examination, which also verifies the digest:
 /// computing it here would delay all other requests (rule R7).
 pub(crate) fn begin_install(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     request: RequestId,
     digest: Digest,
     name: String,
 ) -> Result<Outcome, Refusal> {
-    component_names::check(draft.view(), &name)?;
-    let key = key_of(draft.view(), session, digest);
-    let upload = draft.view().upload(key).filter(|up| up.session == session);
-    if draft.view().component(digest).is_some() {
+    component_names::check(builder.view(), &name)?;
+    let key = key_of(builder.view(), session, digest);
+    let upload = builder
+        .view()
+        .upload(key)
+        .filter(|up| up.session == session);
+    if builder.view().component(digest).is_some() {
         if upload.is_some_and(|upload| upload.sealed.is_none()) {
-            draft.effect(Effect::DropUpload { digest: key })?;
+            builder.effect(Effect::DropUpload { digest: key })?;
         }
-        component_names::add(draft, session, digest, name)?;
+        component_names::add(builder, session, digest, name)?;
         return Ok(Outcome::Installed);
     }
     let Some(upload) = upload else {
@@ -144,12 +147,12 @@ pub(crate) fn begin_install(
     if upload.received != upload.size {
         return Err(refused("its upload is incomplete"));
     }
-    let deadline = draft.stamp().log_time.plus_millis(INSTALL_DEADLINE_MS);
-    let memo = draft.view().access().map(|_| Memo::Install { digest });
+    let deadline = builder.stamp().log_time.plus_millis(INSTALL_DEADLINE_MS);
+    let memo = builder.view().access().map(|_| Memo::Install { digest });
     let memo = memo.map_or_else(Vec::new, |memo| memo.to_compact());
-    draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
-    let ticket = Ticket(draft.stamp().zxid.0);
-    draft.effect(Effect::SealUpload {
+    builder.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
+    let ticket = Ticket(builder.stamp().zxid.0);
+    builder.effect(Effect::SealUpload {
         digest: key,
         name,
         ticket,
@@ -159,27 +162,27 @@ pub(crate) fn begin_install(
 
 /// Removes the names of a component that a session manages.
 pub(crate) fn remove(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     digest: Digest,
 ) -> Result<Outcome, Refusal> {
-    let Some(component) = draft.view().component(digest) else {
+    let Some(component) = builder.view().component(digest) else {
         return Err(Refusal::UnknownComponent {
             digest: digest.to_string(),
         });
     };
-    let names = component_names::foreign(draft.view(), session, component);
-    keep_names(draft, session, digest, names)?;
+    let names = component_names::foreign(builder.view(), session, component);
+    keep_names(builder, session, digest, names)?;
     Ok(Outcome::ComponentRemoved)
 }
 
 /// Removes one name of a component.
 pub(crate) fn remove_name(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     RemoveName { digest, name }: &RemoveName,
 ) -> Result<Outcome, Refusal> {
-    let Some(component) = draft.view().component(*digest) else {
+    let Some(component) = builder.view().component(*digest) else {
         return Err(Refusal::UnknownComponent {
             digest: digest.to_string(),
         });
@@ -189,20 +192,20 @@ pub(crate) fn remove_name(
     }
     let others = component.names().filter(|other| other != name);
     let others = others.map(str::to_owned).collect();
-    keep_names(draft, session, *digest, others)?;
+    keep_names(builder, session, *digest, others)?;
     Ok(Outcome::Invoked(b"{}".to_vec()))
 }
 
 /// Leaves a component these names. The last name takes the component with it.
 fn keep_names(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     digest: Digest,
     names: Vec<String>,
 ) -> Result<(), Refusal> {
     match names.is_empty() {
-        true => component_pool::release(draft, session, digest),
-        false => installations::set_names(draft, digest, names),
+        true => component_pool::release(builder, session, digest),
+        false => installations::set_names(builder, digest, names),
     }
 }
 
@@ -224,11 +227,11 @@ pub(crate) fn world_of_policy(view: &impl View, digest: Digest) -> Result<Policy
 
 /// Checks that a component is installed and is a policy of this world.
 pub(crate) fn check_policy(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     digest: Digest,
     world: PolicyWorld,
 ) -> Result<(), Refusal> {
-    let is_of = world_of_policy(draft.view(), digest);
+    let is_of = world_of_policy(builder.view(), digest);
     if matches!(is_of, Err(Refusal::UnknownComponent { .. })) || is_of == Ok(world) {
         return is_of.map(|_| ());
     }
@@ -247,11 +250,11 @@ fn refused(reason: &str) -> Refusal {
 /// Installs an examined upload, or refuses it, and completes the request that waits for it. The
 /// ticket identifies the upload: a later one with the same digest can have other bytes.
 pub(crate) fn finish_install(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (digest, ticket): (Digest, Ticket),
     result: Result<String, String>,
 ) -> Result<(), Refusal> {
-    let mut uploads = draft.view().uploads().into_iter();
+    let mut uploads = builder.view().uploads().into_iter();
     let examined = uploads.find_map(|(key, upload)| {
         let sealed = upload.sealed.as_ref().filter(|it| it.ticket == ticket)?;
         Some((key, upload.clone(), sealed.name.clone()))
@@ -261,34 +264,34 @@ pub(crate) fn finish_install(
     };
     let result = match result {
         Err(_) if mutation::is_on(Mutation::InstallRefused) => Ok(String::new()),
-        Ok(description) if needed_level(&description) > draft.view().feature_level().into() => {
+        Ok(description) if needed_level(&description) > builder.view().feature_level().into() => {
             Err(NEEDS_UPGRADE.to_owned())
         }
         result => result,
     };
     let reply = match result {
-        Ok(_) if draft.view().component(digest).is_some() => {
-            draft.effect(Effect::DropUpload { digest: key })?;
-            component_names::add(draft, session, digest, name).map(|()| Outcome::Installed)
+        Ok(_) if builder.view().component(digest).is_some() => {
+            builder.effect(Effect::DropUpload { digest: key })?;
+            component_names::add(builder, session, digest, name).map(|()| Outcome::Installed)
         }
         Ok(description) => {
-            component_names::check_node(draft.view(), (&name, &[]), size, &description)?;
+            component_names::check_node(builder.view(), (&name, &[]), size, &description)?;
             if key != digest {
-                take_over(draft, key, digest)?;
+                take_over(builder, key, digest)?;
             }
-            draft.effect(Effect::PutComponent {
+            builder.effect(Effect::PutComponent {
                 digest,
                 description,
             })?;
             Ok(Outcome::Installed)
         }
         Err(reason) => {
-            draft.effect(Effect::DropUpload { digest: key })?;
+            builder.effect(Effect::DropUpload { digest: key })?;
             Err(Refusal::ComponentRefused { reason })
         }
     };
-    match draft.view().wait(ticket).cloned() {
-        Some(wait) => draft.complete(&wait, reply),
+    match builder.view().wait(ticket).cloned() {
+        Some(wait) => builder.complete(&wait, reply),
         None => Ok(()),
     }
 }
@@ -300,11 +303,11 @@ fn needed_level(description: &str) -> u64 {
 }
 
 /// Moves a verified upload to its digest. The upload that was there continues under its spare key.
-fn take_over(draft: &mut TransactionBuilder, from: Digest, to: Digest) -> Result<(), Refusal> {
-    let view = draft.view();
+fn take_over(builder: &mut TransactionBuilder, from: Digest, to: Digest) -> Result<(), Refusal> {
+    let view = builder.view();
     if let Some(other) = view.upload(to) {
         let spare = spare_key(view, other.session, to);
-        draft.effect(match spare.filter(|spare| view.upload(*spare).is_none()) {
+        builder.effect(match spare.filter(|spare| view.upload(*spare).is_none()) {
             Some(spare) => Effect::MoveUpload {
                 from: to,
                 to: spare,
@@ -312,5 +315,5 @@ fn take_over(draft: &mut TransactionBuilder, from: Digest, to: Digest) -> Result
             None => Effect::DropUpload { digest: to },
         })?;
     }
-    draft.effect(Effect::MoveUpload { from, to })
+    builder.effect(Effect::MoveUpload { from, to })
 }

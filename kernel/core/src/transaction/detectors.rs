@@ -19,9 +19,9 @@ use crate::policy::PolicyWorld;
 use crate::state::View;
 
 /// Chooses the failure detector of a group, or removes the choice. An empty group name stands for
-/// the default. After a refusal, the caller rolls the draft back.
+/// the default. After a refusal, the caller rolls the transaction back.
 pub(crate) fn choose(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     choice: Option<&PolicyConfig>,
 ) -> Result<Outcome, Refusal> {
@@ -29,35 +29,35 @@ pub(crate) fn choose(
         check_name("group", group).map_err(bad_member)?;
     }
     let path = detector_path(group);
-    let present = self::choice(draft.view(), group);
+    let present = self::choice(builder.view(), group);
     let exists = present.is_some();
     match choice {
         Some(choice) => {
             let bytes = choice.configuration.len();
             let what = "bytes of a policy's configuration";
             check_count(what, bytes, POLICY_CONFIG_BYTES_MAX)?;
-            check_policy(draft, choice.digest, PolicyWorld::FailureDetector)?;
+            check_policy(builder, choice.digest, PolicyWorld::FailureDetector)?;
             let bytes = json(choice);
-            check_value(draft, &bytes)?;
-            if draft.view().node(DETECTORS).is_none() {
-                put(draft, DETECTORS, Vec::new(), None)?;
+            check_value(builder, &bytes)?;
+            if builder.view().node(DETECTORS).is_none() {
+                put(builder, DETECTORS, Vec::new(), None)?;
             }
             if !exists {
                 let what = "failure detectors that are chosen";
-                check_children(what, draft, DETECTORS, DETECTORS_MAX)?;
-                check_share(draft.view(), group)?;
+                check_children(what, builder, DETECTORS, DETECTORS_MAX)?;
+                check_share(builder.view(), group)?;
             }
-            put(draft, &path, bytes, None)?;
+            put(builder, &path, bytes, None)?;
         }
-        None if exists => delete_unchecked(draft, &path)?,
+        None if exists => delete_unchecked(builder, &path)?,
         None => {}
     }
     let user = PluginUser::Detector(group);
     // A record without a choice and without a group would have no limit, and nothing would remove it.
-    if choice.is_none() && !group.is_empty() && draft.view().node(&group_path(group)).is_none() {
-        previous::forget(draft, user)?;
+    if choice.is_none() && !group.is_empty() && builder.view().node(&group_path(group)).is_none() {
+        previous::forget(builder, user)?;
     } else {
-        previous::remember_policy(draft, user, present.as_ref(), choice)?;
+        previous::remember_policy(builder, user, present.as_ref(), choice)?;
     }
     Ok(Outcome::DetectorSet)
 }

@@ -25,38 +25,38 @@ const EXAMINED_MAX: usize = 2048;
 const REMOVAL_BYTES: usize = 400;
 
 /// Creates a group's own nodes, unless they exist.
-pub(crate) fn make_group(draft: &mut TransactionBuilder, group: &str) -> Result<(), Refusal> {
+pub(crate) fn make_group(builder: &mut TransactionBuilder, group: &str) -> Result<(), Refusal> {
     let root = group_path(group);
-    if draft.view().node(&root).is_some() {
+    if builder.view().node(&root).is_some() {
         return Ok(());
     }
-    make_room(draft, group)?;
+    make_room(builder, group)?;
     for path in [root, members_path(group), live_path(group)] {
-        put(draft, &path, Vec::new(), None)?;
+        put(builder, &path, Vec::new(), None)?;
     }
     Ok(())
 }
 
 /// Removes idle groups if there is no room for a new one.
-fn make_room(draft: &mut TransactionBuilder, group: &str) -> Result<(), Refusal> {
+fn make_room(builder: &mut TransactionBuilder, group: &str) -> Result<(), Refusal> {
     // A team's share grows by at least one when two groups of others go.
     for _ in 0..2 {
-        let Err(refusal) = check_room(draft, group) else {
+        let Err(refusal) = check_room(builder, group) else {
             return Ok(());
         };
-        let (idle, is_own) = find_idle(draft, group).ok_or(refusal)?;
-        remove_nodes(draft, &idle)?;
+        let (idle, is_own) = find_idle(builder, group).ok_or(refusal)?;
+        remove_nodes(builder, &idle)?;
         // An exchange is no growth, so it also serves a team that is above its share.
         if is_own {
             return Ok(());
         }
     }
-    check_room(draft, group)
+    check_room(builder, group)
 }
 
-fn check_room(draft: &TransactionBuilder, group: &str) -> Result<(), Refusal> {
-    check_children("groups of the cluster", draft, GROUPS, GROUPS_MAX)?;
-    let view = draft.view();
+fn check_room(builder: &TransactionBuilder, group: &str) -> Result<(), Refusal> {
+    check_children("groups of the cluster", builder, GROUPS, GROUPS_MAX)?;
+    let view = builder.view();
     let demand = Demand::one("groups", count(view, GROUPS), GROUPS_MAX as u64);
     demand.check_target(view, Target::Group(group), |is_own| {
         let all = view.children(GROUPS, None, usize::MAX).into_iter();
@@ -66,8 +66,8 @@ fn check_room(draft: &TransactionBuilder, group: &str) -> Result<(), Refusal> {
 
 /// Returns a group that only the default retention keeps, and whether it has the same team as `new`.
 /// The groups of that team come first, and among them the one that was left first.
-fn find_idle(draft: &TransactionBuilder, new: &str) -> Option<(String, bool)> {
-    let view = draft.view();
+fn find_idle(builder: &TransactionBuilder, new: &str) -> Option<(String, bool)> {
+    let view = builder.view();
     let team_on = |group: &str| view.access()?.target_team(Target::Group(group));
     let team = team_on(new);
     let all = view.children(GROUPS, None, usize::MAX).into_iter();
@@ -83,18 +83,18 @@ fn find_idle(draft: &TransactionBuilder, new: &str) -> Option<(String, bool)> {
             && is_plain(view, &group)
             && count(view, &members) <= EARLY_MEMBERS_MAX
             && (view.children(&members, None, usize::MAX).iter())
-                .all(|id| budget.next().is_some() && is_dispensable(draft, &members, id));
+                .all(|id| budget.next().is_some() && is_dispensable(builder, &members, id));
         is_idle.then_some((group, !is_foreign))
     })
 }
 
 /// Returns whether the record of a gone member has neither a fence nor an operator's decision. Its
 /// offline delay does not matter, because the group has no partitions.
-fn is_dispensable(draft: &TransactionBuilder, members: &str, id: &str) -> bool {
-    StoredMember::at(draft.view(), &format!("{members}/{id}")).is_some_and(|stored| {
+fn is_dispensable(builder: &TransactionBuilder, members: &str, id: &str) -> bool {
+    StoredMember::at(builder.view(), &format!("{members}/{id}")).is_some_and(|stored| {
         (stored.own_drain || !stored.record.draining)
             && !stored.cordoned
-            && check_unfenced(draft, id, &stored.record).is_ok()
+            && check_unfenced(builder, id, &stored.record).is_ok()
     })
 }
 
@@ -114,8 +114,8 @@ pub(crate) fn is_unused(view: &impl View, group: &str) -> bool {
 }
 
 /// Checks that a group exists, and that none of its members may rely on a lease.
-pub(crate) fn check_removable(draft: &TransactionBuilder, group: &str) -> Result<(), Refusal> {
-    let (view, path, members) = (draft.view(), group_path(group), members_path(group));
+pub(crate) fn check_removable(builder: &TransactionBuilder, group: &str) -> Result<(), Refusal> {
+    let (view, path, members) = (builder.view(), group_path(group), members_path(group));
     if view.node(&path).is_none() {
         return Err(Refusal::NoNode { path });
     }
@@ -125,7 +125,7 @@ pub(crate) fn check_removable(draft: &TransactionBuilder, group: &str) -> Result
     }
     for id in view.children(&members, None, usize::MAX) {
         if let Some(stored) = StoredMember::at(view, &format!("{members}/{id}")) {
-            check_unfenced(draft, &id, &stored.record)?;
+            check_unfenced(builder, &id, &stored.record)?;
         }
     }
     Ok(())
@@ -133,20 +133,24 @@ pub(crate) fn check_removable(draft: &TransactionBuilder, group: &str) -> Result
 
 /// Removes a group that has no map and no live member. Returns false if only some of its members fit
 /// into the transaction, which needs a lowered `txn_bytes_max`.
-pub(crate) fn remove_nodes(draft: &mut TransactionBuilder, group: &str) -> Result<bool, Refusal> {
+pub(crate) fn remove_nodes(builder: &mut TransactionBuilder, group: &str) -> Result<bool, Refusal> {
     let (root, members) = (group_path(group), members_path(group));
-    let most = draft.bounds.txn_bytes.saturating_sub(draft.written_bytes()) / REMOVAL_BYTES;
-    for id in draft.view().children(&members, None, most) {
-        remove_record(draft, group, &id)?;
+    let most = builder
+        .bounds
+        .txn_bytes
+        .saturating_sub(builder.written_bytes())
+        / REMOVAL_BYTES;
+    for id in builder.view().children(&members, None, most) {
+        remove_record(builder, group, &id)?;
     }
-    if count(draft.view(), &members) > 0 {
+    if count(builder.view(), &members) > 0 {
         return Ok(false);
     }
-    for child in draft.view().children(&root, None, usize::MAX) {
-        delete_unchecked(draft, &format!("{root}/{child}"))?;
+    for child in builder.view().children(&root, None, usize::MAX) {
+        delete_unchecked(builder, &format!("{root}/{child}"))?;
     }
-    delete_unchecked(draft, &root)?;
-    detectors::choose(draft, group, None).map(|_| true)
+    delete_unchecked(builder, &root)?;
+    detectors::choose(builder, group, None).map(|_| true)
 }
 
 /// Returns the number of a node's children.

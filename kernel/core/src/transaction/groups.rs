@@ -33,9 +33,9 @@ use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, View};
 /// process that is restarted returns within it.
 const OFFLINE_DELAY_MS: u64 = 30_000;
 
-/// Executes a client's operation on a group. After a refusal, the caller rolls the draft back.
+/// Executes a client's operation on a group. After a refusal, the caller rolls the transaction back.
 pub(crate) fn execute(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     (group, member): (&str, &str),
     operation: GroupOperation,
@@ -45,66 +45,66 @@ pub(crate) fn execute(
     let member = Member::new(group, member);
     match operation {
         GroupOperation::Join { spec, predecessor } => {
-            member.join(draft, session, &spec, predecessor)?
+            member.join(builder, session, &spec, predecessor)?
         }
-        GroupOperation::Leave => member.leave(draft, session)?,
-        GroupOperation::Drain { drain } => member.drain(draft, session, drain)?,
+        GroupOperation::Leave => member.leave(builder, session)?,
+        GroupOperation::Drain { drain } => member.drain(builder, session, drain)?,
         GroupOperation::Report {
             healthy,
             restart_delay_ms,
-        } => member.report(draft, session, healthy, restart_delay_ms)?,
-        GroupOperation::Forget => member.forget(draft)?,
+        } => member.report(builder, session, healthy, restart_delay_ms)?,
+        GroupOperation::Forget => member.forget(builder)?,
     }
     Ok(Outcome::GroupChanged)
 }
 
 /// Replaces the configuration of a group, which is created if it does not exist.
 pub(crate) fn configure(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     config: GroupConfig,
 ) -> Result<(), Refusal> {
     config.validate().map_err(bad_member)?;
-    make_group(draft, group)?;
-    put(draft, &group_path(group), json(&config), None)
+    make_group(builder, group)?;
+    put(builder, &group_path(group), json(&config), None)
 }
 
 /// Lets a member keep its partitions and get no new ones, or ends that.
-pub(crate) fn cordon(draft: &mut TransactionBuilder, call: &CordonMember) -> Result<(), Refusal> {
+pub(crate) fn cordon(builder: &mut TransactionBuilder, call: &CordonMember) -> Result<(), Refusal> {
     check_name("member", &call.member).map_err(bad_member)?;
     let member = Member::new(&call.group, &call.member);
-    let stored = StoredMember::at(draft.view(), &member.record);
+    let stored = StoredMember::at(builder.view(), &member.record);
     let mut stored = stored.ok_or_else(|| member.unknown())?;
     if core::mem::replace(&mut stored.cordoned, call.cordoned) == call.cordoned {
         return Ok(());
     }
     if stored.record.state == MemberState::Alive {
         "uncordoned".clone_into(&mut stored.record.why);
-        stored.record.since = draft.stamp().wall_time;
+        stored.record.since = builder.stamp().wall_time;
     }
-    member.store(draft, stored)
+    member.store(builder, stored)
 }
 
 /// Applies another offline delay to the members that are within the former one, except those that
 /// have announced their own. If the transaction is full, the remaining ones keep their deadlines.
 pub(crate) fn change_offline_delay(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     (former_ms, delay_ms): (u64, u64),
 ) {
-    let now = draft.stamp().log_time;
-    let ids = draft
+    let now = builder.stamp().log_time;
+    let ids = builder
         .view()
         .children(&members_path(group), None, usize::MAX);
-    let _ = draft.as_far_as_fits(ids, |draft, id| {
+    let _ = builder.as_far_as_fits(ids, |builder, id| {
         let member = Member::new(group, &id);
-        let mut record = member.known(draft)?;
+        let mut record = member.known(builder)?;
         let until = record.offline_until.filter(|until| *until > now);
         let Some(until) = until.filter(|_| record.restart_delay_ms.is_none()) else {
             return Ok(());
         };
         record.offline_until = Some(shifted(until, (former_ms, delay_ms)));
-        member.put_record(draft, &record)
+        member.put_record(builder, &record)
     });
 }
 
@@ -139,16 +139,16 @@ impl StoredMember {
 
 /// Deletes the record of a member that is gone. The caller frees its number in the group's map.
 pub(crate) fn remove_record(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     member: &str,
 ) -> Result<(), Refusal> {
-    delete_unchecked(draft, &Member::new(group, member).record)
+    delete_unchecked(builder, &Member::new(group, member).record)
 }
 
 /// Records that a member is offline, if this path was its live node.
 pub(crate) fn live_node_removed(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     expired: bool,
 ) -> Result<(), Refusal> {
@@ -156,11 +156,11 @@ pub(crate) fn live_node_removed(
         return Ok(());
     };
     let member = Member::new(group, member);
-    let Some(mut record) = member.record(draft) else {
+    let Some(mut record) = member.record(builder) else {
         panic!("live node {path} has no member record");
     };
-    let stamp = draft.stamp();
-    let map = draft.view().map_of(group);
+    let stamp = builder.stamp();
+    let map = builder.view().map_of(group);
     let of_group = map.map_or(OFFLINE_DELAY_MS, |(_, map)| map.config.offline_delay_ms);
     let delay_ms = record.restart_delay_ms.unwrap_or(of_group);
     let until = stamp.log_time.plus_millis(delay_ms);
@@ -169,10 +169,10 @@ pub(crate) fn live_node_removed(
     } else {
         "session-closed"
     };
-    let session = record.session.and_then(|id| draft.view().session(id));
+    let session = record.session.and_then(|id| builder.view().session(id));
     let timeout_ms = session.map_or(0, |session| session.timeout_ms);
     record.end(why, until, stamp.wall_time);
-    member.put_with(draft, &record, |conduct, config| {
+    member.put_with(builder, &record, |conduct, config| {
         match record.restart_delay_ms {
             Some(_) => conduct.stopped(stamp.log_time),
             None => conduct.vanished(config, timeout_ms, stamp.log_time),
@@ -182,12 +182,12 @@ pub(crate) fn live_node_removed(
 
 /// Records a failure of a member in its group's map, so that it gets no partitions for a while.
 pub(crate) fn record_failure(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (group, member): (&str, &str),
     (failure, moves): (Failure, usize),
 ) -> Result<(), Refusal> {
-    let now = draft.stamp().log_time;
-    Member::new(group, member).change_conduct(draft, |conduct, config| {
+    let now = builder.stamp().log_time;
+    Member::new(group, member).change_conduct(builder, |conduct, config| {
         conduct.fail(failure, config, now);
         if failure == Failure::NotReady {
             conduct.slow_down((moves, false), config, now);
@@ -197,12 +197,12 @@ pub(crate) fn record_failure(
 
 /// Changes the limit of a member's moves. That is no failure of the member.
 pub(crate) fn record_pace(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (group, member): (&str, &str),
     pace: Pace,
 ) -> Result<(), Refusal> {
-    let now = draft.stamp().log_time;
-    Member::new(group, member).change_conduct(draft, |conduct, config| match pace {
+    let now = builder.stamp().log_time;
+    Member::new(group, member).change_conduct(builder, |conduct, config| match pace {
         Pace::Late { moves, receivers } => {
             for receiver in receivers {
                 conduct.sent_late((moves, receiver), config, now);
@@ -214,11 +214,11 @@ pub(crate) fn record_pace(
 
 /// Lets a member get partitions again, if its pause is over.
 pub(crate) fn end_pause(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (group, member): (&str, &str),
 ) -> Result<(), Refusal> {
-    let now = draft.stamp().log_time;
-    Member::new(group, member).change_conduct(draft, |conduct, _| {
+    let now = builder.stamp().log_time;
+    Member::new(group, member).change_conduct(builder, |conduct, _| {
         if conduct.avoided_until().is_some_and(|until| until <= now) {
             conduct.end_pause();
         }
@@ -228,22 +228,22 @@ pub(crate) fn end_pause(
 /// Marks a member as suspect, or removes the mark (rule R41). Does nothing if the member now lives
 /// with another session, or has that mark already.
 pub(crate) fn set_suspect(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (group, member): (&str, &str),
     session: SessionId,
     suspect: bool,
     why: &str,
 ) -> Result<(), Refusal> {
     let member = Member::new(group, member);
-    let Some(mut record) = member.record(draft) else {
+    let Some(mut record) = member.record(builder) else {
         return Ok(());
     };
     if record.session != Some(session) || record.suspect == suspect {
         return Ok(());
     }
     record.suspect = suspect;
-    record.update_state(why, draft.stamp().wall_time);
-    member.put_record(draft, &record)
+    record.update_state(why, builder.stamp().wall_time);
+    member.put_record(builder, &record)
 }
 
 struct Member<'a> {
@@ -265,49 +265,51 @@ impl<'a> Member<'a> {
 
     fn join(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         session: SessionId,
         spec: &MemberSpec,
         predecessor: Option<SessionSecret>,
     ) -> Result<(), Refusal> {
         spec.validate().map_err(bad_member)?;
-        if self.lives_with(draft) == Some(session) {
-            return self.change(draft, spec);
+        if self.lives_with(builder) == Some(session) {
+            return self.change(builder, spec);
         }
-        self.end_predecessor(draft, predecessor)?;
-        make_group(draft, self.group)?;
-        if draft.view().node(&self.record).is_none() {
+        self.end_predecessor(builder, predecessor)?;
+        make_group(builder, self.group)?;
+        if builder.view().node(&self.record).is_none() {
             check_children(
                 "members of a group",
-                draft,
+                builder,
                 &members_path(self.group),
                 GROUP_MEMBERS_MAX,
             )?;
         }
-        check_live_share(draft.view(), session, self.group)?;
-        let memberships = draft.view().memberships(session).len() + 1;
+        check_live_share(builder.view(), session, self.group)?;
+        let memberships = builder.view().memberships(session).len() + 1;
         check_count(
             "memberships of a session",
             memberships,
             SESSION_MEMBERSHIPS_MAX,
         )?;
-        check_owner(draft, session, &self.live)?;
-        self.put_spec(draft, spec, Some(session))?;
-        let stamp = draft.stamp();
-        let before = self.record(draft);
+        check_owner(builder, session, &self.live)?;
+        self.put_spec(builder, spec, Some(session))?;
+        let stamp = builder.stamp();
+        let before = self.record(builder);
         let record =
             MemberRecord::joined(before.as_ref(), spec, session, stamp.zxid, stamp.wall_time);
-        self.put_with(draft, &record, |conduct, _| conduct.joined(stamp.log_time))?;
-        member_joined(draft, self.group, self.id)
+        self.put_with(builder, &record, |conduct, _| {
+            conduct.joined(stamp.log_time)
+        })?;
+        member_joined(builder, self.group, self.id)
     }
 
     /// Updates the address, zone and capacities of a live member, which stays the same incarnation.
-    fn change(&self, draft: &mut TransactionBuilder, spec: &MemberSpec) -> Result<(), Refusal> {
-        self.put_spec(draft, spec, None)?;
-        let mut record = self.known(draft)?;
+    fn change(&self, builder: &mut TransactionBuilder, spec: &MemberSpec) -> Result<(), Refusal> {
+        self.put_spec(builder, spec, None)?;
+        let mut record = self.known(builder)?;
         record.zone.clone_from(&spec.zone);
         record.capacity.clone_from(&spec.capacity);
-        self.put_record(draft, &record)
+        self.put_record(builder, &record)
     }
 
     /// Closes the session of the live member, if the caller knows its secret. That session's client
@@ -315,110 +317,112 @@ impl<'a> Member<'a> {
     /// its memberships (rule R34).
     fn end_predecessor(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         predecessor: Option<SessionSecret>,
     ) -> Result<(), Refusal> {
-        let Some(owner) = self.lives_with(draft) else {
+        let Some(owner) = self.lives_with(builder) else {
             return Ok(());
         };
-        let session = draft.view().session(owner);
+        let session = builder.view().session(owner);
         let timeout_ms = session.map_or(0, |session| session.timeout_ms);
         let secret = session.map(|owner| owner.secret);
         let knows = secret.is_some() && predecessor.map(|known| known.hash()) == secret;
         if !knows {
             return Err(self.lives());
         }
-        let fenced_until = draft.clock().plus_millis(u64::from(timeout_ms));
-        let memberships = draft.view().memberships(owner);
-        end_session(draft, owner, false)?;
+        let fenced_until = builder.clock().plus_millis(u64::from(timeout_ms));
+        let memberships = builder.view().memberships(owner);
+        end_session(builder, owner, false)?;
         for path in &memberships {
             let Some((group, member)) = member_of_live_path(path) else {
                 continue;
             };
             let member = Member::new(group, member);
-            let mut record = member.known(draft)?;
+            let mut record = member.known(builder)?;
             record.fenced_until = record.fenced_until.max(Some(fenced_until));
-            member.put_record(draft, &record)?;
+            member.put_record(builder, &record)?;
         }
         Ok(())
     }
 
-    fn leave(&self, draft: &mut TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
-        self.check_own(draft, session)?;
-        delete_unchecked(draft, &self.live)?;
-        let mut record = self.known(draft)?;
-        let stamp = draft.stamp();
+    fn leave(&self, builder: &mut TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
+        self.check_own(builder, session)?;
+        delete_unchecked(builder, &self.live)?;
+        let mut record = self.known(builder)?;
+        let stamp = builder.stamp();
         record.end("left", stamp.log_time, stamp.wall_time);
-        self.put_with(draft, &record, |conduct, _| conduct.stopped(stamp.log_time))
+        self.put_with(builder, &record, |conduct, _| {
+            conduct.stopped(stamp.log_time)
+        })
     }
 
     fn drain(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         session: SessionId,
         drain: bool,
     ) -> Result<(), Refusal> {
-        let stored = StoredMember::at(draft.view(), &self.record);
+        let stored = StoredMember::at(builder.view(), &self.record);
         let mut stored = stored.ok_or_else(|| self.unknown())?;
         let is_of_operator = stored.record.draining && !stored.own_drain;
         stored.own_drain = drain
             && !is_of_operator
-            && self.lives_with(draft) == Some(session)
-            && draft.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
+            && self.lives_with(builder) == Some(session)
+            && builder.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
         stored.record.draining = drain;
         let why = if drain { "drained" } else { "undrained" };
-        stored.record.update_state(why, draft.stamp().wall_time);
-        self.store(draft, stored)
+        stored.record.update_state(why, builder.stamp().wall_time);
+        self.store(builder, stored)
     }
 
     fn report(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         session: SessionId,
         healthy: bool,
         restart_delay_ms: Option<u64>,
     ) -> Result<(), Refusal> {
-        self.check_own(draft, session)?;
+        self.check_own(builder, session)?;
         check_limit(
             "milliseconds of a member's restart delay",
             restart_delay_ms.unwrap_or_default(),
             RESTART_DELAY_MS_MAX,
         )?;
-        let mut record = self.known(draft)?;
+        let mut record = self.known(builder)?;
         // Avoids notifications if nothing has changed.
         if (record.healthy, record.restart_delay_ms) == (healthy, restart_delay_ms) {
             return Ok(());
         }
         record.healthy = healthy;
         record.restart_delay_ms = restart_delay_ms;
-        self.put_record(draft, &record)
+        self.put_record(builder, &record)
     }
 
-    fn forget(&self, draft: &mut TransactionBuilder) -> Result<(), Refusal> {
-        self.known(draft)?;
-        if self.lives_with(draft).is_some() {
+    fn forget(&self, builder: &mut TransactionBuilder) -> Result<(), Refusal> {
+        self.known(builder)?;
+        if self.lives_with(builder).is_some() {
             return Err(self.lives());
         }
-        check_unfenced(draft, self.id, &self.known(draft)?)?;
-        delete_unchecked(draft, &self.record)?;
-        member_forgotten(draft, self.group, self.id)
+        check_unfenced(builder, self.id, &self.known(builder)?)?;
+        delete_unchecked(builder, &self.record)?;
+        member_forgotten(builder, self.group, self.id)
     }
 
     /// Returns the session with which the member lives.
-    fn lives_with(&self, draft: &TransactionBuilder) -> Option<SessionId> {
-        draft.view().node(&self.live)?.stat.ephemeral_owner
+    fn lives_with(&self, builder: &TransactionBuilder) -> Option<SessionId> {
+        builder.view().node(&self.live)?.stat.ephemeral_owner
     }
 
-    fn check_own(&self, draft: &TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
-        match self.lives_with(draft) {
+    fn check_own(&self, builder: &TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
+        match self.lives_with(builder) {
             Some(owner) if owner == session => Ok(()),
             Some(_) => Err(self.lives()),
             None => Err(self.unknown()),
         }
     }
 
-    fn known(&self, draft: &TransactionBuilder) -> Result<MemberRecord, Refusal> {
-        self.record(draft).ok_or_else(|| self.unknown())
+    fn known(&self, builder: &TransactionBuilder) -> Result<MemberRecord, Refusal> {
+        self.record(builder).ok_or_else(|| self.unknown())
     }
 
     fn lives(&self) -> Refusal {
@@ -435,38 +439,38 @@ impl<'a> Member<'a> {
         }
     }
 
-    fn record(&self, draft: &TransactionBuilder) -> Option<MemberRecord> {
-        StoredMember::at(draft.view(), &self.record).map(|stored| stored.record)
+    fn record(&self, builder: &TransactionBuilder) -> Option<MemberRecord> {
+        StoredMember::at(builder.view(), &self.record).map(|stored| stored.record)
     }
 
     /// The spec comes from the client, so the limit for values applies.
     fn put_spec(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         spec: &MemberSpec,
         owner: Option<SessionId>,
     ) -> Result<(), Refusal> {
         let bytes = json(spec);
-        check_value(draft, &bytes)?;
-        put(draft, &self.live, bytes, owner)
+        check_value(builder, &bytes)?;
+        put(builder, &self.live, bytes, owner)
     }
 
     fn put_record(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         record: &MemberRecord,
     ) -> Result<(), Refusal> {
-        self.put_with(draft, record, |_, _| {})
+        self.put_with(builder, record, |_, _| {})
     }
 
     /// Writes the record, with a change of the conduct if the group's map keeps one.
     fn put_with(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         record: &MemberRecord,
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> Result<(), Refusal> {
-        let before = StoredMember::at(draft.view(), &self.record);
+        let before = StoredMember::at(builder.view(), &self.record);
         let (own_drain, cordoned, conduct) = before
             .map(|it| (it.own_drain, it.cordoned, it.conduct))
             .unwrap_or_default();
@@ -474,18 +478,18 @@ impl<'a> Member<'a> {
             record: record.clone(),
             own_drain: own_drain && record.draining,
             cordoned,
-            conduct: self.changed(draft, conduct, change),
+            conduct: self.changed(builder, conduct, change),
         };
-        self.store(draft, stored)
+        self.store(builder, stored)
     }
 
     fn changed(
         &self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         mut conduct: FailureHistory,
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> FailureHistory {
-        let view = draft.view();
+        let view = builder.view();
         match view.map_of(self.group) {
             Some((_, map)) if view.feature_level() >= LEVEL_OF_FAILURES => {
                 change(&mut conduct, &map.config)
@@ -497,27 +501,27 @@ impl<'a> Member<'a> {
 
     fn change_conduct(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> Result<(), Refusal> {
-        let Some(mut stored) = StoredMember::at(draft.view(), &self.record) else {
+        let Some(mut stored) = StoredMember::at(builder.view(), &self.record) else {
             return Ok(());
         };
-        let conduct = self.changed(draft, stored.conduct, change);
+        let conduct = self.changed(builder, stored.conduct, change);
         let former = core::mem::replace(&mut stored.conduct, conduct);
         if conduct == former {
             return Ok(());
         }
         if stored.record.state == MemberState::Alive && conduct.failed != former.failed {
             "tried-again".clone_into(&mut stored.record.why);
-            stored.record.since = draft.stamp().wall_time;
+            stored.record.since = builder.stamp().wall_time;
         }
-        self.store(draft, stored)
+        self.store(builder, stored)
     }
 
     fn store(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         mut stored: StoredMember,
     ) -> Result<(), Refusal> {
         // Clients of all releases show this field.
@@ -541,7 +545,7 @@ impl<'a> Member<'a> {
             stored.record,
             bytes.len()
         );
-        put(draft, &self.record, bytes, None)
+        put(builder, &self.record, bytes, None)
     }
 }
 
@@ -568,11 +572,11 @@ fn check_live_share(view: &impl View, session: SessionId, group: &str) -> Result
 
 /// Checks that no former incarnation of a member may still rely on its lease (rule R34).
 pub(super) fn check_unfenced(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     id: &str,
     record: &MemberRecord,
 ) -> Result<(), Refusal> {
-    let now = draft.stamp().log_time;
+    let now = builder.stamp().log_time;
     if record.fenced_until.is_none_or(|until| until <= now)
         || mutation::is_on(Mutation::RemoveFenced)
     {

@@ -47,15 +47,15 @@ pub(crate) fn floor_of(request: &Request, view: &impl View) -> Option<Zxid> {
     (is_valid && floor <= ZXID_MAX).then_some(floor)
 }
 
-fn begin(draft: &mut TransactionBuilder) -> Result<(), Refusal> {
-    check_level(draft.view(), LEVEL_OF_IMPORTS)?;
-    draft.bounds = Bounds::zookeeper(draft.view().limits());
+fn begin(builder: &mut TransactionBuilder) -> Result<(), Refusal> {
+    check_level(builder.view(), LEVEL_OF_IMPORTS)?;
+    builder.bounds = Bounds::zookeeper(builder.view().limits());
     Ok(())
 }
 
-pub(crate) fn advance(draft: &mut TransactionBuilder, floor: Zxid) -> Result<Outcome, Refusal> {
-    begin(draft)?;
-    if floor >= draft.stamp().zxid {
+pub(crate) fn advance(builder: &mut TransactionBuilder, floor: Zxid) -> Result<Outcome, Refusal> {
+    begin(builder)?;
+    if floor >= builder.stamp().zxid {
         let message = format!("this takes a zxid of at most {ZXID_MAX}, and no guards");
         return Err(bad_arguments(message));
     }
@@ -63,34 +63,34 @@ pub(crate) fn advance(draft: &mut TransactionBuilder, floor: Zxid) -> Result<Out
 }
 
 pub(crate) fn copy_nodes(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     nodes: Vec<CopiedNode>,
 ) -> Result<Outcome, Refusal> {
-    begin(draft)?;
-    check_unrecorded(draft.view(), nodes.iter().map(|node| &node.path))?;
-    nodes.into_iter().try_for_each(|node| copy(draft, node))?;
+    begin(builder)?;
+    check_unrecorded(builder.view(), nodes.iter().map(|node| &node.path))?;
+    nodes.into_iter().try_for_each(|node| copy(builder, node))?;
     Ok(Outcome::Invoked(Vec::new()))
 }
 
 pub(crate) fn remove_nodes(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     paths: &[String],
 ) -> Result<Outcome, Refusal> {
-    begin(draft)?;
-    check_unrecorded(draft.view(), paths.iter())?;
-    paths.iter().try_for_each(|path| remove(draft, path))?;
+    begin(builder)?;
+    check_unrecorded(builder.view(), paths.iter())?;
+    paths.iter().try_for_each(|path| remove(builder, path))?;
     Ok(Outcome::Invoked(Vec::new()))
 }
 
 pub(crate) fn compare(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     nodes: &[CopiedNode],
 ) -> Result<Outcome, Refusal> {
-    begin(draft)?;
+    begin(builder)?;
     let mut reply = Vec::new();
     for (index, node) in (0..).zip(nodes) {
         tree::parse(&node.path)?;
-        let present = present(draft.view(), node);
+        let present = present(builder.view(), node);
         if !present.is_some_and(|present| is_same(&present, node)) {
             Difference { index, present }.encode(&mut reply);
         }
@@ -116,10 +116,10 @@ fn needs_later_command(path: &str) -> Refusal {
     ))
 }
 
-fn check_node(draft: &TransactionBuilder, node: &CopiedNode) -> Result<(), Refusal> {
+fn check_node(builder: &TransactionBuilder, node: &CopiedNode) -> Result<(), Refusal> {
     check_entries(&node.acl)?;
     // A later node could otherwise get the same token (rule R13).
-    if node.history.last_zxid() >= draft.stamp().zxid {
+    if node.history.last_zxid() >= builder.stamp().zxid {
         let message = format!("{} has a zxid that the cluster has not reached", node.path);
         return Err(bad_arguments(message));
     }
@@ -135,11 +135,11 @@ fn goes_back(before: &Present, node: &CopiedNode) -> bool {
     (old.mzxid > new.mzxid && !is_blank) || has_later_list
 }
 
-fn copy(draft: &mut TransactionBuilder, node: CopiedNode) -> Result<(), Refusal> {
+fn copy(builder: &mut TransactionBuilder, node: CopiedNode) -> Result<(), Refusal> {
     let (path, history) = (&node.path, node.history);
-    check_path(draft.view(), path)?;
-    check_node(draft, &node)?;
-    let before = present(draft.view(), &node);
+    check_path(builder.view(), path)?;
+    check_node(builder, &node)?;
+    let before = present(builder.view(), &node);
     if before.is_some_and(|before| !before.is_ephemeral && goes_back(&before, &node)) {
         return Err(needs_later_command(path));
     }
@@ -154,20 +154,20 @@ fn copy(draft: &mut TransactionBuilder, node: CopiedNode) -> Result<(), Refusal>
         Some(before) if before.has_same_value && of_value(before.history) == of_value(history) => {
             false
         }
-        Some(_) => tree::set(draft, path, data, None).map(|_| true)?,
-        None => tree::create(draft, path, data, None, false).map(|_| true)?,
+        Some(_) => tree::set(builder, path, data, None).map(|_| true)?,
+        None => tree::create(builder, path, data, None, false).map(|_| true)?,
     };
     if is_written || before.is_some_and(|before| before.history != history) {
         let (path, history) = (path.clone(), Box::new(history));
-        draft.effect(Effect::SetHistory { path, history })?;
+        builder.effect(Effect::SetHistory { path, history })?;
     }
     let same_node = before.filter(|before| before.history.czxid == history.czxid);
     let life = node.life.or(same_node.map(|before| before.life));
     let earlier_children = node.next_child.and_then(|next| {
-        let stat = draft.view().node(path)?.stat;
+        let stat = builder.view().node(path)?.stat;
         Some(next.wrapping_sub(children_ever(path, &stat)))
     });
-    change_attributes(draft, path, |attributes| {
+    change_attributes(builder, path, |attributes| {
         *attributes = Attributes {
             acl: node.acl,
             acl_version: node.acl_version,
@@ -178,10 +178,10 @@ fn copy(draft: &mut TransactionBuilder, node: CopiedNode) -> Result<(), Refusal>
     })
 }
 
-fn remove(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
-    check_path(draft.view(), path)?;
-    match draft.view().node(path).map(|node| node.stat.num_children) {
-        Some(0) => tree::delete(draft, path, None),
+fn remove(builder: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
+    check_path(builder.view(), path)?;
+    match builder.view().node(path).map(|node| node.stat.num_children) {
+        Some(0) => tree::delete(builder, path, None),
         _ => Ok(()),
     }
 }

@@ -12,42 +12,42 @@ use crate::state::{LEVEL_OF_PLUGIN_HISTORY, View};
 
 /// Records that a component is installed once more, if it has this name.
 pub(super) fn record(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     digest: Digest,
     name: String,
 ) -> Result<(), Refusal> {
-    let component = draft.view().component(digest);
+    let component = builder.view().component(digest);
     let has_name = component.is_some_and(|it| it.names().any(|known| known == name));
-    if !has_name || draft.view().feature_level() < LEVEL_OF_PLUGIN_HISTORY {
+    if !has_name || builder.view().feature_level() < LEVEL_OF_PLUGIN_HISTORY {
         return Ok(());
     }
-    let now = Installation::new(draft.stamp().zxid, draft.stamp().wall_time);
-    change(draft, digest, |all| _ = all.insert(name, now))
+    let now = Installation::new(builder.stamp().zxid, builder.stamp().wall_time);
+    change(builder, digest, |all| _ = all.insert(name, now))
 }
 
 /// Gives a component exactly these names, and drops the installations of others. Without a name, the
 /// component is removed.
 pub(super) fn set_names(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     digest: Digest,
     names: Vec<String>,
 ) -> Result<(), Refusal> {
-    change(draft, digest, |all| {
+    change(builder, digest, |all| {
         all.retain(|name, _| names.contains(name))
     })?;
-    draft.effect(match names.is_empty() {
+    builder.effect(match names.is_empty() {
         true => Effect::RemoveComponent { digest },
         false => Effect::NameComponent { digest, names },
     })
 }
 
 fn change(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     digest: Digest,
     edit: impl FnOnce(&mut Installations),
 ) -> Result<(), Refusal> {
     let path = installations_path(digest);
-    let mut all: Installations = read_json(draft.view(), &path).unwrap_or_default();
+    let mut all: Installations = read_json(builder.view(), &path).unwrap_or_default();
     edit(&mut all);
-    put_json(draft, &path, (!all.is_empty()).then_some(&all))
+    put_json(builder, &path, (!all.is_empty()).then_some(&all))
 }

@@ -13,11 +13,11 @@ use crate::state::{Key, Value, View};
 
 /// Writes a map's record, with only those member names that have changed.
 pub(crate) fn put_map(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     map: MapId,
     record: MapRecord,
 ) -> Result<(), Refusal> {
-    let before = draft.view().map(map).map(|before| &before.members[..]);
+    let before = builder.view().map(map).map(|before| &before.members[..]);
     let before = before.unwrap_or_default();
     let names = (0..).map(MemberIndex).zip(record.members);
     let is_new =
@@ -25,10 +25,10 @@ pub(crate) fn put_map(
     let names = names.filter(is_new).collect();
     let record = MapRecord {
         members: Vec::new(),
-        changed: draft.stamp().zxid,
+        changed: builder.stamp().zxid,
         ..record
     };
-    draft.effect(Effect::PutMap {
+    builder.effect(Effect::PutMap {
         map,
         record: Box::new(record),
         names,
@@ -65,11 +65,11 @@ pub(crate) fn number_or_new(record: &mut MapRecord, name: &str) -> MemberIndex {
 
 /// Gives a member that joined a group a number in the group's map, if there is one.
 pub(super) fn member_joined(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     member: &str,
 ) -> Result<(), Refusal> {
-    let Some((map, record)) = draft.view().map_of(group) else {
+    let Some((map, record)) = builder.view().map_of(group) else {
         return Ok(());
     };
     if number(record, member).is_ok() {
@@ -77,16 +77,16 @@ pub(super) fn member_joined(
     }
     let mut record = record.clone();
     number_or_new(&mut record, member);
-    put_map(draft, map, record)
+    put_map(builder, map, record)
 }
 
 /// Frees the number of a forgotten member, unless a partition still refers to it.
 pub(super) fn member_forgotten(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     member: &str,
 ) -> Result<(), Refusal> {
-    let view = draft.view();
+    let view = builder.view();
     let Some((map, record)) = view.map_of(group) else {
         return Ok(());
     };
@@ -100,7 +100,7 @@ pub(super) fn member_forgotten(
     if let Some(name) = record.members.get_mut(number.0 as usize) {
         name.clear();
     }
-    put_map(draft, map, record)
+    put_map(builder, map, record)
 }
 
 /// Returns the members to which partitions are pinned or restricted.
@@ -143,23 +143,23 @@ pub(crate) fn read_json<T: serde::de::DeserializeOwned>(view: &impl View, path: 
 
 /// Replaces the entries of a note, if they differ. Without entries, its node is deleted.
 pub(crate) fn put_note<T: serde::Serialize>(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     entries: &[T],
 ) -> Result<(), Refusal> {
-    put_json(draft, path, (!entries.is_empty()).then_some(&entries))
+    put_json(builder, path, (!entries.is_empty()).then_some(&entries))
 }
 
 /// Replaces the value of a node of the kernel, if it differs. Without a value, the node is deleted.
 pub(crate) fn put_json<T: serde::Serialize>(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     value: Option<&T>,
 ) -> Result<(), Refusal> {
-    match (draft.view().node(path), value.map(super::groups::json)) {
+    match (builder.view().node(path), value.map(super::groups::json)) {
         (None, None) => Ok(()),
-        (Some(_), None) => super::tree::delete_unchecked(draft, path),
+        (Some(_), None) => super::tree::delete_unchecked(builder, path),
         (Some(node), Some(bytes)) if *node.data == *bytes => Ok(()),
-        (_, Some(bytes)) => super::tree::put(draft, path, bytes, None),
+        (_, Some(bytes)) => super::tree::put(builder, path, bytes, None),
     }
 }

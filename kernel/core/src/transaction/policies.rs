@@ -44,24 +44,24 @@ folkmoot_proto::compact_enum!(Memo {
 
 /// Makes a request wait for the plan that a policy would make for a group's map.
 pub(crate) fn begin_preview(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     waiter: (SessionId, RequestId),
     group: String,
     choice: PolicyConfig,
 ) -> Result<Outcome, Refusal> {
     check_configuration(&choice)?;
-    begin(draft, waiter, &Memo::Preview { group, choice })
+    begin(builder, waiter, &Memo::Preview { group, choice })
 }
 
 /// Makes a request wait until a policy, of any world, has checked a configuration.
 pub(crate) fn begin_try(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     waiter: (SessionId, RequestId),
     choice: PolicyConfig,
 ) -> Result<Outcome, Refusal> {
-    world_of_policy(draft.view(), choice.digest)?;
+    world_of_policy(builder.view(), choice.digest)?;
     check_configuration(&choice)?;
-    begin(draft, waiter, &Memo::Try { choice })
+    begin(builder, waiter, &Memo::Try { choice })
 }
 
 fn check_configuration(choice: &PolicyConfig) -> Result<(), Refusal> {
@@ -71,15 +71,15 @@ fn check_configuration(choice: &PolicyConfig) -> Result<(), Refusal> {
 }
 
 fn begin(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (session, request): (SessionId, RequestId),
     memo: &Memo,
 ) -> Result<Outcome, Refusal> {
-    check_room(draft.view(), session)?;
-    let deadline = draft.stamp().log_time.plus_millis(WAIT_MS);
+    check_room(builder.view(), session)?;
+    let deadline = builder.stamp().log_time.plus_millis(WAIT_MS);
     let memo = memo.to_compact();
-    draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
-    Ok(Outcome::Waiting(Ticket(draft.stamp().zxid.0)))
+    builder.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
+    Ok(Outcome::Waiting(Ticket(builder.stamp().zxid.0)))
 }
 
 fn check_room(view: &impl View, session: SessionId) -> Result<(), Refusal> {

@@ -11,55 +11,61 @@ use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_PLUGIN_HISTORY, Mount, View};
 
 /// Records the plugin of a mount that is about to become `next`.
-pub(crate) fn remember_mount(draft: &mut TransactionBuilder, next: &Mount) -> Result<(), Refusal> {
-    let Some(present) = draft.view().mount(next.id) else {
+pub(crate) fn remember_mount(
+    builder: &mut TransactionBuilder,
+    next: &Mount,
+) -> Result<(), Refusal> {
+    let Some(present) = builder.view().mount(next.id) else {
         return Ok(());
     };
     let change = [present, next].map(|it| PreviousPlugin::new(it.digest, &it.config));
-    remember(draft, PluginUser::Mount(next.id), change)
+    remember(builder, PluginUser::Mount(next.id), change)
 }
 
 /// Records the policy that a map or a detector replaces.
 pub(crate) fn remember_policy(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     user: PluginUser<'_>,
     present: Option<&PolicyConfig>,
     next: Option<&PolicyConfig>,
 ) -> Result<(), Refusal> {
     remember(
-        draft,
+        builder,
         user,
         [present, next].map(PreviousPlugin::from_policy),
     )
 }
 
 fn remember(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     user: PluginUser<'_>,
     [present, next]: [PreviousPlugin; 2],
 ) -> Result<(), Refusal> {
     let is_repeated = present == next && !mutation::is_on(Mutation::RepeatErasesPrevious);
-    if is_repeated || draft.view().feature_level() < LEVEL_OF_PLUGIN_HISTORY {
+    if is_repeated || builder.view().feature_level() < LEVEL_OF_PLUGIN_HISTORY {
         return Ok(());
     }
-    if draft.view().node(PREVIOUS).is_none() {
-        put(draft, PREVIOUS, Vec::new(), None)?;
+    if builder.view().node(PREVIOUS).is_none() {
+        put(builder, PREVIOUS, Vec::new(), None)?;
     }
     let path = user.previous_path();
-    let recorded = draft
+    let recorded = builder
         .view()
         .node(&path)
         .map(|it| PreviousPlugin::decode(it.data));
-    draft.restores_plugin =
+    builder.restores_plugin =
         recorded == Some(next) && !mutation::is_on(Mutation::QuotaRefusesRollback);
-    put(draft, &path, present.encode(), None)
+    put(builder, &path, present.encode(), None)
 }
 
 /// Deletes the record of a user that ends. A mount must still exist, because its path decides the quota.
-pub(crate) fn forget(draft: &mut TransactionBuilder, user: PluginUser<'_>) -> Result<(), Refusal> {
+pub(crate) fn forget(
+    builder: &mut TransactionBuilder,
+    user: PluginUser<'_>,
+) -> Result<(), Refusal> {
     let path = user.previous_path();
-    if draft.view().node(&path).is_some() {
-        delete_unchecked(draft, &path)?;
+    if builder.view().node(&path).is_some() {
+        delete_unchecked(builder, &path)?;
     }
     Ok(())
 }

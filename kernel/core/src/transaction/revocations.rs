@@ -23,46 +23,46 @@ fn concerning(session: SessionId) -> Outcome {
 
 /// Gives the holder of a grant one session timeout to release it.
 pub(crate) fn revoke(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     Revoke { path, token }: Revoke,
 ) -> Result<Outcome, Refusal> {
     writable(&path)?;
     let guard = Guard { path, token };
-    check_guards(draft, core::slice::from_ref(&guard))?;
+    check_guards(builder, core::slice::from_ref(&guard))?;
     let path = guard.path;
-    below_mounts::check_not_waiting(draft.view(), &path)?;
-    let node = draft.view().node(&path);
+    below_mounts::check_not_waiting(builder.view(), &path)?;
+    let node = builder.view().node(&path);
     let owner = node.and_then(|node| node.stat.ephemeral_owner);
-    let Some(holder) = owner.and_then(|owner| draft.view().session(owner)) else {
+    let Some(holder) = owner.and_then(|owner| builder.view().session(owner)) else {
         return Err(KernelRefusal::NotAGrant { path }.into());
     };
     let session = holder.id;
-    let due = draft.clock().plus_millis(u64::from(holder.timeout_ms));
-    let mut revocations = demands_on(draft.view(), session);
+    let due = builder.clock().plus_millis(u64::from(holder.timeout_ms));
+    let mut revocations = demands_on(builder.view(), session);
     // A repeated revocation does not give the holder more time.
     if !revocations.covers(&path, token) {
         revocations.grants.push(Revocation { path, token, due });
-        store(draft, session, &revocations)?;
+        store(builder, session, &revocations)?;
     }
     Ok(concerning(session))
 }
 
 pub(crate) fn expire(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     caller: SessionId,
     Expire { session, now }: Expire,
 ) -> Result<Outcome, Refusal> {
     if session == caller {
         return Err(KernelRefusal::OwnSession.into());
     }
-    if draft.view().session(session).is_none() {
+    if builder.view().session(session).is_none() {
         return Err(KernelRefusal::UnknownSession { session }.into());
     }
     if now || mutation::is_on(Mutation::ExpireWithoutLease) {
-        end_session(draft, session, true)?;
+        end_session(builder, session, true)?;
         return Ok(concerning(session));
     }
-    let_expire(draft, session).map(|()| concerning(session))
+    let_expire(builder, session).map(|()| concerning(session))
 }
 
 /// The time until which a holder can release a revoked grant. The nodes stay after that, and can be many.
@@ -102,29 +102,29 @@ fn last_deadline(view: &impl View) -> Option<LogTime> {
 
 /// Keeps the leader from extending the lease of a session.
 pub(crate) fn let_expire(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
 ) -> Result<(), Refusal> {
     let revocations = Revocations {
         expiring: true,
-        ..demands_on(draft.view(), session)
+        ..demands_on(builder.view(), session)
     };
-    store(draft, session, &revocations)
+    store(builder, session, &revocations)
 }
 
 fn store(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     revocations: &Revocations,
 ) -> Result<(), Refusal> {
-    check_level(draft.view(), LEVEL_OF_REVOCATIONS)?;
-    if draft.view().node(REVOCATIONS).is_none() {
-        put(draft, REVOCATIONS, Vec::new(), None)?;
+    check_level(builder.view(), LEVEL_OF_REVOCATIONS)?;
+    if builder.view().node(REVOCATIONS).is_none() {
+        put(builder, REVOCATIONS, Vec::new(), None)?;
     }
     let value = json(revocations);
-    check_value(draft, &value)?;
+    check_value(builder, &value)?;
     // The node is not ephemeral, because the session may have no room for another one.
-    put(draft, &Revocations::path(session), value, None)
+    put(builder, &Revocations::path(session), value, None)
 }
 
 /// Returns the demands on a session, without the grants that have ended.
@@ -147,8 +147,8 @@ pub(crate) fn is_cut_off(view: &impl View, session: SessionId, now: LogTime) -> 
 }
 
 /// Deletes the demands on a session that ends.
-pub(super) fn forget(draft: &mut TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
-    node_of(draft.view(), session).map_or(Ok(()), |path| delete_unchecked(draft, &path))
+pub(super) fn forget(builder: &mut TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
+    node_of(builder.view(), session).map_or(Ok(()), |path| delete_unchecked(builder, &path))
 }
 
 /// Returns the path of a session's node, if it has one. Each heartbeat asks, and few clusters have

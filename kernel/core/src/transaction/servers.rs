@@ -34,43 +34,43 @@ fn node(server: &ServerRecord) -> Vec<u8> {
 }
 
 /// Writes the nodes that differ from the servers of the cluster.
-pub(crate) fn publish(draft: &mut TransactionBuilder, servers: &Servers) -> Result<(), Refusal> {
-    if draft.view().node(MEMBERS).is_some() {
-        publish_in(draft, MEMBERS, servers)?;
+pub(crate) fn publish(builder: &mut TransactionBuilder, servers: &Servers) -> Result<(), Refusal> {
+    if builder.view().node(MEMBERS).is_some() {
+        publish_in(builder, MEMBERS, servers)?;
     }
-    publish_in(draft, SERVERS, servers)
+    publish_in(builder, SERVERS, servers)
 }
 
 /// Updates the services in the cluster's record.
 pub(crate) fn record_services(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     servers: &Servers,
     reports: &BTreeMap<ServerId, Vec<Service>>,
 ) -> Result<(), Refusal> {
-    if draft.view().feature_level() < LEVEL_OF_CLUSTER_RECORD {
+    if builder.view().feature_level() < LEVEL_OF_CLUSTER_RECORD {
         return Ok(());
     }
-    let mut record = draft.view().cluster_record();
+    let mut record = builder.view().cluster_record();
     record.expected.update(servers, reports);
-    super::cluster::store(draft, &record)
+    super::cluster::store(builder, &record)
 }
 
 fn publish_in(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     directory: &str,
     servers: &Servers,
 ) -> Result<(), Refusal> {
-    for name in draft.view().children(directory, None, usize::MAX) {
+    for name in builder.view().children(directory, None, usize::MAX) {
         let is_named = |server: &ServerRecord| server.id.to_string() == name;
         if !servers.servers.iter().any(is_named) {
-            delete_unchecked(draft, &format!("{directory}/{name}"))?;
+            delete_unchecked(builder, &format!("{directory}/{name}"))?;
         }
     }
     for server in &servers.servers {
         let (path, value) = (format!("{directory}/{}", server.id), node(server));
-        let node = draft.view().node(&path);
+        let node = builder.view().node(&path);
         if node.is_none_or(|node| node.data != value) {
-            put(draft, &path, value, None)?;
+            put(builder, &path, value, None)?;
         }
     }
     Ok(())

@@ -22,64 +22,64 @@ const STEP_PATH_BYTES: usize = 96 * 1024;
 
 /// Ends an open session whose deadline has passed, and logs the cause.
 pub(crate) fn expire_session(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     cause: EndCause,
 ) -> Result<(), Refusal> {
-    end_session(draft, session, true)?;
-    if draft.len() > 0 && draft.view().feature_level() >= LEVEL_OF_REVOCATIONS {
+    end_session(builder, session, true)?;
+    if builder.len() > 0 && builder.view().feature_level() >= LEVEL_OF_REVOCATIONS {
         let cause = Box::new(cause);
-        draft.annotate(Effect::ExplainExpiry { cause });
+        builder.annotate(Effect::ExplainExpiry { cause });
     }
     Ok(())
 }
 
 /// Ends an open session without a request of its own. See [`advance_end`].
 pub(crate) fn end_session(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     expired: bool,
 ) -> Result<(), Refusal> {
-    if draft.view().ending(session).is_some() {
+    if builder.view().ending(session).is_some() {
         // The leader takes the further steps, because the last one may have to answer a request.
         return Ok(());
     }
     let request = None;
-    advance_end(draft, session, SessionEnd { expired, request })
+    advance_end(builder, session, SessionEnd { expired, request })
 }
 
 /// Closes an open session, or takes the next step towards it if its nodes do not fit into the
 /// transaction (rule R32). The first step ends its waits and memberships, and makes the end final.
 pub(crate) fn advance_end(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     end: SessionEnd,
 ) -> Result<(), Refusal> {
-    let begun = draft.view().ending(session);
+    let begun = builder.view().ending(session);
     let end = begun.unwrap_or(end);
-    end_waits(draft, session)?;
-    if ends_at_once(draft, session) {
-        return close(draft, session, end.expired);
+    end_waits(builder, session)?;
+    if ends_at_once(builder, session) {
+        return close(builder, session, end.expired);
     }
-    draft.bounds = Bounds::WIDEST;
+    builder.bounds = Bounds::WIDEST;
     if begun.is_none() {
-        draft.effect(Effect::BeginSessionEnd { session, end })?;
+        builder.effect(Effect::BeginSessionEnd { session, end })?;
     }
-    for path in draft.view().memberships(session) {
-        delete_unchecked(draft, &path)?;
-        live_node_removed(draft, &path, end.expired)?;
+    for path in builder.view().memberships(session) {
+        delete_unchecked(builder, &path)?;
+        live_node_removed(builder, &path, end.expired)?;
     }
-    let view = draft.view();
+    let view = builder.view();
     for path in view.first_ephemerals(session, STEP_NODES, STEP_PATH_BYTES) {
-        delete_unchecked(draft, &path)?;
+        delete_unchecked(builder, &path)?;
     }
-    below_mounts::notify(draft, &[])
+    below_mounts::notify(builder, &[])
 }
 
 /// Returns whether one transaction can delete the nodes of a session. Only ZooKeeper's clients can
 /// have more.
-fn ends_at_once(draft: &TransactionBuilder, session: SessionId) -> bool {
-    let view = draft.view();
+fn ends_at_once(builder: &TransactionBuilder, session: SessionId) -> bool {
+    let view = builder.view();
     let fits = |session: &Session| {
         let bytes = deletion_bytes(session.ephemerals, session.ephemeral_bytes);
         let bounds = Bounds::native(view.limits());
@@ -92,46 +92,50 @@ fn ends_at_once(draft: &TransactionBuilder, session: SessionId) -> bool {
 
 /// Closes a session without waits, and deletes its ephemeral nodes and unfinished uploads. The
 /// affected plugins get an event afterwards, so that a faulty one cannot prevent it (rule R12).
-fn close(draft: &mut TransactionBuilder, session: SessionId, expired: bool) -> Result<(), Refusal> {
+fn close(
+    builder: &mut TransactionBuilder,
+    session: SessionId,
+    expired: bool,
+) -> Result<(), Refusal> {
     let mut removed: BTreeMap<MountId, Vec<String>> = BTreeMap::new();
-    for mount in draft.view().followers(session) {
+    for mount in builder.view().followers(session) {
         removed.insert(mount, Vec::new());
     }
-    for path in draft.view().ephemerals(session) {
-        if let Some((mount, relative)) = below_mount(draft, &path) {
+    for path in builder.view().ephemerals(session) {
+        if let Some((mount, relative)) = below_mount(builder, &path) {
             removed.entry(mount).or_default().push(relative);
         }
-        delete_unchecked(draft, &path)?;
-        live_node_removed(draft, &path, expired)?;
+        delete_unchecked(builder, &path)?;
+        live_node_removed(builder, &path, expired)?;
     }
-    for digest in draft.view().uploads_of_session(session) {
-        draft.effect(Effect::DropUpload { digest })?;
+    for digest in builder.view().uploads_of_session(session) {
+        builder.effect(Effect::DropUpload { digest })?;
     }
-    revocations::forget(draft, session)?;
-    draft.effect(Effect::CloseSession { session, expired })?;
+    revocations::forget(builder, session)?;
+    builder.effect(Effect::CloseSession { session, expired })?;
     if mutation::is_on(Mutation::SessionEndNotQueued) {
         return Ok(());
     }
     for (mount, removed) in removed {
-        draft.queue_event(mount, MountEvent::SessionClosed { session, removed })?;
+        builder.queue_event(mount, MountEvent::SessionClosed { session, removed })?;
     }
     Ok(())
 }
 
-fn end_waits(draft: &mut TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
-    for ticket in draft.view().waits_of_session(session) {
-        let Some(wait) = draft.view().wait(ticket).cloned() else {
+fn end_waits(builder: &mut TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
+    for ticket in builder.view().waits_of_session(session) {
+        let Some(wait) = builder.view().wait(ticket).cloned() else {
             continue;
         };
-        draft.effect(Effect::EndWait { ticket })?;
-        draft.queue_wait_ended(&wait, WaitEndCause::SessionEnded)?;
+        builder.effect(Effect::EndWait { ticket })?;
+        builder.queue_wait_ended(&wait, WaitEndCause::SessionEnded)?;
     }
     Ok(())
 }
 
 /// Returns the mount above a node, and the node's path relative to it.
-pub(super) fn below_mount(draft: &TransactionBuilder, path: &str) -> Option<(MountId, String)> {
-    let mount = draft.view().mount_covering(path)?;
+pub(super) fn below_mount(builder: &TransactionBuilder, path: &str) -> Option<(MountId, String)> {
+    let mount = builder.view().mount_covering(path)?;
     let relative = path.strip_prefix(mount.path.as_str())?;
     Some((mount.id, relative.trim_start_matches('/').to_owned()))
 }

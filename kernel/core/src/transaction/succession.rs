@@ -107,8 +107,8 @@ fn has_ephemerals(view: &impl View, path: &str) -> bool {
 }
 
 /// Records the recipe of a mount that is about to be removed, if it leaves nodes behind.
-pub(crate) fn record_removal(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
-    let view = draft.view();
+pub(crate) fn record_removal(builder: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
+    let view = builder.view();
     let is_needed = view.feature_level() >= LEVEL_OF_UNMOUNTED
         && has_nodes(view, path)
         && !mutation::is_on(Mutation::RemovalForgetsRecipe);
@@ -123,19 +123,19 @@ pub(crate) fn record_removal(draft: &mut TransactionBuilder, path: &str) -> Resu
     let paths = records.iter().map(|record| format!("{UNMOUNTED}/{record}"));
     let oldest = paths.min_by_key(|record| view.node(record).map(|node| node.stat.czxid));
     if let Some(oldest) = oldest.filter(|_| records.len() == REMOVALS_MAX) {
-        delete_unchecked(draft, &oldest)?;
+        delete_unchecked(builder, &oldest)?;
     }
-    if draft.view().node(UNMOUNTED).is_none() {
-        put(draft, UNMOUNTED, Vec::new(), None)?;
+    if builder.view().node(UNMOUNTED).is_none() {
+        put(builder, UNMOUNTED, Vec::new(), None)?;
     }
-    put(draft, &record_path(path), json(&removed), None)
+    put(builder, &record_path(path), json(&removed), None)
 }
 
 /// Deletes that record, when the path gets a mount again.
-pub(crate) fn forget_removal(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
+pub(crate) fn forget_removal(builder: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
     let record = record_path(path);
-    if draft.view().node(&record).is_some() {
-        delete_unchecked(draft, &record)?;
+    if builder.view().node(&record).is_some() {
+        delete_unchecked(builder, &record)?;
     }
     Ok(())
 }

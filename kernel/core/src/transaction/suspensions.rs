@@ -11,14 +11,14 @@ use crate::state::kernel_nodes::SUSPENDED;
 
 /// Creates the node with this name.
 pub(crate) fn add(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     name: &str,
     value: Vec<u8>,
 ) -> Result<(), Refusal> {
-    if draft.view().node(SUSPENDED).is_none() {
-        put(draft, SUSPENDED, Vec::new(), None)?;
+    if builder.view().node(SUSPENDED).is_none() {
+        put(builder, SUSPENDED, Vec::new(), None)?;
     }
-    put(draft, &format!("{SUSPENDED}/{name}"), value, None)
+    put(builder, &format!("{SUSPENDED}/{name}"), value, None)
 }
 
 pub(super) fn is_suspension(path: &str) -> bool {
@@ -27,10 +27,10 @@ pub(super) fn is_suspension(path: &str) -> bool {
 
 /// Deletes the node at a valid path, if it has the expected version.
 pub(crate) fn lift(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     expected: Option<u64>,
 ) -> Result<(), Refusal> {
-    check(draft, path, expected)?;
-    delete_unchecked(draft, path)
+    check(builder, path, expected)?;
+    delete_unchecked(builder, path)
 }

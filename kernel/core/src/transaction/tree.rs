@@ -33,30 +33,30 @@ pub(crate) struct Created {
 /// Creates a node at `path`. A sequential node gets a number appended, and an ephemeral one has its
 /// session as `owner`.
 pub(crate) fn create(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     data: Vec<u8>,
     owner: Option<SessionId>,
     sequential: bool,
 ) -> Result<Created, Refusal> {
-    check_value(draft, &data)?;
+    check_value(builder, &data)?;
     let (path, sequence) = if sequential {
-        sequential_path(draft, path)?
+        sequential_path(builder, path)?
     } else {
         (writable(path)?, None)
     };
-    create_numbered(draft, path, data, owner, sequence)
+    create_numbered(builder, path, data, owner, sequence)
 }
 
 /// Creates a node. The next sequential node of the parent gets the number after `sequence`.
 pub(super) fn create_numbered(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: NodePath,
     data: Vec<u8>,
     owner: Option<SessionId>,
     sequence: Option<u64>,
 ) -> Result<Created, Refusal> {
-    if draft.view().feature_level() < LEVEL_OF_LARGE_WRITES {
+    if builder.view().feature_level() < LEVEL_OF_LARGE_WRITES {
         check_short(&path, "a path, until all servers run this release")?;
     }
     let Some((parent_path, _)) = path.split_last() else {
@@ -64,7 +64,7 @@ pub(super) fn create_numbered(
             path: path.to_string(),
         });
     };
-    let Some(parent) = draft.view().node(parent_path) else {
+    let Some(parent) = builder.view().node(parent_path) else {
         return Err(Refusal::NoParent {
             path: parent_path.to_owned(),
         });
@@ -75,15 +75,15 @@ pub(super) fn create_numbered(
         });
     }
     let parent_cversion = parent.stat.cversion + 1;
-    if draft.view().node(path.as_str()).is_some() {
+    if builder.view().node(path.as_str()).is_some() {
         return Err(Refusal::NodeExists {
             path: path.to_string(),
         });
     }
     if let Some(owner) = owner {
-        check_owner(draft, owner, path.as_str())?;
+        check_owner(builder, owner, path.as_str())?;
     }
-    draft.effect(Effect::CreateNode {
+    builder.effect(Effect::CreateNode {
         path: path.to_string(),
         data,
         owner,
@@ -98,16 +98,16 @@ pub(super) fn create_numbered(
 
 /// Sets a node's value, and returns its new version.
 pub(crate) fn set(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     data: Vec<u8>,
     expected: Option<u64>,
 ) -> Result<u64, Refusal> {
-    check_value(draft, &data)?;
+    check_value(builder, &data)?;
     let path = writable(path)?;
-    let version = check(draft, path.as_str(), expected)?.version + 1;
+    let version = check(builder, path.as_str(), expected)?.version + 1;
     let path = path.to_string();
-    draft.effect(Effect::SetNode {
+    builder.effect(Effect::SetNode {
         path,
         data,
         version,
@@ -118,12 +118,12 @@ pub(crate) fn set(
 /// Sets the value of one of the kernel's own nodes, or creates it with this owner. The parent must
 /// exist.
 pub(super) fn put(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     data: Vec<u8>,
     owner: Option<SessionId>,
 ) -> Result<(), Refusal> {
-    draft.effect(match draft.view().node(path) {
+    builder.effect(match builder.view().node(path) {
         Some(node) => Effect::SetNode {
             path: path.to_owned(),
             data,
@@ -133,7 +133,7 @@ pub(super) fn put(
             path: path.to_owned(),
             data,
             owner,
-            parent_cversion: next_cversion(draft, path),
+            parent_cversion: next_cversion(builder, path),
             parent_sequence: None,
         },
     })
@@ -141,35 +141,38 @@ pub(super) fn put(
 
 /// Deletes a node without children.
 pub(crate) fn delete(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     expected: Option<u64>,
 ) -> Result<(), Refusal> {
     let path = writable(path)?;
-    if path.is_root() || draft.view().mount_at(path.as_str()).is_some() {
+    if path.is_root() || builder.view().mount_at(path.as_str()).is_some() {
         return Err(Refusal::Undeletable {
             path: path.to_string(),
         });
     }
-    if check(draft, path.as_str(), expected)?.num_children > 0 {
+    if check(builder, path.as_str(), expected)?.num_children > 0 {
         return Err(Refusal::NotEmpty {
             path: path.to_string(),
         });
     }
-    delete_unchecked(draft, path.as_str())
+    delete_unchecked(builder, path.as_str())
 }
 
 /// Deletes a node that must exist and have no children.
-pub(super) fn delete_unchecked(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
-    draft.effect(Effect::DeleteNode {
+pub(super) fn delete_unchecked(
+    builder: &mut TransactionBuilder,
+    path: &str,
+) -> Result<(), Refusal> {
+    builder.effect(Effect::DeleteNode {
         path: path.to_owned(),
-        parent_cversion: next_cversion(draft, path),
+        parent_cversion: next_cversion(builder, path),
     })
 }
 
 /// Returns the `cversion` of a node's parent after the creation or deletion of the node.
-fn next_cversion(draft: &TransactionBuilder, path: &str) -> u64 {
-    let Some(parent) = split_last(path).and_then(|(parent, _)| draft.view().node(parent)) else {
+fn next_cversion(builder: &TransactionBuilder, path: &str) -> u64 {
+    let Some(parent) = split_last(path).and_then(|(parent, _)| builder.view().node(parent)) else {
         panic!("{path} has no parent");
     };
     parent.stat.cversion + 1
@@ -177,11 +180,11 @@ fn next_cversion(draft: &TransactionBuilder, path: &str) -> u64 {
 
 /// Returns the stat of the node at a valid path, if it has the expected version.
 pub(super) fn check(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     path: &str,
     expected: Option<u64>,
 ) -> Result<Stat, Refusal> {
-    let Some(node) = draft.view().node(path) else {
+    let Some(node) = builder.view().node(path) else {
         return Err(Refusal::NoNode {
             path: path.to_owned(),
         });
@@ -203,18 +206,18 @@ pub(super) fn check_version(path: &str, expected: Option<u64>, actual: u64) -> R
 
 /// Executes an operation of a client.
 pub(crate) fn execute(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     operation: TreeOperation,
 ) -> Result<TreeOutcome, Refusal> {
     match operation {
         TreeOperation::Check { path, expected } => {
-            check(draft, parse(&path)?.as_str(), expected)?;
+            check(builder, parse(&path)?.as_str(), expected)?;
             Ok(TreeOutcome::Checked)
         }
         TreeOperation::Create { path, data, kind } => {
             let owner = kind.ephemeral.then_some(session);
-            let created = create(draft, &path, data, owner, kind.sequential)?;
+            let created = create(builder, &path, data, owner, kind.sequential)?;
             Ok(TreeOutcome::Created {
                 sequence: created.sequence,
             })
@@ -224,20 +227,20 @@ pub(crate) fn execute(
             data,
             expected,
         } => {
-            check_not_waiting(draft.view(), &path)?;
-            let version = set(draft, &path, data, expected)?;
+            check_not_waiting(builder.view(), &path)?;
+            let version = set(builder, &path, data, expected)?;
             Ok(TreeOutcome::Set { version })
         }
         TreeOperation::Delete { path, expected } if suspensions::is_suspension(&path) => {
-            suspensions::lift(draft, parse(&path)?.as_str(), expected)?;
+            suspensions::lift(builder, parse(&path)?.as_str(), expected)?;
             Ok(TreeOutcome::Deleted)
         }
         TreeOperation::Delete { path, expected } => {
-            check_not_waiting(draft.view(), &path)?;
-            delete(draft, &path, expected)?;
+            check_not_waiting(builder.view(), &path)?;
+            delete(builder, &path, expected)?;
             Ok(TreeOutcome::Deleted)
         }
-        TreeOperation::Write(write) => super::ttl::write(draft, session, *write),
+        TreeOperation::Write(write) => super::ttl::write(builder, session, *write),
     }
 }
 
@@ -257,11 +260,11 @@ pub(crate) fn multi<T, R>(
 }
 
 /// Checks that all guards hold in the state before the transaction's first write (rule R13).
-pub(crate) fn check_guards(draft: &TransactionBuilder, guards: &[Guard]) -> Result<(), Refusal> {
+pub(crate) fn check_guards(builder: &TransactionBuilder, guards: &[Guard]) -> Result<(), Refusal> {
     check_count("guards of a request", guards.len(), GUARDS_MAX)?;
     for guard in guards {
         let path = parse(&guard.path)?;
-        let current = draft.view().grant(path.as_str());
+        let current = builder.view().grant(path.as_str());
         let holds = if mutation::is_on(Mutation::GuardByPresence) {
             current.is_some()
         } else {
@@ -314,11 +317,11 @@ pub(crate) fn check_limit(what: &str, actual: u64, limit: u64) -> Result<(), Ref
 /// Checks that a node can have another child.
 pub(super) fn check_children(
     what: &str,
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     path: &str,
     max: usize,
 ) -> Result<(), Refusal> {
-    let children = draft
+    let children = builder
         .view()
         .node(path)
         .map_or(0, |node| node.stat.num_children);
@@ -345,7 +348,7 @@ pub(crate) fn writable(text: &str) -> Result<NodePath, Refusal> {
 
 /// Appends the parent's next number to `prefix`, in 20 digits.
 fn sequential_path(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     prefix: &str,
 ) -> Result<(NodePath, Option<u64>), Refusal> {
     let with_number = |number: u64| format!("{prefix}{number:020}");
@@ -353,7 +356,7 @@ fn sequential_path(
     let Some((parent, _)) = sample.split_last() else {
         return Err(bad_path(prefix, PathError::NotAbsolute));
     };
-    let Some(node) = draft.view().node(parent) else {
+    let Some(node) = builder.view().node(parent) else {
         return Err(Refusal::NoParent {
             path: parent.to_owned(),
         });
@@ -361,28 +364,28 @@ fn sequential_path(
     Ok((writable(&with_number(node.sequence))?, Some(node.sequence)))
 }
 
-pub(crate) fn check_value(draft: &TransactionBuilder, data: &[u8]) -> Result<(), Refusal> {
-    check_count("bytes of a value", data.len(), draft.bounds.value_bytes)
+pub(crate) fn check_value(builder: &TransactionBuilder, data: &[u8]) -> Result<(), Refusal> {
+    check_count("bytes of a value", data.len(), builder.bounds.value_bytes)
 }
 
 /// Checks that `owner` is open and can own another ephemeral node at `path` (rule R32).
 pub(crate) fn check_owner(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     owner: SessionId,
     path: &str,
 ) -> Result<(), Refusal> {
-    let Some(session) = draft.view().session(owner) else {
+    let Some(session) = builder.view().session(owner) else {
         return Err(Refusal::OwnerSessionClosed);
     };
-    if !access::accepts_node(draft.view(), owner, path) {
+    if !access::accepts_node(builder.view(), owner, path) {
         return Err(Refusal::OwnerSessionClosed);
     }
     if mutation::is_on(Mutation::EphemeralsUncapped) {
         return Ok(());
     }
-    let (count, count_max) = (session.ephemerals + 1, draft.bounds.ephemerals);
+    let (count, count_max) = (session.ephemerals + 1, builder.bounds.ephemerals);
     check_count("ephemeral nodes of a session", count as usize, count_max)?;
     let bytes = deletion_bytes(count, session.ephemeral_bytes + ephemeral_bytes(path));
     let what = "bytes to delete the ephemeral nodes of a session";
-    check_limit(what, bytes, draft.bounds.deletion_bytes)
+    check_limit(what, bytes, builder.bounds.deletion_bytes)
 }

@@ -12,11 +12,11 @@ use super::{TransactionBuilder, tree};
 use crate::state::{LEVEL_OF_NODE_WRITES, View};
 
 pub(super) fn write(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     write: NodeWrite,
 ) -> Result<TreeOutcome, Refusal> {
-    check_level(draft.view(), LEVEL_OF_NODE_WRITES)?;
+    check_level(builder.view(), LEVEL_OF_NODE_WRITES)?;
     let NodeWrite {
         mut path,
         data,
@@ -30,20 +30,20 @@ pub(super) fn write(
     let outcome = match mode {
         WriteMode::Create(kind) => {
             let owner = kind.ephemeral.then_some(session);
-            let created = tree::create(draft, &path, data, owner, kind.sequential)?;
+            let created = tree::create(builder, &path, data, owner, kind.sequential)?;
             let sequence = created.sequence;
             path = created.path;
             TreeOutcome::Created { sequence }
         }
-        WriteMode::Restore => restore(draft, &path, data)?,
+        WriteMode::Restore => restore(builder, &path, data)?,
         WriteMode::Set { expected } => {
-            tree::execute(draft, session, TreeOperation::set(&path, data, expected))?
+            tree::execute(builder, session, TreeOperation::set(&path, data, expected))?
         }
     };
     if ttl_ms.is_some() {
-        check_can_expire(draft.view(), &path)?;
+        check_can_expire(builder.view(), &path)?;
     }
-    change_attributes(draft, &path, |node| {
+    change_attributes(builder, &path, |node| {
         node.life = match (ttl_ms, node.life) {
             (Some(millis), _) => Life::TimeToLive { millis },
             (None, Life::Container) => Life::Container,
@@ -56,17 +56,17 @@ pub(super) fn write(
 /// Creates a node whose number no later sequential node gets. With a counter below that number, a
 /// sequential creation would one day find its path taken, and never succeed again.
 fn restore(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     data: Vec<u8>,
 ) -> Result<TreeOutcome, Refusal> {
-    tree::check_value(draft, &data)?;
+    tree::check_value(builder, &data)?;
     let path = tree::writable(path)?;
     let parent = path.split_last();
-    let parent = parent.and_then(|(parent, _)| draft.view().node(parent));
+    let parent = parent.and_then(|(parent, _)| builder.view().node(parent));
     let next = parent.map_or(0, |parent| parent.sequence);
     let sequence = sequence_of(path.as_str()).filter(|number| *number >= next);
-    tree::create_numbered(draft, path, data, None, sequence)?;
+    tree::create_numbered(builder, path, data, None, sequence)?;
     Ok(TreeOutcome::Created { sequence: None })
 }
 

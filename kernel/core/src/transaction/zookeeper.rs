@@ -35,27 +35,27 @@ impl Writer<'_> {
     /// Returns the stat of a node on which the client has a permission.
     fn permitted(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         path: &str,
         permission: u32,
     ) -> Result<AclStat, Refusal> {
-        let stat = stat_of(draft, path)?;
-        let comparisons = draft.view().acl(path).len() * self.identities.len().max(1);
+        let stat = stat_of(builder, path)?;
+        let comparisons = builder.view().acl(path).len() * self.identities.len().max(1);
         if comparisons <= COMPARISONS_REPEATED_MAX
             || self.permitted.insert((path.to_owned(), permission))
         {
             // A refusal ends the request.
-            check_permission(draft, path, self.identities, permission)?;
+            check_permission(builder, path, self.identities, permission)?;
         }
         Ok(stat)
     }
 
     /// Checks a guard at its place among the operations (rule R13).
-    fn check_guard(&mut self, draft: &TransactionBuilder, guard: Guard) -> Result<(), Refusal> {
-        if draft.view().node(&guard.path).is_some() {
-            self.permitted(draft, &guard.path, permission::READ)?;
+    fn check_guard(&mut self, builder: &TransactionBuilder, guard: Guard) -> Result<(), Refusal> {
+        if builder.view().node(&guard.path).is_some() {
+            self.permitted(builder, &guard.path, permission::READ)?;
         }
-        match tree::check_guards(draft, &[guard]) {
+        match tree::check_guards(builder, &[guard]) {
             _ if mutation::is_on(Mutation::CheckedGuardIgnored) => Ok(()),
             // The refusal becomes a text, and the client may lack the right to read the token.
             Err(Refusal::GuardFailed { path, token, .. }) => Err(Refusal::GuardFailed {
@@ -88,23 +88,23 @@ pub(crate) fn guards(write: &Write) -> impl Iterator<Item = Guard> {
 
 /// Executes all operations or none.
 pub(crate) fn execute(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     write: Write,
 ) -> Result<Outcome, Refusal> {
-    if draft.view().feature_level() >= LEVEL_OF_LARGE_WRITES {
-        draft.bounds = Bounds::zookeeper(draft.view().limits());
+    if builder.view().feature_level() >= LEVEL_OF_LARGE_WRITES {
+        builder.bounds = Bounds::zookeeper(builder.view().limits());
     }
     let mut writer = Writer {
         identities: &write.identities,
         permitted: BTreeSet::new(),
     };
-    let execute = |operation| execute_one(draft, session, &mut writer, operation);
+    let execute = |operation| execute_one(builder, session, &mut writer, operation);
     tree::multi(write.operations, execute).map(Outcome::Written)
 }
 
 fn execute_one(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     writer: &mut Writer<'_>,
     operation: WriteOperation,
@@ -113,20 +113,22 @@ fn execute_one(
     let expected = None;
     let changed = match operation {
         WriteOperation::Refused(refusal) => return Err(refusal.into()),
-        WriteOperation::Create(new) => return create(draft, session, writer, new),
+        WriteOperation::Create(new) => return create(builder, session, writer, new),
         WriteOperation::Delete { path, version } => {
-            writer.permitted(draft, parent_of(&path), permission::DELETE)?;
+            writer.permitted(builder, parent_of(&path), permission::DELETE)?;
             writer.forget(&path);
-            check_version(&path, version, stat_of(draft, &path)?.stat.version)?;
-            tree::execute(draft, session, TreeOperation::Delete { path, expected })?;
+            check_version(&path, version, stat_of(builder, &path)?.stat.version)?;
+            tree::execute(builder, session, TreeOperation::Delete { path, expected })?;
             return Ok(Written::Deleted);
         }
         WriteOperation::Check { path, version } => {
             if let Some(guard) = parse_guard(&path)? {
-                return writer.check_guard(draft, guard).map(|()| Written::Checked);
+                return writer
+                    .check_guard(builder, guard)
+                    .map(|()| Written::Checked);
             }
             tree::parse(&path)?;
-            let node = writer.permitted(draft, &path, permission::READ)?;
+            let node = writer.permitted(builder, &path, permission::READ)?;
             return check_version(&path, version, node.stat.version).map(|()| Written::Checked);
         }
         WriteOperation::Set {
@@ -135,7 +137,7 @@ fn execute_one(
             version,
         } => {
             tree::parse(&path)?;
-            let before = writer.permitted(draft, &path, permission::WRITE)?;
+            let before = writer.permitted(builder, &path, permission::WRITE)?;
             check_version(&path, version, before.stat.version)?;
             let (is_null, data) = (data.is_none(), data.unwrap_or_default());
             let is_empty = data.is_empty();
@@ -144,52 +146,52 @@ fn execute_one(
                 data,
                 expected,
             };
-            tree::execute(draft, session, set)?;
-            let was_null = draft.view().attributes(&path).map(|node| node.is_null);
+            tree::execute(builder, session, set)?;
+            let was_null = builder.view().attributes(&path).map(|node| node.is_null);
             if is_empty && is_null != was_null.unwrap_or(false) {
-                change_attributes(draft, &path, |node| node.is_null = is_null)?;
+                change_attributes(builder, &path, |node| node.is_null = is_null)?;
             }
             path
         }
         WriteOperation::SetAcl { path, acl, version } => {
             tree::writable(&path)?;
             check_entries(&acl)?;
-            let before = writer.permitted(draft, &path, permission::ADMIN)?;
+            let before = writer.permitted(builder, &path, permission::ADMIN)?;
             writer.forget(&path);
             check_version(&path, version, u64::from(before.acl_version))?;
-            change_attributes(draft, &path, |node| {
+            change_attributes(builder, &path, |node| {
                 (node.acl, node.acl_version) = (acl, before.acl_version.wrapping_add(1));
             })?;
             path
         }
-        WriteOperation::Copy(new) => copy(draft, new)?,
+        WriteOperation::Copy(new) => copy(builder, new)?,
         WriteOperation::CountChildren { path, children } => {
             tree::writable(&path)?;
-            let stat = stat_of(draft, &path)?.stat;
+            let stat = stat_of(builder, &path)?.stat;
             let earlier = children.wrapping_sub(children_ever(&path, &stat));
-            change_attributes(draft, &path, |node| node.earlier_children = earlier)?;
+            change_attributes(builder, &path, |node| node.earlier_children = earlier)?;
             path
         }
     };
-    stat_of(draft, &changed).map(Written::Set)
+    stat_of(builder, &changed).map(Written::Set)
 }
 
 fn create(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     writer: &mut Writer<'_>,
     new: NewNode,
 ) -> Result<Written, Refusal> {
     check_entries(&new.acl)?;
     let parent = parent_of(&new.path).to_owned();
-    let directory = match writer.permitted(draft, &parent, permission::CREATE) {
+    let directory = match writer.permitted(builder, &parent, permission::CREATE) {
         Err(Refusal::NoNode { path }) => Err(Refusal::NoParent { path }),
         found => found,
     }?;
     folkmoot_proto::zookeeper::check_characters(&new.path)?;
-    check_no_call(draft.view(), &new.path)?;
+    check_no_call(builder.view(), &new.path)?;
     let sequence = new.sequential.then(|| {
-        let earlier = draft.view().attributes(&parent);
+        let earlier = builder.view().attributes(&parent);
         let earlier = earlier.map_or(0, |attributes| attributes.earlier_children);
         children_ever(&parent, &directory.stat).wrapping_add(earlier)
     });
@@ -211,11 +213,11 @@ fn create(
             sequential: false,
         },
     };
-    tree::execute(draft, session, create)?;
+    tree::execute(builder, session, create)?;
     if attributes != Attributes::default() {
-        change_attributes(draft, &path, |node| *node = attributes)?;
+        change_attributes(builder, &path, |node| *node = attributes)?;
     }
-    let stat = stat_of(draft, &path)?;
+    let stat = stat_of(builder, &path)?;
     Ok(Written::Created { sequence, stat })
 }
 
@@ -234,18 +236,18 @@ fn check_no_call(view: &impl View, path: &str) -> Result<(), Refusal> {
 }
 
 /// Makes a node the same as `new`, which comes from another cluster. Returns its path.
-fn copy(draft: &mut TransactionBuilder, new: NewNode) -> Result<String, Refusal> {
+fn copy(builder: &mut TransactionBuilder, new: NewNode) -> Result<String, Refusal> {
     check_entries(&new.acl)?;
     let path = new.path;
     tree::writable(&path)?;
     let (is_null, data) = (new.data.is_none(), new.data.unwrap_or_default());
-    let is_same = draft.view().node(&path).map(|node| node.data == data);
+    let is_same = builder.view().node(&path).map(|node| node.data == data);
     match is_same {
-        None => tree::create(draft, &path, data, None, false).map(drop)?,
-        Some(false) => tree::set(draft, &path, data, None).map(drop)?,
+        None => tree::create(builder, &path, data, None, false).map(drop)?,
+        Some(false) => tree::set(builder, &path, data, None).map(drop)?,
         Some(true) => {}
     }
-    change_attributes(draft, &path, |node| {
+    change_attributes(builder, &path, |node| {
         let is_changed = is_same.is_some() && node.acl != new.acl;
         node.acl_version = node.acl_version.wrapping_add(is_changed.into());
         (node.acl, node.is_null, node.life) = (new.acl, is_null, new.life);
@@ -281,25 +283,25 @@ pub(super) fn check_entries(acl: &[AclEntry]) -> Result<(), Refusal> {
 
 /// Changes the attributes of a node. There is no effect if they stay the same.
 pub(super) fn change_attributes(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     path: &str,
     change: impl FnOnce(&mut Attributes),
 ) -> Result<(), Refusal> {
-    let before = draft.view().attributes(path).cloned().unwrap_or_default();
+    let before = builder.view().attributes(path).cloned().unwrap_or_default();
     let mut attributes = Box::new(before.clone());
     change(&mut attributes);
     if *attributes == before {
         return Ok(());
     }
     let path = path.to_owned();
-    draft.effect(Effect::SetAttributes { path, attributes })
+    builder.effect(Effect::SetAttributes { path, attributes })
 }
 
 /// Returns the stat of a node. There is none at an invalid path.
-fn stat_of(draft: &TransactionBuilder, path: &str) -> Result<AclStat, Refusal> {
+fn stat_of(builder: &TransactionBuilder, path: &str) -> Result<AclStat, Refusal> {
     let stat = NodePath::check(path)
         .ok()
-        .and_then(|()| acl_stat(draft.view(), path));
+        .and_then(|()| acl_stat(builder.view(), path));
     stat.ok_or_else(|| Refusal::NoNode {
         path: path.to_owned(),
     })
@@ -315,12 +317,12 @@ pub(crate) fn acl_stat(view: &impl View, path: &str) -> Option<AclStat> {
 }
 
 pub(crate) fn check_permission(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     path: &str,
     identities: &[Identity],
     permission: u32,
 ) -> Result<(), Refusal> {
-    let acl: &[AclEntry] = draft.view().acl(path);
+    let acl: &[AclEntry] = builder.view().acl(path);
     match permits(acl, identities, permission) {
         true => Ok(()),
         false => Err(Refusal::Forbidden {

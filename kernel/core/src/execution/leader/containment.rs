@@ -93,16 +93,16 @@ impl Leader {
             return;
         }
         self.contain(cx, work.clone(), |leader, cx| {
-            leader.turn(cx).transact(|draft| match work {
-                _ if !work.has_subject(draft.view()) => Ok(()),
-                Work::Wait { ticket } => match draft.view().wait(ticket).cloned() {
+            leader.turn(cx).transact(|builder| match work {
+                _ if !work.has_subject(builder.view()) => Ok(()),
+                Work::Wait { ticket } => match builder.view().wait(ticket).cloned() {
                     Some(wait) => {
-                        draft.end_wait(&wait, WaitEndCause::Cancelled, Refusal::internal_error())
+                        builder.end_wait(&wait, WaitEndCause::Cancelled, Refusal::internal_error())
                     }
                     None => Ok(()),
                 },
-                Work::Timer { mount, name } => due::replace_by_resync(draft, mount, name),
-                Work::Events { mount } => draft.replace_events_by_resync(mount),
+                Work::Timer { mount, name } => due::replace_by_resync(builder, mount, name),
+                Work::Events { mount } => builder.replace_events_by_resync(mount),
                 _ => Ok(()),
             })
         });
@@ -120,7 +120,7 @@ impl Leader {
         if !changes.is_empty() && self.executor.may_execute(cx) {
             self.contain(cx, Work::Suspensions, |leader, cx| {
                 let mut turn = leader.turn(cx);
-                turn.transact(|draft| draft.as_far_as_fits(changes, Change::execute));
+                turn.transact(|builder| builder.as_far_as_fits(changes, Change::execute));
                 leader.executor.suspensions.review(cx.overlay(), cx.tick())
             });
         }

@@ -275,9 +275,9 @@ impl<'a> LeaderTurn<'a> {
     }
 
     /// Adds the transaction to the open batch.
-    pub(super) fn commit(&mut self, draft: TransactionBuilder, origin: Option<Origin>) {
-        let stamp = draft.stamp();
-        let (speculative, txn, bytes) = draft.finish(origin);
+    pub(super) fn commit(&mut self, builder: TransactionBuilder, origin: Option<Origin>) {
+        let stamp = builder.stamp();
+        let (speculative, txn, bytes) = builder.finish(origin);
         let now = self.cx.tick();
         self.cx.return_overlay(speculative);
         self.executor.recorder.committed(now, self.cx.overlay());
@@ -292,8 +292,8 @@ impl<'a> LeaderTurn<'a> {
     }
 
     /// Abandons a transaction without effects, which consumes no zxid.
-    pub(super) fn abandon(&mut self, draft: TransactionBuilder) {
-        self.cx.return_overlay(draft.into_speculative());
+    pub(super) fn abandon(&mut self, builder: TransactionBuilder) {
+        self.cx.return_overlay(builder.into_speculative());
         self.executor.unfinished = None;
     }
 
@@ -311,17 +311,17 @@ impl<'a> LeaderTurn<'a> {
         &mut self,
         body: impl FnOnce(&mut TransactionBuilder, &mut Context) -> Result<(), Refusal>,
     ) -> Option<Stamp> {
-        let mut draft = self.begin();
-        let mark = draft.mark();
-        if body(&mut draft, self.cx).is_err() {
-            draft.roll_back(mark);
+        let mut builder = self.begin();
+        let mark = builder.mark();
+        if body(&mut builder, self.cx).is_err() {
+            builder.roll_back(mark);
         }
-        let stamp = draft.stamp();
-        if draft.len() == 0 {
-            self.abandon(draft);
+        let stamp = builder.stamp();
+        if builder.len() == 0 {
+            self.abandon(builder);
             return None;
         }
-        self.commit(draft, None);
+        self.commit(builder, None);
         Some(stamp)
     }
 }
@@ -359,17 +359,17 @@ impl Turn for LeaderTurn<'_> {
         &mut self,
         body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
     ) -> Option<Stamp> {
-        self.transact_with(|draft, _| body(draft))
+        self.transact_with(|builder, _| body(builder))
     }
 
     fn grow(
         &mut self,
         body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
     ) -> Option<Stamp> {
-        self.transact_with(|draft, cx| {
-            body(draft)?;
-            cx.quotas.check(draft, None, false)?;
-            let (before, after) = draft.state_bytes();
+        self.transact_with(|builder, cx| {
+            body(builder)?;
+            cx.quotas.check(builder, None, false)?;
+            let (before, after) = builder.state_bytes();
             cx.memory.check_growth(before, after)
         })
     }

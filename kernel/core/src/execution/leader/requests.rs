@@ -333,11 +333,11 @@ impl Leader {
             acked_up_to: acknowledged(session, acked_up_to),
             reply: Err(Refusal::internal_error()),
         };
-        let mut draft = self.turn(cx).begin();
-        if draft.view().feature_level() >= LEVEL_OF_ACCESS {
-            draft.describe(&self.requests.intent);
+        let mut builder = self.turn(cx).begin();
+        if builder.view().feature_level() >= LEVEL_OF_ACCESS {
+            builder.describe(&self.requests.intent);
         }
-        self.turn(cx).commit(draft, Some(origin));
+        self.turn(cx).commit(builder, Some(origin));
         self.requests.rewinds_sent.remove(&sender.session);
     }
 }

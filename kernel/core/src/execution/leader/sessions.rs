@@ -51,8 +51,8 @@ impl Sessions {
     }
 
     /// Charges the roles of a session that its client closes soon after opening it.
-    pub(super) fn closing(&mut self, draft: &TransactionBuilder, now: Tick, session: SessionId) {
-        self.rate_limiter.closing(draft, now, session);
+    pub(super) fn closing(&mut self, builder: &TransactionBuilder, now: Tick, session: SessionId) {
+        self.rate_limiter.closing(builder, now, session);
     }
 
     pub(super) fn applied(&mut self, state: &State, active: Tick, notice: &Notice) {
@@ -125,14 +125,14 @@ impl Leader {
             QueuedCommand::Identify(named) => attachments.identify(cx, *named),
             QueuedCommand::Refusal(refusal) => {
                 let (announcement, refused) = (Box::new(refusal.0), Box::new(refusal.1));
-                self.turn(cx).transact(|draft| {
-                    draft.effect(Effect::Announce { announcement })?;
-                    draft.effect(Effect::ExplainRefusal { refused })
+                self.turn(cx).transact(|builder| {
+                    builder.effect(Effect::Announce { announcement })?;
+                    builder.effect(Effect::ExplainRefusal { refused })
                 });
             }
             QueuedCommand::Announce(announcement) => {
                 let effect = Effect::Announce { announcement };
-                self.turn(cx).transact(|draft| draft.effect(effect));
+                self.turn(cx).transact(|builder| builder.effect(effect));
             }
             QueuedCommand::Request { .. } | QueuedCommand::Examined { .. } => {
                 panic!("the command does not come from a connection");

@@ -125,16 +125,16 @@ pub(super) enum Change {
 }
 
 impl Change {
-    pub(super) fn execute(draft: &mut TransactionBuilder, change: Self) -> Result<(), Refusal> {
+    pub(super) fn execute(builder: &mut TransactionBuilder, change: Self) -> Result<(), Refusal> {
         match change {
             Self::Add(work) => {
                 // Its later requests wait behind this one, so it could never release its grants.
                 if let Work::Request { session, .. } = work {
-                    revocations::let_expire(draft, session)?;
+                    revocations::let_expire(builder, session)?;
                 }
-                suspensions::add(draft, &work.name(), work.to_string().into_bytes())
+                suspensions::add(builder, &work.name(), work.to_string().into_bytes())
             }
-            Self::Remove(path) => suspensions::lift(draft, &path, None),
+            Self::Remove(path) => suspensions::lift(builder, &path, None),
         }
     }
 }

@@ -68,21 +68,21 @@ impl Controller {
         }
         let elsewhere = MoveSlots::around(turn.view(), map);
         let mut pending = Pending::No;
-        turn.transact(|draft| {
-            let Some(mut run) = Run::new(draft, map, elsewhere) else {
+        turn.transact(|builder| {
+            let Some(mut run) = Run::new(builder, map, elsewhere) else {
                 return Ok(());
             };
-            let mut step = |draft: &mut TransactionBuilder| {
-                pending = run.examine(draft, self, active)?;
-                pending = pending.or(run.begin_targets(draft, self)?);
+            let mut step = |builder: &mut TransactionBuilder| {
+                pending = run.examine(builder, self, active)?;
+                pending = pending.or(run.begin_targets(builder, self)?);
                 Ok::<_, Refusal>(())
             };
             // An error would lose the partitions that were taken from the controller's queues.
-            if let Err(refusal) = step(draft).and_then(|()| run.finish(draft)) {
+            if let Err(refusal) = step(builder).and_then(|()| run.finish(builder)) {
                 panic!("the steps do not fit into a transaction: {refusal}");
             }
-            if draft.len() > 0 {
-                self.unapplied = (draft.stamp().zxid, self.unapplied.1 + draft.len());
+            if builder.len() > 0 {
+                self.unapplied = (builder.stamp().zxid, self.unapplied.1 + builder.len());
             }
             Ok(())
         });
@@ -102,7 +102,7 @@ impl Controller {
         let group = &self.record.group;
         if turn.view().node(&merging_path(group)).is_some()
             && turn
-                .transact(|draft| merges::advance(draft, map, group))
+                .transact(|builder| merges::advance(builder, map, group))
                 .is_some()
         {
             self.planner.target_outdated();
@@ -115,10 +115,10 @@ impl Controller {
         while turn.may_execute()
             && let Some((_, member)) = self.pauses.pop_first_if(|(until, _)| *until <= now)
         {
-            turn.transact(|draft| end_pause(draft, (&self.record.group, &member)));
+            turn.transact(|builder| end_pause(builder, (&self.record.group, &member)));
         }
         if turn.may_execute() && self.declined.iter().any(|it| it.until <= now) {
-            turn.transact(|draft| declines::end(draft, &self.record.group));
+            turn.transact(|builder| declines::end(builder, &self.record.group));
             self.declined.retain(|it| it.until > now);
         }
     }
@@ -135,7 +135,7 @@ impl Controller {
                 self.targets
                     .waiting(&self.record, (&self.room, &self.under_way)),
             );
-            turn.transact(|draft| put_note(draft, &path, &waiting));
+            turn.transact(|builder| put_note(builder, &path, &waiting));
         }
     }
 
@@ -208,11 +208,11 @@ pub(in crate::partitions) struct Run {
 impl Run {
     /// Returns none if the map does not exist.
     pub(in crate::partitions) fn new(
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         map: MapId,
         elsewhere: MoveSlots,
     ) -> Option<Self> {
-        let view = draft.view();
+        let view = builder.view();
         let record = view.map(map)?.clone();
         let ledger = view.ledger(map);
         let mut run = Self {
@@ -250,7 +250,7 @@ impl Run {
     /// Examines partitions that may need a step.
     fn examine(
         &mut self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         controller: &mut Controller,
         active: Tick,
     ) -> Result<Pending, Refusal> {
@@ -260,14 +260,18 @@ impl Run {
                 break;
             };
             controller.timed.remove(&partition);
-            let Some(before) = self.assignment(draft, partition) else {
+            let Some(before) = self.assignment(builder, partition) else {
                 continue;
             };
-            self.check_outcome(draft, controller, (partition, &before));
-            let lease_over = self.lease_over(draft, controller, (partition, &before), active);
-            let step = self.step(draft, (partition, &before), &Event::Examine { lease_over })?;
+            self.check_outcome(builder, controller, (partition, &before));
+            let lease_over = self.lease_over(builder, controller, (partition, &before), active);
+            let step = self.step(
+                builder,
+                (partition, &before),
+                &Event::Examine { lease_over },
+            )?;
             let after = step.after.as_ref().unwrap_or(&before);
-            self.weigh(draft, (partition, after), &mut controller.room);
+            self.weigh(builder, (partition, after), &mut controller.room);
             if step.after.as_ref() != Some(&before) {
                 // It is examined again once the change is applied.
                 if step.after.is_some_and(|after| self.has_surplus(&after)) {
@@ -277,7 +281,7 @@ impl Run {
             }
             controller.timed.extend(step.due.map(|_| partition));
             match step.due {
-                Some(due) if due <= draft.stamp().log_time => pending = Pending::Yes,
+                Some(due) if due <= builder.stamp().log_time => pending = Pending::Yes,
                 due => controller.later.extend(due.map(|due| (due, partition))),
             }
             match step.need {
@@ -289,7 +293,7 @@ impl Run {
                     }
                 }
                 Some(Need::Replicas)
-                    if !self.is_as_planned(draft, controller, (partition, &before)) =>
+                    if !self.is_as_planned(builder, controller, (partition, &before)) =>
                 {
                     controller.planner.under_replicated();
                 }
@@ -297,7 +301,7 @@ impl Run {
             }
         }
         // An owner is late, but may still hold its lease.
-        let waits = |(partition, _): (&PartitionId, _)| self.is_late(draft, *partition);
+        let waits = |(partition, _): (&PartitionId, _)| self.is_late(builder, *partition);
         if controller.revoked.iter().any(waits) {
             pending = Pending::Yes;
         }
@@ -307,11 +311,11 @@ impl Run {
     /// Counts the weights of a partition on those of its members that have a capacity.
     fn weigh(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         (partition, assignment): (PartitionId, &Assignment),
         room: &mut Capacities,
     ) {
-        let (view, roster) = (draft.view(), &mut self.roster);
+        let (view, roster) = (builder.view(), &mut self.roster);
         let members = assignment.replicas.iter().map(|it| it.member);
         let is_limited = |it: &_| !roster.member(view, &self.record, *it).capacity.is_empty();
         let limited = Vec::from_iter(members.filter(is_limited));
@@ -334,12 +338,12 @@ impl Run {
     /// does so too if a drain is left, which must not wait until all moves for balance have ended.
     fn check_outcome(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         controller: &mut Controller,
         (partition, assignment): (PartitionId, &Assignment),
     ) {
         if let Some(moving) = UnderWay::new(assignment)
-            && self.members(draft.view()).is_moving(assignment)
+            && self.members(builder.view()).is_moving(assignment)
         {
             // Operators, returning members and former leaders begin moves too.
             controller.under_way.entry(partition).or_insert(moving);
@@ -362,7 +366,7 @@ impl Run {
         let is_reached = owner == target.first().copied() && target.iter().all(has);
         let (roster, record) = (&mut self.roster, &self.record);
         let drains = assignment.replicas.iter().any(|replica| {
-            let facts = roster.member(draft.view(), record, replica.member);
+            let facts = roster.member(builder.view(), record, replica.member);
             let mut declined = controller.declined.iter();
             facts.draining
                 || declined.any(|it| it.partition == partition && it.member == facts.name)
@@ -378,7 +382,7 @@ impl Run {
             ended.target.sort_by_key(has);
             controller
                 .failed_moves
-                .insert(partition, (ended, draft.stamp().log_time));
+                .insert(partition, (ended, builder.stamp().log_time));
         }
     }
 
@@ -388,7 +392,7 @@ impl Run {
     /// forever.
     fn is_as_planned(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         controller: &Controller,
         (partition, assignment): (PartitionId, &Assignment),
     ) -> bool {
@@ -399,24 +403,24 @@ impl Run {
             return false;
         }
         let standing = self
-            .members(draft.view())
-            .standing((partition, assignment), draft.stamp().log_time);
+            .members(builder.view())
+            .standing((partition, assignment), builder.stamp().log_time);
         standing.awaited == 0
             && standing.places() == planned.len()
             && planned.iter().all(|it| standing.has(*it))
     }
 
-    fn is_late(&self, draft: &TransactionBuilder, partition: PartitionId) -> bool {
-        let record = draft.view().partition(self.map, partition);
+    fn is_late(&self, builder: &TransactionBuilder, partition: PartitionId) -> bool {
+        let record = builder.view().partition(self.map, partition);
         let movement = record.and_then(|record| revoking(&record.assignment));
-        movement.is_some_and(|movement| movement.deadline <= draft.stamp().log_time)
+        movement.is_some_and(|movement| movement.deadline <= builder.stamp().log_time)
     }
 
     /// Returns whether one timeout of the owner's session has passed since this leader applied the
     /// revoke.
     fn lease_over(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         controller: &Controller,
         (partition, assignment): (PartitionId, &Assignment),
         active: Tick,
@@ -429,26 +433,28 @@ impl Run {
         let Some(owner) = assignment.owner else {
             return true;
         };
-        let facts = self.roster.member(draft.view(), &self.record, owner.member);
+        let facts = self
+            .roster
+            .member(builder.view(), &self.record, owner.member);
         active.millis_since(*since) >= u64::from(facts.timeout_ms)
     }
 
     /// Applies an event to a partition, if that exists, and writes the result. This ignores the budget.
     pub(in crate::partitions) fn change(
         &mut self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         partition: PartitionId,
         event: &Event,
     ) -> Result<Step, Refusal> {
-        match self.assignment(draft, partition) {
-            Some(before) => self.step(draft, (partition, &before), event),
+        match self.assignment(builder, partition) {
+            Some(before) => self.step(builder, (partition, &before), event),
             None => Ok(Step::default()),
         }
     }
 
     fn step(
         &mut self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         (partition, before): (PartitionId, &Assignment),
         event: &Event,
     ) -> Result<Step, Refusal> {
@@ -456,10 +462,12 @@ impl Run {
             Event::Begin { target, .. } => target.as_slice(),
             _ => &[],
         };
-        let (zxid, now) = (draft.stamp().zxid, draft.stamp().log_time);
-        let mut situation =
-            self.roster
-                .situation((draft.view(), &self.record), (before, others), (zxid, now));
+        let (zxid, now) = (builder.stamp().zxid, builder.stamp().log_time);
+        let mut situation = self.roster.situation(
+            (builder.view(), &self.record),
+            (before, others),
+            (zxid, now),
+        );
         for (member, presence) in &mut situation.members {
             presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
         }
@@ -473,7 +481,7 @@ impl Run {
         }
         match &step.after {
             Some(after) if after == before => {}
-            Some(after) => self.assign(draft, partition, before, after.clone())?,
+            Some(after) => self.assign(builder, partition, before, after.clone())?,
             None => _ = self.removed.insert(partition),
         }
         Ok(step)
@@ -491,7 +499,7 @@ impl Run {
     /// Writes a new assignment, and updates the number of moves.
     fn assign(
         &mut self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         partition: PartitionId,
         before: &Assignment,
         after: Assignment,
@@ -500,9 +508,9 @@ impl Run {
         self.count(&after, 1);
         let revokes = |assignment| revoking(assignment).map(|movement| movement.id);
         if revokes(&after).is_some() && revokes(&after) != revokes(before) {
-            self.ledger.last_revoke = draft.stamp().zxid;
+            self.ledger.last_revoke = builder.stamp().zxid;
         }
-        draft.effect(Effect::Assign {
+        builder.effect(Effect::Assign {
             map: self.map,
             partition,
             assignment: Box::new(after),
@@ -513,25 +521,25 @@ impl Run {
     /// members, and the policy's reasons.
     pub(in crate::partitions) fn finish(
         self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
     ) -> Result<(), Refusal> {
         if !self.removed.is_empty() {
-            draft.effect(Effect::RemovePartitions {
+            builder.effect(Effect::RemovePartitions {
                 map: self.map,
                 partitions: self.removed.into_iter().collect(),
             })?;
         }
         if self.ledger != self.before {
-            draft.effect(Effect::PutLedger {
+            builder.effect(Effect::PutLedger {
                 map: self.map,
                 ledger: Box::new(self.ledger),
             })?;
         }
-        if draft.view().feature_level() >= LEVEL_OF_REPLICA_STATES {
+        if builder.view().feature_level() >= LEVEL_OF_REPLICA_STATES {
             for (Loss { holder, accepted }, partitions) in self.losses {
                 let holder = holder.and_then(|it| self.record.members.get(it.0 as usize));
                 let holder = holder.cloned().unwrap_or_default();
-                draft.annotate(Effect::LoseData {
+                builder.annotate(Effect::LoseData {
                     map: self.map,
                     partitions,
                     holder,
@@ -539,14 +547,14 @@ impl Run {
                 });
             }
         }
-        self.faults.record(draft, &self.record);
-        if draft.len() > 0 && draft.view().feature_level() >= LEVEL_OF_MOVE_REASONS {
+        self.faults.record(builder, &self.record);
+        if builder.len() > 0 && builder.view().feature_level() >= LEVEL_OF_MOVE_REASONS {
             let given = self
                 .reasons
                 .into_iter()
                 .filter(|(reason, _)| !reason.is_empty());
             for (reason, partitions) in given.take(REASONS_PER_TXN) {
-                draft.annotate(Effect::ExplainMoves { reason, partitions });
+                builder.annotate(Effect::ExplainMoves { reason, partitions });
             }
         }
         Ok(())
@@ -554,10 +562,10 @@ impl Run {
 
     pub(in crate::partitions) fn assignment(
         &self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         partition: PartitionId,
     ) -> Option<Assignment> {
-        let record = draft.view().partition(self.map, partition)?;
+        let record = builder.view().partition(self.map, partition)?;
         (!self.removed.contains(&partition)).then(|| record.assignment.clone())
     }
 

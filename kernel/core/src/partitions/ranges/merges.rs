@@ -157,32 +157,32 @@ impl<'a> Pair<'a> {
     /// Completes a checked merge if it needs no move, and otherwise begins that.
     pub(in crate::partitions) fn begin(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         run: &mut Run,
         group: &str,
     ) -> Result<(), Refusal> {
         if self.is_aligned() {
-            return self.complete(draft, group);
+            return self.complete(builder, group);
         }
-        let mut merging = notes::merging(draft.view(), group);
+        let mut merging = notes::merging(builder.view(), group);
         merging.push(self.merge.clone());
         check_count("waiting merges of a map", merging.len(), MERGING_MAX)?;
-        put_note(draft, &merging_path(group), &merging)?;
+        put_note(builder, &merging_path(group), &merging)?;
         let (partition, reason) = (self.merge.partition, move_reason(self.merge));
         let target = owner_first(&self.kept.assignment);
         run.explain(
             partition,
             format!("to merge with partition {}", self.merge.into),
         );
-        run.change(draft, partition, &Event::Begin { target, reason })
+        run.change(builder, partition, &Event::Begin { target, reason })
             .map(drop)
     }
 
     /// Replaces both ranges by one with a new token.
-    fn complete(&self, draft: &mut TransactionBuilder, group: &str) -> Result<(), Refusal> {
-        let (map, record) = known_map(draft, group)?;
+    fn complete(&self, builder: &mut TransactionBuilder, group: &str) -> Result<(), Refusal> {
+        let (map, record) = known_map(builder, group)?;
         let (key, from) = self.union().ok_or_else(|| no_neighbours(self.merge))?;
-        let (zxid, moved) = (draft.stamp().zxid, &self.moved);
+        let (zxid, moved) = (builder.stamp().zxid, &self.moved);
         let mut whole = Box::new(PartitionRecord {
             key,
             created: zxid,
@@ -212,7 +212,7 @@ impl<'a> Pair<'a> {
             partitions,
             whole,
         };
-        succeed(draft, &record, (effect, 1), &Origin { from, reason }).map(drop)
+        succeed(builder, &record, (effect, 1), &Origin { from, reason }).map(drop)
     }
 }
 
@@ -246,64 +246,67 @@ fn own_move<'a>(merge: &Merging, moved: &'a Assignment) -> Option<&'a Move> {
 }
 
 /// Begins an operator's merge.
-pub(crate) fn request(draft: &mut TransactionBuilder, call: &MergeRanges) -> Result<(), Refusal> {
-    let (map, record) = known_map(draft, &call.group)?;
+pub(crate) fn request(builder: &mut TransactionBuilder, call: &MergeRanges) -> Result<(), Refusal> {
+    let (map, record) = known_map(builder, &call.group)?;
     let merge = &Merging {
         partition: call.partition,
         into: call.into,
         reason: None,
     };
-    let moved = known_partition(draft, (map, &record), call.partition)?;
-    let kept = known_partition(draft, (map, &record), call.into)?;
+    let moved = known_partition(builder, (map, &record), call.partition)?;
+    let kept = known_partition(builder, (map, &record), call.into)?;
     let pair = Pair { merge, moved, kept };
     pair.union().ok_or_else(|| no_neighbours(merge))?;
-    let (mut run, notes) = (run(draft, map), RangeNotes::read(draft.view(), &call.group));
-    let checked = pair.check_new(&mut run.members(draft.view()), &notes);
+    let (mut run, notes) = (
+        run(builder, map),
+        RangeNotes::read(builder.view(), &call.group),
+    );
+    let checked = pair.check_new(&mut run.members(builder.view()), &notes);
     checked.map_err(|(id, reason)| busy(&record, id, reason))?;
     if !pair.is_aligned() {
-        MoveSlots::check_request(draft.view(), map)?;
+        MoveSlots::check_request(builder.view(), map)?;
     }
-    pair.begin(draft, &mut run, &call.group)?;
-    run.finish(draft)
+    pair.begin(builder, &mut run, &call.group)?;
+    run.finish(builder)
 }
 
 /// Abandons the merge of a range whose move has ended, because an operator moves it again.
 pub(in crate::partitions) fn forget(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     partition: PartitionId,
 ) -> Result<(), Refusal> {
-    let mut merging = notes::merging(draft.view(), group);
+    let mut merging = notes::merging(builder.view(), group);
     let ended = merging.extract_if(.., |it| it.partition == partition);
     let ended = ended.map(|it| (it, format!("an operator has moved partition {partition}")));
-    note_abandoned(draft, group, ended.collect());
-    put_note(draft, &merging_path(group), &merging)
+    note_abandoned(builder, group, ended.collect());
+    put_note(builder, &merging_path(group), &merging)
 }
 
 /// Records the causes of abandoned merges, and forgets the oldest ones.
-fn note_abandoned(draft: &mut TransactionBuilder, group: &str, ended: Vec<(Merging, String)>) {
-    if ended.is_empty() || draft.view().feature_level() < LEVEL_OF_REPLICA_STATES {
+fn note_abandoned(builder: &mut TransactionBuilder, group: &str, ended: Vec<(Merging, String)>) {
+    if ended.is_empty() || builder.view().feature_level() < LEVEL_OF_REPLICA_STATES {
         return;
     }
     let path = abandoned_merges_path(group);
-    let mut note: Vec<(Merging, String)> = read_note(draft.view(), &path);
+    let mut note: Vec<(Merging, String)> = read_note(builder.view(), &path);
     note.extend(ended);
     note.drain(..note.len().saturating_sub(MERGING_MAX));
     // A merge must end even if there is no room for its cause.
-    let _ = draft.as_far_as_fits([note], |draft, note| put_note(draft, &path, &note));
+    let _ = builder.as_far_as_fits([note], |builder, note| put_note(builder, &path, &note));
 }
 
 /// Completes the merges whose moves have arrived, and abandons those that cannot succeed. The moves have ended in
 /// earlier transactions, so the tokens rise.
 pub(in crate::partitions) fn advance(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     map: MapId,
     group: &str,
 ) -> Result<(), Refusal> {
-    let Some(mut run) = Run::new(draft, map, MoveSlots::default()) else {
+    let Some(mut run) = Run::new(builder, map, MoveSlots::default()) else {
         return Ok(());
     };
-    let (notes, mut waiting) = (RangeNotes::read(draft.view(), group), Vec::new());
+    let (notes, mut waiting) = (RangeNotes::read(builder.view(), group), Vec::new());
     let lets_policy_merge = |record: &MapRecord| {
         !record.frozen
             && notes
@@ -312,8 +315,8 @@ pub(in crate::partitions) fn advance(
     };
     let mut abandoned = Vec::new();
     for merge in &notes.merging {
-        let (view, partition) = (draft.view(), merge.partition);
-        let before = run.assignment(draft, partition).unwrap_or_default();
+        let (view, partition) = (builder.view(), merge.partition);
+        let before = run.assignment(builder, partition).unwrap_or_default();
         let movement = own_move(merge, &before);
         let is_wanted = merge.reason.is_none()
             || view.map(map).is_some_and(lets_policy_merge)
@@ -329,7 +332,8 @@ pub(in crate::partitions) fn advance(
         let cause = match (pair, movement) {
             (Ok(pair), None) if pair.is_aligned() => {
                 // A map that has no id left keeps both ranges.
-                match draft.as_far_as_fits([pair], |draft, pair| pair.complete(draft, group)) {
+                match builder.as_far_as_fits([pair], |builder, pair| pair.complete(builder, group))
+                {
                     Ok(()) => continue,
                     Err(refusal) => refusal.to_string(),
                 }
@@ -345,12 +349,12 @@ pub(in crate::partitions) fn advance(
             (Err(cause), _) => cause,
         };
         if movement.is_some_and(|it| it.phase == MovePhase::Preparing) {
-            run.change(draft, partition, &Event::Cancel)?;
+            run.change(builder, partition, &Event::Cancel)?;
         }
         abandoned.push((merge.clone(), cause));
     }
-    put_note(draft, &merging_path(group), &waiting)?;
-    run.finish(draft)?;
-    note_abandoned(draft, group, abandoned);
+    put_note(builder, &merging_path(group), &waiting)?;
+    run.finish(builder)?;
+    note_abandoned(builder, group, abandoned);
     Ok(())
 }

@@ -58,28 +58,28 @@ pub(in crate::partitions) fn is_merging(merging: &[Merging], id: PartitionId) ->
 
 /// Gives new ranges their origin, and removes those of the ranges that they replace.
 pub(super) fn put_origin(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     new: &[PartitionId],
     origin: &Origin,
 ) -> Result<(), Refusal> {
-    if draft.view().feature_level() < LEVEL_OF_RANGES {
+    if builder.view().feature_level() < LEVEL_OF_RANGES {
         return Ok(());
     }
     let parent = origins_path(group);
-    put_json(draft, &parent, Some(&()))?;
+    put_json(builder, &parent, Some(&()))?;
     for id in &origin.from {
-        delete(draft, &format!("{parent}/{id}"))?;
+        delete(builder, &format!("{parent}/{id}"))?;
     }
     for id in new {
-        put_json(draft, &format!("{parent}/{id}"), Some(origin))?;
+        put_json(builder, &format!("{parent}/{id}"), Some(origin))?;
     }
-    if count(draft.view(), &parent) > ORIGINS_MAX {
-        let mut ids = draft.view().children(&parent, None, usize::MAX);
+    if count(builder.view(), &parent) > ORIGINS_MAX {
+        let mut ids = builder.view().children(&parent, None, usize::MAX);
         // The sort is stable, so this is the order of the numbers.
         ids.sort_by_key(String::len);
         for id in ids.iter().take(ORIGINS_FORGOTTEN) {
-            delete(draft, &format!("{parent}/{id}"))?;
+            delete(builder, &format!("{parent}/{id}"))?;
         }
     }
     Ok(())
@@ -87,20 +87,20 @@ pub(super) fn put_origin(
 
 /// Removes the report of a policy that has stopped reporting.
 pub(in crate::partitions) fn forget_hot_keys(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
 ) -> Result<(), Refusal> {
-    delete(draft, &hot_keys_path(group))
+    delete(builder, &hot_keys_path(group))
 }
 
 /// Removes all of these nodes.
 pub(in crate::partitions) fn remove(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
 ) -> Result<(), Refusal> {
     let parent = origins_path(group);
-    for id in draft.view().children(&parent, None, usize::MAX) {
-        delete(draft, &format!("{parent}/{id}"))?;
+    for id in builder.view().children(&parent, None, usize::MAX) {
+        delete(builder, &format!("{parent}/{id}"))?;
     }
     let paths = [
         parent,
@@ -109,9 +109,9 @@ pub(in crate::partitions) fn remove(
         abandoned_merges_path(group),
         hot_keys_path(group),
     ];
-    paths.iter().try_for_each(|path| delete(draft, path))
+    paths.iter().try_for_each(|path| delete(builder, path))
 }
 
-fn delete(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
-    put_json::<()>(draft, path, None)
+fn delete(builder: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
+    put_json::<()>(builder, path, None)
 }

@@ -283,8 +283,8 @@ impl Proposals {
         let mut parts = Vec::new();
         if !self.splits.is_empty() {
             let mut obstacle = None;
-            let stamp = turn.grow(|draft| {
-                obstacle = self.split(draft, (map, group), &mut parts)?;
+            let stamp = turn.grow(|builder| {
+                obstacle = self.split(builder, (map, group), &mut parts)?;
                 Ok(())
             });
             if stamp.is_none() && !parts.is_empty() {
@@ -303,14 +303,14 @@ impl Proposals {
         self.dropped
             .add("merge", reason, proposed - self.merges.len());
         if !self.merges.is_empty() {
-            turn.transact(|draft| self.merge(draft, (map, group)));
+            turn.transact(|builder| self.merge(builder, (map, group)));
         }
         let path = hot_keys_path(group);
         if let Some(hot) = self
             .hot
             .filter(|hot| is_news(&read_note(turn.view(), &path), hot))
         {
-            turn.transact(|draft| put_note(draft, &path, &hot));
+            turn.transact(|builder| put_note(builder, &path, &hot));
         }
         Vec::from_iter(self.dropped.0)
     }
@@ -318,48 +318,49 @@ impl Proposals {
     /// Adds the parts of each split to `parts`. Returns the reason if it stops before the last split.
     fn split(
         &self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         (map, group): (MapId, &str),
         parts: &mut Vec<Vec<PartitionId>>,
     ) -> Result<Option<&'static str>, Refusal> {
-        let Some(mut run) = Run::new(draft, map, MoveSlots::default()) else {
+        let Some(mut run) = Run::new(builder, map, MoveSlots::default()) else {
             return Ok(Some(GONE));
         };
         let mut obstacle = None;
         for split in &self.splits {
-            let (mark, reason) = (draft.mark(), Some(split.reason.clone()));
-            obstacle = match ranges::split(draft, group, (split.partition, &split.points), reason) {
+            let (mark, reason) = (builder.mark(), Some(split.reason.clone()));
+            obstacle = match ranges::split(builder, group, (split.partition, &split.points), reason)
+            {
                 Err(_) => Some(NO_SPACE),
-                Ok(_) if draft.written_bytes() >= TXN_BYTES => Some(TOO_MANY),
+                Ok(_) if builder.written_bytes() >= TXN_BYTES => Some(TOO_MANY),
                 Ok(new)
                     if mutation::is_on(Mutation::SplitWithoutBudget)
-                        || run.take_for_balance(draft.stamp().log_time) =>
+                        || run.take_for_balance(builder.stamp().log_time) =>
                 {
                     parts.push(new);
                     continue;
                 }
                 Ok(_) => Some("the budget is used up (--balance-per-minute)"),
             };
-            draft.roll_back(mark);
+            builder.roll_back(mark);
             break;
         }
-        run.finish(draft).map(|()| obstacle)
+        run.finish(builder).map(|()| obstacle)
     }
 
     fn merge(
         &mut self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         (map, group): (MapId, &str),
     ) -> Result<(), Refusal> {
-        let Some(mut run) = Run::new(draft, map, MoveSlots::around(draft.view(), map)) else {
+        let Some(mut run) = Run::new(builder, map, MoveSlots::around(builder.view(), map)) else {
             return Ok(());
         };
         for merge in &self.merges {
-            let reason = match Pair::find(draft.view(), map, merge) {
+            let reason = match Pair::find(builder.view(), map, merge) {
                 None => GONE,
-                Some(_) if draft.written_bytes() >= TXN_BYTES => TOO_MANY,
-                Some(pair) if run.take_for_merge(&pair, draft.stamp().log_time) => {
-                    pair.begin(draft, &mut run, group)?;
+                Some(_) if builder.written_bytes() >= TXN_BYTES => TOO_MANY,
+                Some(pair) if run.take_for_merge(&pair, builder.stamp().log_time) => {
+                    pair.begin(builder, &mut run, group)?;
                     continue;
                 }
                 Some(_) => {
@@ -369,7 +370,7 @@ impl Proposals {
             };
             self.dropped.add("merge", reason, 1);
         }
-        run.finish(draft)
+        run.finish(builder)
     }
 
     /// Adds the lists that have entries to the description of a plan.

@@ -85,12 +85,12 @@ impl<'a> Creation<'a> {
     }
 
     /// Checks the configuration and the layout, and begins the hidden map.
-    pub(crate) fn reserve(self, draft: &mut TransactionBuilder) -> Result<Outcome, Refusal> {
+    pub(crate) fn reserve(self, builder: &mut TransactionBuilder) -> Result<Outcome, Refusal> {
         check_name("group", self.group).map_err(bad)?;
         // The group appears only with its map.
-        let mark = draft.mark();
-        self.prepare(draft)?;
-        draft.roll_back(mark);
+        let mark = builder.mark();
+        self.prepare(builder)?;
+        builder.roll_back(mark);
         let hidden = Box::new(HiddenMap {
             group: self.group.to_owned(),
             creator: Some(self.creator),
@@ -98,7 +98,7 @@ impl<'a> Creation<'a> {
             reserved: u32::try_from(self.layout.count()).unwrap_or(u32::MAX),
             reserved_name_bytes: u32::try_from(self.layout.name_bytes()).unwrap_or(u32::MAX),
         });
-        draft.effect(Effect::ReserveMap { hidden })?;
+        builder.effect(Effect::ReserveMap { hidden })?;
         Ok(Outcome::MapChanged)
     }
 
@@ -110,23 +110,23 @@ impl<'a> Creation<'a> {
     }
 
     /// Checks the request, and creates its group. Returns its complete hidden map, if it has one.
-    fn prepare(self, draft: &mut TransactionBuilder) -> Result<Option<MapId>, Refusal> {
+    fn prepare(self, builder: &mut TransactionBuilder) -> Result<Option<MapId>, Refusal> {
         match self.settings {
-            Settings::Whole(config) => check_config(draft, config)?,
-            Settings::Ensured(call) => check_config(draft, &call.config(&MapConfig::default()))?,
+            Settings::Whole(config) => check_config(builder, config)?,
+            Settings::Ensured(call) => check_config(builder, &call.config(&MapConfig::default()))?,
         }
-        let filled = self.filled(draft.view());
+        let filled = self.filled(builder.view());
         if filled.is_none() {
             self.layout.validate().map_err(bad)?;
         }
-        if draft.view().map_of(self.group).is_some() {
+        if builder.view().map_of(self.group).is_some() {
             let group = self.group.to_owned();
             return Err(Refusal::MapExists { group });
         }
         if filled.is_none() {
-            check_partitions(draft, self.group, self.layout.count())?;
+            check_partitions(builder, self.group, self.layout.count())?;
         }
-        make_group(draft, self.group).map(|()| filled)
+        make_group(builder, self.group).map(|()| filled)
     }
 }
 
@@ -137,7 +137,7 @@ pub(crate) fn publishes(view: &impl View, session: SessionId, request: &Request)
 
 /// Creates a map, or publishes the one that was filled for this request.
 pub(super) fn create(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     creator: (SessionId, RequestId),
     group: &str,
     config: MapConfig,
@@ -149,12 +149,12 @@ pub(super) fn create(
         settings: Settings::Whole(&config),
         layout: &layout,
     };
-    let filled = creation.prepare(draft)?;
-    let members = draft
+    let filled = creation.prepare(builder)?;
+    let members = builder
         .view()
         .children(&members_path(group), None, usize::MAX);
     let count = u32::try_from(layout.count()).unwrap_or(u32::MAX);
-    let zxid = draft.stamp().zxid;
+    let zxid = builder.stamp().zxid;
     let record = Box::new(MapRecord {
         group: group.to_owned(),
         config,
@@ -168,7 +168,7 @@ pub(super) fn create(
         approved: true,
         changed: zxid,
     });
-    draft.effect(match filled {
+    builder.effect(match filled {
         Some(map) => Effect::PublishMap { map, record },
         None => Effect::CreateMap { record, layout },
     })?;

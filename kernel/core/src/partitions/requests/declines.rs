@@ -27,18 +27,18 @@ const GIVEN_BACK_MS: u64 = 600_000;
 
 /// Executes a member's declines. Those about replicas that it does not have are ignored.
 pub(crate) fn execute(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     call: &DeclinePartitions,
 ) -> Result<Partitions, Refusal> {
     check_count("declined partitions", call.declines.len(), MAP_DECLINED_MAX)?;
-    let (map, record) = known_map(draft, &call.group)?;
-    let member = reporter(draft, session, &record, &call.member)?;
+    let (map, record) = known_map(builder, &call.group)?;
+    let member = reporter(builder, session, &record, &call.member)?;
     let path = declined_path(&call.group);
-    let mut note: Vec<Declined> = read_note(draft.view(), &path);
-    let mut run = run(draft, map);
-    let mut completed = completed(draft.view(), (map, &record), &note);
-    let facts = run.roster().member(draft.view(), &record, member.0);
+    let mut note: Vec<Declined> = read_note(builder.view(), &path);
+    let mut run = run(builder, map);
+    let mut completed = completed(builder.view(), (map, &record), &note);
+    let facts = run.roster().member(builder.view(), &record, member.0);
     // Without a healthy member, only the note keeps a partition from coming back at once.
     let needs_note = facts.conduct.avoided_until().is_some() && facts.accepts_partitions();
     let mut partitions = Vec::new();
@@ -58,17 +58,17 @@ pub(crate) fn execute(
             member: call.member.clone(),
             partition,
             failed,
-            until: draft.stamp().log_time.plus_millis(millis),
+            until: builder.stamp().log_time.plus_millis(millis),
         };
-        let is_taken = match take(draft, (map, &mut run), member, decline)? {
+        let is_taken = match take(builder, (map, &mut run), member, decline)? {
             Taken::No => false,
             Taken::Done => true,
             Taken::ForPlans => remember(&mut note, &mut completed, entry),
         };
         partitions.extend(is_taken.then_some(partition));
     }
-    run.finish(draft)?;
-    put_note(draft, &path, &note)?;
+    run.finish(builder)?;
+    put_note(builder, &path, &note)?;
     Ok(Partitions { partitions })
 }
 
@@ -82,7 +82,7 @@ enum Taken {
 
 /// Changes the assignment, as far as that needs no plan.
 fn take(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, run): (MapId, &mut Run),
     (member, incarnation): (MemberIndex, Zxid),
     decline: &Decline,
@@ -91,7 +91,7 @@ fn take(
     let is_own = |before: &Assignment| {
         replica_on(before, member).is_some_and(|replica| replica.incarnation == incarnation)
     };
-    let Some(before) = run.assignment(draft, partition).filter(is_own) else {
+    let Some(before) = run.assignment(builder, partition).filter(is_own) else {
         return Ok(Taken::No);
     };
     let (event, taken, refused) = match decline.kind {
@@ -113,18 +113,18 @@ fn take(
         }
         DeclineKind::Unready => (Event::Unready { member }, Taken::Done, Taken::No),
         DeclineKind::Unserved => {
-            if run.members(draft.view()).owner(&before) != Some(member) {
+            if run.members(builder.view()).owner(&before) != Some(member) {
                 return Ok(Taken::No);
             }
             run.blame(member, Failure::Failed);
-            let stored = draft.view().partition(map, partition);
+            let stored = builder.view().partition(map, partition);
             if stored.is_some_and(|it| it.spec.pin == Some(member)) {
                 return Ok(Taken::No);
             }
             (Event::Unserved { member }, Taken::Done, Taken::ForPlans)
         }
     };
-    let step = run.change(draft, partition, &event)?;
+    let step = run.change(builder, partition, &event)?;
     Ok(if step.is_taken { taken } else { refused })
 }
 
@@ -168,13 +168,13 @@ fn remember(note: &mut Vec<Declined>, completed: &mut Vec<Declined>, entry: Decl
 
 /// Lets the entries of replaced ranges hold for their successors, as far as the note has room.
 pub(in crate::partitions) fn pass_on(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     from: &[PartitionId],
     to: &[PartitionId],
 ) -> Result<(), Refusal> {
     let path = declined_path(group);
-    let mut note: Vec<Declined> = read_note(draft.view(), &path);
+    let mut note: Vec<Declined> = read_note(builder.view(), &path);
     for entry in Vec::from_iter(note.extract_if(.., |it| from.contains(&it.partition))) {
         for &partition in to {
             remember(
@@ -187,16 +187,16 @@ pub(in crate::partitions) fn pass_on(
             );
         }
     }
-    put_note(draft, &path, &note)
+    put_note(builder, &path, &note)
 }
 
 /// Removes the entries that have ended.
 pub(in crate::partitions) fn end(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
 ) -> Result<(), Refusal> {
-    let (path, now) = (declined_path(group), draft.stamp().log_time);
-    let mut note: Vec<Declined> = read_note(draft.view(), &path);
+    let (path, now) = (declined_path(group), builder.stamp().log_time);
+    let mut note: Vec<Declined> = read_note(builder.view(), &path);
     note.retain(|it| it.until > now);
-    put_note(draft, &path, &note)
+    put_note(builder, &path, &note)
 }

@@ -16,15 +16,18 @@ use crate::state::{LEVEL_OF_RANGES, LEVEL_OF_REPLICA_STATES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::revocations::check_level;
 
-/// After a refusal, the caller rolls the draft back.
+/// After a refusal, the caller rolls the transaction back.
 pub(crate) fn execute(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     creator: (SessionId, RequestId),
     mut call: EnsureMap,
 ) -> Result<Ensured, Refusal> {
     let (layout, group) = (call.layout.take(), call.group.as_str());
     check_name("group", group).map_err(bad)?;
-    let before = draft.view().map_of(group).map(|(_, it)| it.config.clone());
+    let before = builder
+        .view()
+        .map_of(group)
+        .map(|(_, it)| it.config.clone());
     let creates = before.is_none() || call.only_new;
     let before = before.unwrap_or_default();
     let policy = before.policy.clone().unwrap_or_else(PolicyConfig::kernel);
@@ -41,43 +44,43 @@ pub(crate) fn execute(
     let wants_ranges = layout.as_ref().map(|it| matches!(it, Layout::Ranges(_)));
     if let Some(layout) = layout.filter(|_| creates) {
         loss::check(call.settings.on_loss.unwrap_or_default(), &config)?;
-        creation::create(draft, creator, group, config, layout)?;
-        let (map, _) = known_map(draft, group)?;
-        put_notes(draft, map, &call)?;
+        creation::create(builder, creator, group, config, layout)?;
+        let (map, _) = known_map(builder, group)?;
+        put_notes(builder, map, &call)?;
         return Ok(Ensured::Changed);
     }
-    let (map, record) = known_map(draft, group)?;
-    if wants_ranges.is_some_and(|wanted| wanted != has_ranges(draft.view(), map)) {
+    let (map, record) = known_map(builder, group)?;
+    if wants_ranges.is_some_and(|wanted| wanted != has_ranges(builder.view(), map)) {
         return Err(bad(format!(
             "the map of {group} cannot change between ranges and names: remove it, or use another group"
         )));
     }
-    if !put_notes(draft, map, &call)? && config == before {
+    if !put_notes(builder, map, &call)? && config == before {
         return Ok(Ensured::Unchanged);
     }
-    configure(draft, map, record, config)?;
+    configure(builder, map, record, config)?;
     Ok(Ensured::Changed)
 }
 
 /// Writes the settings that the map's record lacks. Returns whether one has changed.
 fn put_notes(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     map: MapId,
     call: &EnsureMap,
 ) -> Result<bool, Refusal> {
     let (group, settings) = (call.group.as_str(), &call.settings);
     let on_loss = settings
         .on_loss
-        .filter(|it| *it != loss::setting(draft.view(), group));
+        .filter(|it| *it != loss::setting(builder.view(), group));
     if let Some(on_loss) = on_loss {
-        check_level(draft.view(), LEVEL_OF_REPLICA_STATES)?;
-        loss::put(draft, group, on_loss)?;
+        check_level(builder.view(), LEVEL_OF_REPLICA_STATES)?;
+        loss::put(builder, group, on_loss)?;
     }
-    let before = notes::limits(draft.view(), group);
+    let before = notes::limits(builder.view(), group);
     let after = limits(before, settings)?;
     if after != before {
-        check_level(draft.view(), LEVEL_OF_RANGES)?;
-        put_limits(draft, (map, group), after)?;
+        check_level(builder.view(), LEVEL_OF_RANGES)?;
+        put_limits(builder, (map, group), after)?;
     }
     Ok(on_loss.is_some() || after != before)
 }

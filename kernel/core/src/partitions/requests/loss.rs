@@ -28,26 +28,26 @@ pub(in crate::partitions) fn check(on_loss: OnLoss, config: &MapConfig) -> Resul
     }
 }
 
-pub(crate) fn set(draft: &mut TransactionBuilder, call: &SetOnLoss) -> Result<(), Refusal> {
-    let (map, record) = known_map(draft, &call.group)?;
+pub(crate) fn set(builder: &mut TransactionBuilder, call: &SetOnLoss) -> Result<(), Refusal> {
+    let (map, record) = known_map(builder, &call.group)?;
     check(call.on_loss, &record.config)?;
-    put(draft, &call.group, call.on_loss)?;
+    put(builder, &call.group, call.on_loss)?;
     // The map's controller and its watchers notice only its record.
-    put_map(draft, map, record)
+    put_map(builder, map, record)
 }
 
 pub(super) fn put(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     group: &str,
     on_loss: OnLoss,
 ) -> Result<(), Refusal> {
     let stored = Some(&on_loss).filter(|it| **it != OnLoss::default());
-    put_json(draft, &on_loss_path(group), stored)
+    put_json(builder, &on_loss_path(group), stored)
 }
 
 /// Ends the wait of those partitions that still wait as the operator saw them, and returns them.
 pub(crate) fn accept(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     call: &AcceptLoss,
 ) -> Result<Partitions, Refusal> {
     check_count(
@@ -55,17 +55,17 @@ pub(crate) fn accept(
         call.partitions.len(),
         MAP_NAMED_MAX,
     )?;
-    let (map, record) = known_map(draft, &call.group)?;
-    let (mut run, mut partitions) = (run(draft, map), Vec::new());
+    let (map, record) = known_map(builder, &call.group)?;
+    let (mut run, mut partitions) = (run(builder, map), Vec::new());
     for &partition in &call.partitions {
-        let before = known_partition(draft, (map, &record), partition)?;
-        if holder_changed(draft.view(), &record, &before) <= call.seen
-            && run.change(draft, partition, &Event::AcceptLoss)?.is_taken
+        let before = known_partition(builder, (map, &record), partition)?;
+        if holder_changed(builder.view(), &record, &before) <= call.seen
+            && run.change(builder, partition, &Event::AcceptLoss)?.is_taken
         {
             partitions.push(partition);
         }
     }
-    run.finish(draft)?;
+    run.finish(builder)?;
     Ok(Partitions { partitions })
 }
 

@@ -24,17 +24,20 @@ use folkmoot_proto::reply::KernelRefusal;
 
 /// Adds all of the partitions, or none.
 pub(crate) fn add(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     AddPartitions { group, partitions }: AddPartitions,
 ) -> Result<Partitions, Refusal> {
-    let (map, record) = known_map(draft, &group)?;
+    let (map, record) = known_map(builder, &group)?;
     let names: Vec<&str> = partitions.iter().map(|new| new.name.as_str()).collect();
-    for (new, known) in partitions.iter().zip(find(draft, (map, &record), &names)?) {
+    for (new, known) in partitions
+        .iter()
+        .zip(find(builder, (map, &record), &names)?)
+    {
         check_text("a label", &new.label).map_err(bad)?;
         let (name, Some(known)) = (&new.name, known) else {
             continue;
         };
-        let assignment = known_partition(draft, (map, &record), known)?.assignment;
+        let assignment = known_partition(builder, (map, &record), known)?.assignment;
         if !assignment.is_dropping() {
             return Err(bad(format!(
                 "{group} already has a partition {name}: nothing was added"
@@ -48,11 +51,11 @@ pub(crate) fn add(
     let count = partitions.len();
     let total = record.partitions as usize + count;
     check_count("partitions of a map", total, MAP_PARTITIONS_MAX)?;
-    check_partitions(draft, &record.group, count)?;
+    check_partitions(builder, &record.group, count)?;
     let first = record.next_partition.0;
     let next = u64::from(first) + count as u64;
     check_limit("ids of a map's partitions", next, u32::MAX.into())?;
-    draft.effect(Effect::AddPartitions { map, partitions })?;
+    builder.effect(Effect::AddPartitions { map, partitions })?;
     let partitions = (first..).take(count).map(PartitionId).collect();
     Ok(Partitions { partitions })
 }
@@ -60,30 +63,30 @@ pub(crate) fn add(
 /// Begins to drop all of the partitions, or none. Those on which no owner can rely are removed
 /// immediately.
 pub(crate) fn drop(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     DropPartitions { group, names }: &DropPartitions,
 ) -> Result<Partitions, Refusal> {
-    let (map, record) = known_map(draft, group)?;
+    let (map, record) = known_map(builder, group)?;
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut partitions = Vec::with_capacity(names.len());
-    let mut run = run(draft, map);
-    for (name, known) in names.iter().zip(find(draft, (map, &record), &names)?) {
+    let mut run = run(builder, map);
+    for (name, known) in names.iter().zip(find(builder, (map, &record), &names)?) {
         let Some(partition) = known else {
             let (group, name) = (group.clone(), (*name).to_owned());
             return Err(KernelRefusal::UnknownPartition { group, name }.into());
         };
-        run.change(draft, partition, &Event::Drop)?;
+        run.change(builder, partition, &Event::Drop)?;
         partitions.push(partition);
     }
     // Policies no longer see the partitions, which is a reason to move others.
-    put_map(draft, map, record)?;
-    run.finish(draft)?;
+    put_map(builder, map, record)?;
+    run.finish(builder)?;
     Ok(Partitions { partitions })
 }
 
 /// Checks the names of a request, and returns the partition that has each one.
 fn find(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     names: &[&str],
 ) -> Result<Vec<Option<PartitionId>>, Refusal> {
@@ -98,7 +101,7 @@ fn find(
             return Err(bad(format!("the partition {name} is named twice")));
         }
     }
-    let view = draft.view();
+    let view = builder.view();
     // A map has only names, or only ranges.
     let first = view.partitions_from(map, PartitionId(0), 1).pop();
     if first.is_some_and(|(_, it)| matches!(it.key, PartitionKey::Range { .. })) {

@@ -33,33 +33,33 @@ use crate::transaction::{TransactionBuilder, components, group_pool, policies, p
 /// while other requests wait.
 const OWN_PLAN_PARTITIONS_MAX: usize = 16 * 1024;
 
-/// Executes a client's operation on a group's map. After a refusal, the caller rolls the draft
+/// Executes a client's operation on a group's map. After a refusal, the caller rolls the transaction
 /// back.
 pub(crate) fn execute(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (session, request): (SessionId, RequestId),
     group: &str,
     operation: MapOperation,
 ) -> Result<Outcome, Refusal> {
     check_name("group", group).map_err(bad)?;
     if let MapOperation::Create { config, layout } = operation {
-        return creation::create(draft, (session, request), group, config, layout);
+        return creation::create(builder, (session, request), group, config, layout);
     }
-    let (map, record) = known_map(draft, group)?;
+    let (map, record) = known_map(builder, group)?;
     match operation {
         MapOperation::Create { .. } => {}
-        MapOperation::Configure { config } => configure(draft, map, record, config)?,
-        MapOperation::Remove => remove(draft, map, &record)?,
+        MapOperation::Configure { config } => configure(builder, map, record, config)?,
+        MapOperation::Remove => remove(builder, map, &record)?,
         MapOperation::Change { partitions, change } => {
-            settings::change(draft, (map, record), &partitions, &change)?;
+            settings::change(builder, (map, record), &partitions, &change)?;
         }
         MapOperation::Move { partition, members } => {
-            move_partition(draft, (map, &record), partition, &members)?;
+            move_partition(builder, (map, &record), partition, &members)?;
         }
-        MapOperation::CancelMove { partition } => cancel(draft, (map, &record), partition)?,
+        MapOperation::CancelMove { partition } => cancel(builder, (map, &record), partition)?,
         MapOperation::Freeze { frozen } => {
             let record = MapRecord { frozen, ..record };
-            put_map(draft, map, record)?;
+            put_map(builder, map, record)?;
         }
         MapOperation::Approve => {
             let record = MapRecord {
@@ -67,47 +67,47 @@ pub(crate) fn execute(
                 breaker: None,
                 ..record
             };
-            put_map(draft, map, record)?;
+            put_map(builder, map, record)?;
         }
-        MapOperation::Split { partition } => ranges::halve(draft, (map, &record), partition)?,
+        MapOperation::Split { partition } => ranges::halve(builder, (map, &record), partition)?,
         MapOperation::Plan { policy } => {
-            return preview(draft, (session, request), (map, &record), policy);
+            return preview(builder, (session, request), (map, &record), policy);
         }
         MapOperation::Permit { members, ttl_ms } => {
-            return permits::permit(draft, (map, &record), &members, ttl_ms);
+            return permits::permit(builder, (map, &record), &members, ttl_ms);
         }
         MapOperation::Report { member, reports } => {
-            return report(draft, session, (map, &record), &member, &reports);
+            return report(builder, session, (map, &record), &member, &reports);
         }
         MapOperation::Label { partitions, label } => {
-            settings::label(draft, (map, &record), &partitions, &label)?;
+            settings::label(builder, (map, &record), &partitions, &label)?;
         }
     }
     Ok(Outcome::MapChanged)
 }
 
 pub(in crate::partitions) fn known_map(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     group: &str,
 ) -> Result<(MapId, MapRecord), Refusal> {
-    let Some((map, record)) = draft.view().map_of(group) else {
+    let Some((map, record)) = builder.view().map_of(group) else {
         return Err(Refusal::UnknownMap {
             group: group.to_owned(),
         });
     };
     // The record is copied, including a name for each member.
-    draft.charge(record.members.len());
+    builder.charge(record.members.len());
     Ok((map, record.clone()))
 }
 
 /// Checks that all maps together can have this many more partitions: each server keeps them in
 /// memory.
 pub(in crate::partitions) fn check_partitions(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     group: &str,
     more: usize,
 ) -> Result<(), Refusal> {
-    let view = draft.view();
+    let view = builder.view();
     let hidden = view.hidden_maps();
     let reserved: u64 = hidden.iter().map(|(_, it)| u64::from(it.reserved)).sum();
     let demand = Demand {
@@ -131,33 +131,36 @@ pub(in crate::partitions) fn check_partitions(
     })
 }
 
-pub(super) fn check_config(draft: &TransactionBuilder, config: &MapConfig) -> Result<(), Refusal> {
+pub(super) fn check_config(
+    builder: &TransactionBuilder,
+    config: &MapConfig,
+) -> Result<(), Refusal> {
     config.validate().map_err(bad)?;
     match &config.policy {
-        Some(choice) => check_policy(draft, choice),
+        Some(choice) => check_policy(builder, choice),
         None => Ok(()),
     }
 }
 
-fn check_policy(draft: &TransactionBuilder, choice: &PolicyConfig) -> Result<(), Refusal> {
-    components::check_policy(draft, choice.digest, PolicyWorld::Rebalancer)
+fn check_policy(builder: &TransactionBuilder, choice: &PolicyConfig) -> Result<(), Refusal> {
+    components::check_policy(builder, choice.digest, PolicyWorld::Rebalancer)
 }
 
 pub(super) fn configure(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     map: MapId,
     record: MapRecord,
     config: MapConfig,
 ) -> Result<(), Refusal> {
-    check_config(draft, &config)?;
-    loss::check(loss::setting(draft.view(), &record.group), &config)?;
+    check_config(builder, &config)?;
+    loss::check(loss::setting(builder.view(), &record.group), &config)?;
     let (present, next) = (record.config.policy.as_ref(), config.policy.as_ref());
-    previous::remember_policy(draft, PluginUser::Map(&record.group), present, next)?;
+    previous::remember_policy(builder, PluginUser::Map(&record.group), present, next)?;
     let swapped = config.policy != record.config.policy;
     if swapped {
-        notes::forget_hot_keys(draft, &record.group)?;
+        notes::forget_hot_keys(builder, &record.group)?;
     }
-    let applies_to_waits = draft.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
+    let applies_to_waits = builder.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
     let before = record.config.clone();
     // A plan that waits for approval is made again, and compared with the new percentage.
     let is_plan_outdated = |breaker: &Breaker| {
@@ -172,9 +175,9 @@ pub(super) fn configure(
         config,
         ..record
     };
-    put_map(draft, map, record.clone())?;
+    put_map(builder, map, record.clone())?;
     if applies_to_waits {
-        shift_deadlines(draft, (map, &record), &before);
+        shift_deadlines(builder, (map, &record), &before);
     }
     Ok(())
 }
@@ -182,22 +185,22 @@ pub(super) fn configure(
 /// Applies changed timeouts and delays to the waits in progress, each from its beginning. If the
 /// transaction is full, steps only shorten the remaining waits of moves to the new timeout.
 fn shift_deadlines(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     before: &MapConfig,
 ) {
     let config = &record.config;
     let delays = (before.offline_delay_ms, config.offline_delay_ms);
     if delays.0 != delays.1 {
-        change_offline_delay(draft, &record.group, delays);
+        change_offline_delay(builder, &record.group, delays);
     }
     let is_same = |phase| timeout_ms(before, phase) == timeout_ms(config, phase);
     if is_same(MovePhase::Preparing) && is_same(MovePhase::Revoking) {
         return;
     }
-    let moving = draft.view().moving(map);
-    let _ = draft.as_far_as_fits(moving, |draft, partition| {
-        let mut assignment = known_partition(draft, (map, record), partition)?.assignment;
+    let moving = builder.view().moving(map);
+    let _ = builder.as_far_as_fits(moving, |builder, partition| {
+        let mut assignment = known_partition(builder, (map, record), partition)?.assignment;
         let Some(movement) = &mut assignment.movement else {
             return Ok(());
         };
@@ -206,7 +209,7 @@ fn shift_deadlines(
         if core::mem::replace(&mut movement.deadline, deadline) == deadline {
             return Ok(());
         }
-        draft.effect(Effect::Assign {
+        builder.effect(Effect::Assign {
             map,
             partition,
             assignment: Box::new(assignment),
@@ -215,18 +218,18 @@ fn shift_deadlines(
 }
 
 /// Removes a group with its map. Returns false if the request must be repeated for further members.
-pub(crate) fn remove_group(draft: &mut TransactionBuilder, group: &str) -> Result<bool, Refusal> {
-    group_pool::check_removable(draft, group)?;
-    if let Ok((map, record)) = known_map(draft, group) {
-        remove(draft, map, &record)?;
+pub(crate) fn remove_group(builder: &mut TransactionBuilder, group: &str) -> Result<bool, Refusal> {
+    group_pool::check_removable(builder, group)?;
+    if let Ok((map, record)) = known_map(builder, group) {
+        remove(builder, map, &record)?;
     }
-    group_pool::remove_nodes(draft, group)
+    group_pool::remove_nodes(builder, group)
 }
 
 /// Removes a map. No member can be alive, because owners may rely on their leases.
-fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Result<(), Refusal> {
+fn remove(builder: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Result<(), Refusal> {
     let mut members = record.members.iter();
-    let lives = |name: &&String| draft.view().incarnation(&record.group, name).is_some();
+    let lives = |name: &&String| builder.view().incarnation(&record.group, name).is_some();
     if let Some(name) = members.find(lives) {
         return Err(bad(format!(
             "{name} is alive: the map can be removed once no member of {} is alive",
@@ -234,32 +237,32 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
         )));
     }
     let mut roster = MemberCache::default();
-    let now = draft.stamp().log_time;
+    let now = builder.stamp().log_time;
     let fenced = |facts: &&MemberView| facts.fenced_until.is_some_and(|until| until > now);
-    let members = roster.all(draft.view(), record);
+    let members = roster.all(builder.view(), record);
     if let Some(facts) = members.values().find(fenced) {
         return Err(bad(format!(
             "{} was taken over, and the former process may still rely on its lease: try again later",
             facts.name
         )));
     }
-    notes::remove(draft, &record.group)?;
-    previous::forget(draft, PluginUser::Map(&record.group))?;
+    notes::remove(builder, &record.group)?;
+    previous::forget(builder, PluginUser::Map(&record.group))?;
     for path in [declined_path, waiting_path, on_loss_path] {
-        put_note::<()>(draft, &path(&record.group), &[])?;
+        put_note::<()>(builder, &path(&record.group), &[])?;
     }
-    match creation::takes_steps(draft.view(), record.partitions as usize) {
-        true => draft.effect(Effect::HideMap { map }),
-        false => draft.effect(Effect::RemoveMap { map }),
+    match creation::takes_steps(builder.view(), record.partitions as usize) {
+        true => builder.effect(Effect::HideMap { map }),
+        false => builder.effect(Effect::RemoveMap { map }),
     }
 }
 
 pub(in crate::partitions) fn known_partition(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     partition: PartitionId,
 ) -> Result<PartitionRecord, Refusal> {
-    let known = draft.view().partition(map, partition).cloned();
+    let known = builder.view().partition(map, partition).cloned();
     known.ok_or_else(|| Refusal::UnknownPartition {
         group: record.group.clone(),
         partition: partition.0,
@@ -278,25 +281,25 @@ pub(in crate::partitions) fn busy(
     }
 }
 
-pub(in crate::partitions) fn run(draft: &TransactionBuilder, map: MapId) -> Run {
-    let Some(run) = Run::new(draft, map, MoveSlots::default()) else {
+pub(in crate::partitions) fn run(builder: &TransactionBuilder, map: MapId) -> Run {
+    let Some(run) = Run::new(builder, map, MoveSlots::default()) else {
         panic!("map {map} does not exist");
     };
     run
 }
 
 fn move_partition(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     partition: PartitionId,
     members: &[String],
 ) -> Result<(), Refusal> {
-    let before = known_partition(draft, (map, record), partition)?;
+    let before = known_partition(builder, (map, record), partition)?;
     if before.assignment.is_dropping() {
         return Err(busy(record, partition, "it is being dropped"));
     }
-    let mut run = run(draft, map);
-    if run.members(draft.view()).is_moving(&before.assignment) {
+    let mut run = run(builder, map);
+    if run.members(builder.view()).is_moving(&before.assignment) {
         return Err(busy(record, partition, "it is already moving"));
     }
     check_limit("replicas", members.len() as u64, MAP_REPLICAS_MAX as u64)?;
@@ -309,7 +312,7 @@ fn move_partition(
     let mut target = Vec::with_capacity(members.len());
     for name in members {
         let member = number(record, name)?;
-        let facts = run.roster().member(draft.view(), record, member);
+        let facts = run.roster().member(builder.view(), record, member);
         if !facts.lives() || facts.draining {
             return Err(busy(
                 record,
@@ -340,11 +343,11 @@ fn move_partition(
     if before.spec.frozen {
         return Err(busy(record, partition, "it is frozen"));
     }
-    MoveSlots::check_request(draft.view(), map)?;
-    merges::forget(draft, &record.group, partition)?;
+    MoveSlots::check_request(builder.view(), map)?;
+    merges::forget(builder, &record.group, partition)?;
     let reason = MoveReason::Request;
     if !run
-        .change(draft, partition, &Event::Begin { target, reason })?
+        .change(builder, partition, &Event::Begin { target, reason })?
         .is_taken
     {
         let holder = before
@@ -357,15 +360,15 @@ fn move_partition(
         );
         return Err(busy(record, partition, reason));
     }
-    run.finish(draft)
+    run.finish(builder)
 }
 
 fn cancel(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     partition: PartitionId,
 ) -> Result<(), Refusal> {
-    let before = known_partition(draft, (map, record), partition)?.assignment;
+    let before = known_partition(builder, (map, record), partition)?.assignment;
     if before.movement.is_none() {
         return Err(busy(record, partition, "it is not moving"));
     }
@@ -373,17 +376,17 @@ fn cancel(
         let reason = "it is being dropped, which cannot be cancelled: add it again when it is gone";
         return Err(busy(record, partition, reason));
     }
-    let mut run = run(draft, map);
-    if !run.change(draft, partition, &Event::Cancel)?.is_taken {
+    let mut run = run(builder, map);
+    if !run.change(builder, partition, &Event::Cancel)?.is_taken {
         let reason = "its owner is already releasing it, so the move can no longer be cancelled";
         return Err(busy(record, partition, reason));
     }
-    run.finish(draft)
+    run.finish(builder)
 }
 
 /// Returns the plan that a policy would make. Without a policy, returns the kernel's own plan.
 fn preview(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     waiter: (SessionId, RequestId),
     (map, record): (MapId, &MapRecord),
     policy: Option<PolicyConfig>,
@@ -394,28 +397,28 @@ fn preview(
         let what = "partitions of a map without a policy in a preview";
         check_count(what, record.partitions as usize, OWN_PLAN_PARTITIONS_MAX)?;
         // Planning a partition and describing the plan cost more than reading it.
-        draft.charge(4 * record.partitions as usize);
-        let now = draft.stamp().log_time;
-        let plan = preview::kernel_plan(draft.view(), (map, record), now);
+        builder.charge(4 * record.partitions as usize);
+        let now = builder.stamp().log_time;
+        let plan = preview::kernel_plan(builder.view(), (map, record), now);
         return Ok(Outcome::Planned(plan));
     };
-    check_policy(draft, &choice)?;
-    draft.charge(4 * record.partitions as usize);
-    policies::begin_preview(draft, waiter, record.group.clone(), choice)
+    check_policy(builder, &choice)?;
+    builder.charge(4 * record.partitions as usize);
+    policies::begin_preview(builder, waiter, record.group.clone(), choice)
 }
 
 /// Handles a member's reports on its partitions. Reports about another move, token or incarnation
 /// are ignored (rule R36).
 fn report(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     (map, record): (MapId, &MapRecord),
     member: &str,
     reports: &[PartitionReport],
 ) -> Result<Outcome, Refusal> {
     check_count("partitions of a report", reports.len(), MAP_NAMED_MAX)?;
-    let (member, _) = reporter(draft, session, record, member)?;
-    let mut run = run(draft, map);
+    let (member, _) = reporter(builder, session, record, member)?;
+    let mut run = run(builder, map);
     let mut current = 0;
     for report in reports {
         let (partition, event) = match *report {
@@ -436,22 +439,22 @@ fn report(
                 },
             ),
         };
-        current += u32::from(run.change(draft, partition, &event)?.is_taken);
+        current += u32::from(run.change(builder, partition, &event)?.is_taken);
     }
-    run.finish(draft)?;
+    run.finish(builder)?;
     Ok(Outcome::Reported { current })
 }
 
 /// Returns the number and the incarnation of a member that lives with this session.
 pub(super) fn reporter(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     session: SessionId,
     record: &MapRecord,
     member: &str,
 ) -> Result<(MemberIndex, Zxid), Refusal> {
     let number = number(record, member)?;
     let live = format!("{}/{member}", live_path(&record.group));
-    let live = draft.view().node(&live).map(|node| node.stat);
+    let live = builder.view().node(&live).map(|node| node.stat);
     let own = live.filter(|stat| stat.ephemeral_owner == Some(session));
     let own = own.ok_or_else(|| Refusal::UnknownMember {
         group: record.group.clone(),

@@ -22,7 +22,7 @@ const REASONS_MAX: usize = 16;
 /// Permits these members to stop at the same time, if each of their partitions keeps a ready
 /// replica elsewhere. Members that hold a valid permit count as stopped.
 pub(in crate::partitions) fn permit(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     members: &[String],
     ttl_ms: u64,
@@ -33,8 +33,8 @@ pub(in crate::partitions) fn permit(
     for name in members {
         stopping.insert(number(record, name)?);
     }
-    let now = draft.stamp().log_time;
-    let mut ledger = draft.view().ledger(map);
+    let now = builder.stamp().log_time;
+    let mut ledger = builder.view().ledger(map);
     ledger.permits.retain(|permit| permit.until > now);
     check_count(
         "permits of a map",
@@ -46,17 +46,17 @@ pub(in crate::partitions) fn permit(
         let granted = ledger.permits.iter().flat_map(|permit| &permit.members);
         stopping.extend(granted.copied());
     }
-    let reasons = reasons(draft, (map, record), &asked, &stopping);
+    let reasons = reasons(builder, (map, record), &asked, &stopping);
     if !reasons.is_empty() {
         return Err(Refusal::NotSafe { reasons });
     }
-    let (permit, until) = (draft.stamp().zxid, now.plus_millis(ttl_ms));
+    let (permit, until) = (builder.stamp().zxid, now.plus_millis(ttl_ms));
     ledger.permits.push(Permit {
         id: permit,
         members: asked,
         until,
     });
-    draft.effect(Effect::PutLedger {
+    builder.effect(Effect::PutLedger {
         map,
         ledger: Box::new(ledger),
     })?;
@@ -78,12 +78,12 @@ pub(in crate::partitions) fn until(
 /// Returns the reasons why `asked` cannot stop while all of `stopping` do; the first ones if there
 /// are many.
 fn reasons(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     asked: &[MemberIndex],
     stopping: &BTreeSet<MemberIndex>,
 ) -> Vec<String> {
-    let view = draft.view();
+    let view = builder.view();
     let mut roster = MemberCache::default();
     let mut reasons = Vec::new();
     let mut more = 0;

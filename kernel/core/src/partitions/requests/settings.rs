@@ -15,7 +15,7 @@ use crate::transaction::maps::{number_or_new, put_map};
 use crate::transaction::tree::check_count;
 
 pub(in crate::partitions) fn change(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, mut record): (MapId, MapRecord),
     partitions: &[PartitionId],
     change: &PartitionChange,
@@ -42,10 +42,10 @@ pub(in crate::partitions) fn change(
     // The request can name members that never join.
     check_count("members of a map", record.members.len(), GROUP_MEMBERS_MAX)?;
     if record.members.len() > known || change.pin.is_some() || change.allowed.is_some() {
-        put_map(draft, map, record.clone())?;
+        put_map(builder, map, record.clone())?;
     }
     for &partition in partitions {
-        let mut changed = known_partition(draft, (map, &record), partition)?;
+        let mut changed = known_partition(builder, (map, &record), partition)?;
         if let Some(weights) = &change.weights {
             changed.spec.weights.clone_from(weights);
         }
@@ -63,13 +63,13 @@ pub(in crate::partitions) fn change(
                 "partition {partition} is pinned to a member that is not allowed to have it"
             )));
         }
-        put(draft, map, partition, changed)?;
+        put(builder, map, partition, changed)?;
     }
     Ok(())
 }
 
 pub(in crate::partitions) fn label(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     (map, record): (MapId, &MapRecord),
     partitions: &[PartitionId],
     label: &str,
@@ -77,21 +77,21 @@ pub(in crate::partitions) fn label(
     check_count("partitions of a request", partitions.len(), MAP_NAMED_MAX)?;
     check_text("a label", label).map_err(bad)?;
     for &partition in partitions {
-        let mut changed = known_partition(draft, (map, record), partition)?;
+        let mut changed = known_partition(builder, (map, record), partition)?;
         label.clone_into(&mut changed.spec.label);
-        put(draft, map, partition, changed)?;
+        put(builder, map, partition, changed)?;
     }
     Ok(())
 }
 
 fn put(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     map: MapId,
     partition: PartitionId,
     mut record: PartitionRecord,
 ) -> Result<(), Refusal> {
-    record.changed = draft.stamp().zxid;
-    draft.effect(Effect::PutPartition {
+    record.changed = builder.stamp().zxid;
+    builder.effect(Effect::PutPartition {
         map,
         partition,
         record: Box::new(record),

@@ -84,13 +84,13 @@ pub(super) fn records(view: &impl View) -> impl Iterator<Item = (Record, Zxid)> 
     })
 }
 
-pub(crate) fn apply(draft: &mut TransactionBuilder, call: Apply) -> Result<Outcome, Refusal> {
-    check_level(draft.view(), LEVEL_OF_IMPORT_RECORDS)?;
-    begin(draft)?;
+pub(crate) fn apply(builder: &mut TransactionBuilder, call: Apply) -> Result<Outcome, Refusal> {
+    check_level(builder.view(), LEVEL_OF_IMPORT_RECORDS)?;
+    begin(builder)?;
     if let Some(record) = &call.record {
-        put_record(draft, record, call.marks)?;
+        put_record(builder, record, call.marks)?;
         let mut writer = Writer {
-            draft,
+            builder,
             root: &record.root,
             stats: BTreeMap::new(),
         };
@@ -109,7 +109,7 @@ pub(crate) fn apply(draft: &mut TransactionBuilder, call: Apply) -> Result<Outco
 }
 
 fn put_record(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     record: &Record,
     marks: Option<Vec<u64>>,
 ) -> Result<(), Refusal> {
@@ -117,21 +117,21 @@ fn put_record(
     let is_rival = |(other, written): &(Record, Zxid)| {
         other.overlaps(&record.root) && other.run != record.run && *written > record.checked
     };
-    if let Some((rival, _)) = records(draft.view()).find(is_rival)
+    if let Some((rival, _)) = records(builder.view()).find(is_rival)
         && !mutation::is_on(Mutation::ImportIgnoresRival)
     {
         return Err(Refusal::NodeExists { path: rival.path() });
     }
-    if draft.view().node(IMPORTS).is_none() {
-        tree::put(draft, IMPORTS, Vec::new(), None)?;
+    if builder.view().node(IMPORTS).is_none() {
+        tree::put(builder, IMPORTS, Vec::new(), None)?;
     }
-    tree::put(draft, &record.path(), groups::json(record), None)?;
+    tree::put(builder, &record.path(), groups::json(record), None)?;
     let Some(marks) = marks else {
         return Ok(());
     };
     tree::check_count("marks of an import", marks.len(), MARKS_MAX)?;
     tree::put(
-        draft,
+        builder,
         &format!("{}/{MARKS}", record.path()),
         groups::json(&marks),
         None,
@@ -139,7 +139,7 @@ fn put_record(
 }
 
 struct Writer<'a> {
-    draft: &'a mut TransactionBuilder,
+    builder: &'a mut TransactionBuilder,
     root: &'a str,
     /// The stats and next sequence numbers with which nodes leave the transaction. A parent gets its
     /// final numbers before its children arrive, so these must not count a second time.
@@ -148,15 +148,15 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn step(&mut self, step: Step) -> Result<(), Refusal> {
-        check_path(self.draft.view(), step.path())?;
+        check_path(self.builder.view(), step.path())?;
         self.restore(step.path())?;
-        let stamp = self.draft.stamp();
+        let stamp = self.builder.stamp();
         match step {
             Step::Create {
                 mut node,
                 is_revived,
             } => {
-                check_node(self.draft, &node)?;
+                check_node(self.builder, &node)?;
                 if is_revived {
                     let history = &mut node.history;
                     (history.czxid, history.mzxid, history.pzxid) =
@@ -164,7 +164,7 @@ impl Writer<'_> {
                 }
                 self.keep_parent(&node.path);
                 let data = node.data.clone().unwrap_or_default();
-                tree::create(self.draft, &node.path, data, None, false)?;
+                tree::create(self.builder, &node.path, data, None, false)?;
                 self.finish(node)
             }
             Step::Change {
@@ -172,8 +172,8 @@ impl Writer<'_> {
                 seen,
                 is_successor,
             } => {
-                check_node(self.draft, &node)?;
-                let here = present(self.draft.view(), &node);
+                check_node(self.builder, &node)?;
+                let here = present(self.builder.view(), &node);
                 let Some(mut here) = here.filter(|here| !here.is_ephemeral) else {
                     return Err(self.replaced(node.path));
                 };
@@ -182,13 +182,13 @@ impl Writer<'_> {
                 // Servers differ in whether their own nodes are null or empty.
                 here.has_same_value |= GATEWAY_NODES.contains(&&*node.path)
                     && self
-                        .draft
+                        .builder
                         .view()
                         .node(&node.path)
                         .is_some_and(|own| own.data == data);
                 let merged = merge(&here, &node, is_successor, (stamp.zxid, stamp.wall_time));
                 if !here.has_same_value || merged.history.mzxid != here.history.mzxid {
-                    tree::set(self.draft, &node.path, data, None)?;
+                    tree::set(self.builder, &node.path, data, None)?;
                 }
                 self.finish(CopiedNode {
                     acl_version: merged.acl_version,
@@ -203,26 +203,26 @@ impl Writer<'_> {
                     path,
                     ..CopiedNode::default()
                 };
-                let Some(here) = present(self.draft.view(), &node) else {
+                let Some(here) = present(self.builder.view(), &node) else {
                     return Ok(());
                 };
                 check_seen(&node.path, &here, seen)?;
                 self.keep_parent(&node.path);
-                tree::delete(self.draft, &node.path, None)
+                tree::delete(self.builder, &node.path, None)
             }
             Step::Limit { path, ctime, life } => {
-                let node = self.draft.view().node(&path);
+                let node = self.builder.view().node(&path);
                 if !node.is_some_and(|node| node.stat.ctime == ctime && !node.is_ephemeral()) {
                     return Err(self.replaced(path));
                 }
-                change_attributes(self.draft, &path, |attributes| attributes.life = life)
+                change_attributes(self.builder, &path, |attributes| attributes.life = life)
             }
         }
     }
 
     /// Returns the refusal for a step whose node is gone. Another node can have its path.
     fn replaced(&self, path: String) -> Refusal {
-        match self.draft.view().node(&path) {
+        match self.builder.view().node(&path) {
             Some(_) => Refusal::NodeExists { path },
             None => Refusal::NoNode { path },
         }
@@ -231,7 +231,7 @@ impl Writer<'_> {
     /// Writes all of a node but its value.
     fn finish(&mut self, node: CopiedNode) -> Result<(), Refusal> {
         self.set_history(&node.path, node.history)?;
-        change_attributes(self.draft, &node.path, |attributes| {
+        change_attributes(self.builder, &node.path, |attributes| {
             (attributes.acl, attributes.acl_version) = (node.acl, node.acl_version);
             attributes.is_null = node.data.is_none();
             attributes.life = node.life.unwrap_or_default();
@@ -243,7 +243,7 @@ impl Writer<'_> {
     }
 
     fn keep_parent(&mut self, path: &str) {
-        let view = self.draft.view();
+        let view = self.builder.view();
         if let Some((parent, _)) = split_last(path)
             && is_within(parent, self.root)
             && !self.stats.contains_key(parent)
@@ -262,17 +262,17 @@ impl Writer<'_> {
             return Ok(());
         };
         self.set_history(path, history)?;
-        let stat = tree::check(self.draft, path, None)?;
+        let stat = tree::check(self.builder, path, None)?;
         let earlier = next.wrapping_sub(children_ever(path, &stat));
-        change_attributes(self.draft, path, |node| node.earlier_children = earlier)
+        change_attributes(self.builder, path, |node| node.earlier_children = earlier)
     }
 
     fn set_history(&mut self, path: &str, history: History) -> Result<(), Refusal> {
-        if History::from_stat(&tree::check(self.draft, path, None)?) == history {
+        if History::from_stat(&tree::check(self.builder, path, None)?) == history {
             return Ok(());
         }
         let (path, history) = (path.to_owned(), Box::new(history));
-        self.draft.effect(Effect::SetHistory { path, history })
+        self.builder.effect(Effect::SetHistory { path, history })
     }
 }
 

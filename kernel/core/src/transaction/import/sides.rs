@@ -62,8 +62,11 @@ pub fn arrivals(view: &impl View) -> Vec<Transfer> {
         .collect()
 }
 
-pub(crate) fn transfer(draft: &mut TransactionBuilder, call: Transfer) -> Result<Outcome, Refusal> {
-    check_level(draft.view(), LEVEL_OF_TRANSFERS)?;
+pub(crate) fn transfer(
+    builder: &mut TransactionBuilder,
+    call: Transfer,
+) -> Result<Outcome, Refusal> {
+    check_level(builder.view(), LEVEL_OF_TRANSFERS)?;
     let root = call.root.as_str();
     for (path, top) in call
         .except
@@ -78,12 +81,12 @@ pub(crate) fn transfer(draft: &mut TransactionBuilder, call: Transfer) -> Result
     let Some(to) = call.to else {
         return Ok(Outcome::Invoked(Vec::new()));
     };
-    let before = sides(draft.view());
+    let before = sides(builder.view());
     let mut wanted = before.clone();
     for top in call.except.iter().chain([&call.root]) {
         wanted.insert(top.clone(), closing_at(&before, top));
     }
-    let now = (draft.stamp().zxid.0, draft.stamp().wall_time.0);
+    let now = (builder.stamp().zxid.0, builder.stamp().wall_time.0);
     let mut after = Sides::new();
     for (top, mut closing) in wanted {
         if is_within(&top, root) && !call.except.iter().any(|it| is_within(&top, it)) {
@@ -94,37 +97,37 @@ pub(crate) fn transfer(draft: &mut TransactionBuilder, call: Transfer) -> Result
         }
     }
     if !after.is_empty() {
-        put(draft, SIDES, groups::json(&after))?;
+        put(builder, SIDES, groups::json(&after))?;
     } else if !before.is_empty() {
-        tree::delete_unchecked(draft, SIDES)?;
+        tree::delete_unchecked(builder, SIDES)?;
     }
     if let Some(original) = &call.original {
         tree::check_count("hashes of an import", original.hashes.len(), MARKS_MAX)?;
         let path = format!("{ORIGINALS}/{:x}", path_hash(root));
-        put(draft, &path, groups::json(&call))?;
+        put(builder, &path, groups::json(&call))?;
     }
     Ok(Outcome::Invoked(Vec::new()))
 }
 
-fn put(draft: &mut TransactionBuilder, path: &str, data: Vec<u8>) -> Result<(), Refusal> {
+fn put(builder: &mut TransactionBuilder, path: &str, data: Vec<u8>) -> Result<(), Refusal> {
     for above in [IMPORTS, ORIGINALS] {
-        if is_within(path, above) && draft.view().node(above).is_none() {
-            tree::put(draft, above, Vec::new(), None)?;
+        if is_within(path, above) && builder.view().node(above).is_none() {
+            tree::put(builder, above, Vec::new(), None)?;
         }
     }
-    tree::put(draft, path, data, None)
+    tree::put(builder, path, data, None)
 }
 
 /// Refuses a client's transaction that has written to a subtree of ZooKeeper's side.
-pub(crate) fn check_open(draft: &TransactionBuilder) -> Result<(), Refusal> {
+pub(crate) fn check_open(builder: &TransactionBuilder) -> Result<(), Refusal> {
     let mut decoded = None;
-    for effect in draft.written().0 {
+    for effect in builder.written().0 {
         if let Effect::CreateNode { path, .. }
         | Effect::SetNode { path, .. }
         | Effect::DeleteNode { path, .. }
         | Effect::SetAttributes { path, .. } = effect
             && is_within(path, ROOT)
-            && closing_at(decoded.get_or_insert_with(|| sides(draft.view())), path).is_some()
+            && closing_at(decoded.get_or_insert_with(|| sides(builder.view())), path).is_some()
             && !mutation::is_on(Mutation::ClosedSubtreeWritable)
         {
             let text = format!(

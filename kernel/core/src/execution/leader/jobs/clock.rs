@@ -32,8 +32,8 @@ impl Job for ClockRecord {
         leader.jobs.clock.last_revocation.update(cx.state());
         if is_needed(leader, cx) {
             let mut turn = leader.turn(cx);
-            let draft = turn.begin();
-            turn.commit(draft, None);
+            let builder = turn.begin();
+            turn.commit(builder, None);
         }
     }
 

@@ -59,32 +59,32 @@ fn run(turn: &mut LeaderTurn<'_>) {
     let Some(first) = due.first().cloned() else {
         return;
     };
-    let mut draft = turn.begin();
-    let mark = draft.mark();
-    let done = draft.as_far_as_fits(due, |draft, due| {
+    let mut builder = turn.begin();
+    let mark = builder.mark();
+    let done = builder.as_far_as_fits(due, |builder, due| {
         turn.attempt(work_of(&due));
         match due {
-            Due::Wait(ticket) => match draft.view().wait(ticket).cloned() {
+            Due::Wait(ticket) => match builder.view().wait(ticket).cloned() {
                 Some(wait) => {
-                    draft.end_wait(&wait, WaitEndCause::Deadline, Refusal::DeadlineExceeded)
+                    builder.end_wait(&wait, WaitEndCause::Deadline, Refusal::DeadlineExceeded)
                 }
                 None => Ok(()),
             },
-            Due::Timer(mount, name) => fire(draft, mount, name),
+            Due::Timer(mount, name) => fire(builder, mount, name),
         }
     });
     let done = match (done, first) {
-        (Err(_), Due::Timer(mount, name)) => replace_by_resync(&mut draft, mount, name),
+        (Err(_), Due::Timer(mount, name)) => replace_by_resync(&mut builder, mount, name),
         (done, _) => done,
     };
     if are_several {
         turn.attempt(Work::Deadlines);
     }
-    if done.is_ok() && draft.len() > 0 {
-        return turn.commit(draft, None);
+    if done.is_ok() && builder.len() > 0 {
+        return turn.commit(builder, None);
     }
-    draft.roll_back(mark);
-    turn.abandon(draft);
+    builder.roll_back(mark);
+    turn.abandon(builder);
 }
 
 fn work_of(due: &Due) -> Work {
@@ -94,11 +94,11 @@ fn work_of(due: &Due) -> Work {
     }
 }
 
-fn fire(draft: &mut TransactionBuilder, mount: MountId, name: String) -> Result<(), Refusal> {
-    let Some(timer) = draft.view().timer(mount, &name).cloned() else {
+fn fire(builder: &mut TransactionBuilder, mount: MountId, name: String) -> Result<(), Refusal> {
+    let Some(timer) = builder.view().timer(mount, &name).cloned() else {
         return Ok(());
     };
-    draft.effect(Effect::CancelTimer {
+    builder.effect(Effect::CancelTimer {
         mount,
         name: name.clone(),
     })?;
@@ -107,15 +107,15 @@ fn fire(draft: &mut TransactionBuilder, mount: MountId, name: String) -> Result<
         due: timer.due,
         payload: timer.payload,
     };
-    draft.queue_event(mount, event)
+    builder.queue_event(mount, event)
 }
 
 /// Replaces a timer that cannot fire: its mount gets a `resync` event instead.
 pub(in crate::execution::leader) fn replace_by_resync(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     mount: MountId,
     name: String,
 ) -> Result<(), Refusal> {
-    draft.effect(Effect::CancelTimer { mount, name })?;
-    draft.queue_event(mount, MountEvent::Resync)
+    builder.effect(Effect::CancelTimer { mount, name })?;
+    builder.queue_event(mount, MountEvent::Resync)
 }

@@ -163,7 +163,7 @@ impl HiddenMaps {
             (hidden.reserved > 0).then_some((map, Effect::FillMap { map, keys }))
         });
         if let Some((map, effect)) = next
-            && let Some(stamp) = turn.transact(|draft| draft.effect(effect))
+            && let Some(stamp) = turn.transact(|builder| builder.effect(effect))
         {
             self.last = (map, stamp.zxid);
         }

@@ -188,9 +188,9 @@ fn delete(turn: &mut impl Turn, path: &str) {
         return;
     }
     // It is refused only if the node has become a mount.
-    turn.transact(|draft| {
-        tree::delete(draft, path, None)?;
-        below_mounts::notify(draft, &[])
+    turn.transact(|builder| {
+        tree::delete(builder, path, None)?;
+        below_mounts::notify(builder, &[])
     });
     turn.attempt(Work::Nodes);
 }

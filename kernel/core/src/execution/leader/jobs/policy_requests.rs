@@ -230,11 +230,11 @@ impl PolicyRequests {
 }
 
 fn complete(turn: &mut impl Turn, ticket: Ticket, reply: Reply) {
-    turn.transact(|draft| {
-        let Some(wait) = draft.view().wait(ticket).cloned() else {
+    turn.transact(|builder| {
+        let Some(wait) = builder.view().wait(ticket).cloned() else {
             return Ok(());
         };
-        draft.complete(&wait, reply)
+        builder.complete(&wait, reply)
     });
 }
 

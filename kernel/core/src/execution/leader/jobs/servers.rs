@@ -43,9 +43,9 @@ impl Job for ServerNodes {
         {
             leader.jobs.servers.are_current = true;
             let (current, reports) = (current.clone(), leader.jobs.servers.reports.clone());
-            leader.turn(cx).transact(|draft| {
-                servers::publish(draft, &current)?;
-                servers::record_services(draft, &current, &reports)
+            leader.turn(cx).transact(|builder| {
+                servers::publish(builder, &current)?;
+                servers::record_services(builder, &current, &reports)
             });
         }
     }

@@ -80,15 +80,15 @@ fn step(turn: &mut LeaderTurn<'_>, id: SessionId) {
         acked_up_to: session.acked_up_to,
         reply: Ok(Outcome::SessionClosed),
     });
-    let mut draft = turn.begin();
-    let mark = draft.mark();
-    if advance_end(&mut draft, id, end).is_err() {
+    let mut builder = turn.begin();
+    let mark = builder.mark();
+    if advance_end(&mut builder, id, end).is_err() {
         // A step always fits. If one ever did not, stopping would stop each leader in turn.
-        draft.roll_back(mark);
-        return turn.abandon(draft);
+        builder.roll_back(mark);
+        return turn.abandon(builder);
     }
-    let is_closed = draft.view().session(id).is_none();
-    turn.commit(draft, origin.filter(|_| is_closed));
+    let is_closed = builder.view().session(id).is_none();
+    turn.commit(builder, origin.filter(|_| is_closed));
 }
 
 impl Job for SessionCleanup {

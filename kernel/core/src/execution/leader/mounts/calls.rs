@@ -40,11 +40,11 @@ struct Caller {
 }
 
 impl Leader {
-    /// Executes a request that calls a guest. After a refusal, the caller rolls the draft back.
+    /// Executes a request that calls a guest. After a refusal, the caller rolls the transaction back.
     pub(in crate::execution::leader) fn call_for(
         &mut self,
         cx: &mut Context,
-        mut draft: TransactionBuilder,
+        mut builder: TransactionBuilder,
         session: SessionId,
         request: Permitted<Request>,
         plugins: &mut dyn PluginRuntime,
@@ -62,17 +62,17 @@ impl Leader {
                 payload,
             } => {
                 let call = GuestCall::Invoke { operation, payload };
-                self.invoke(cx, draft, caller, &mount, call, plugins)
+                self.invoke(cx, builder, caller, &mount, call, plugins)
             }
             Operation::ZooKeeperCall(request) => {
                 let allowed = check_permission(
-                    &draft,
+                    &builder,
                     &request.mount,
                     &request.identities,
                     permission::CREATE,
                 );
                 if let Err(refusal) = allowed {
-                    return (draft, Err(refusal));
+                    return (builder, Err(refusal));
                 }
                 let call = GuestCall::Invoke {
                     operation: request.operation,
@@ -82,7 +82,7 @@ impl Leader {
                     keeps_result: true,
                     ..caller
                 };
-                self.invoke(cx, draft, caller, &request.mount, call, plugins)
+                self.invoke(cx, builder, caller, &request.mount, call, plugins)
             }
             Operation::Shadow {
                 mount,
@@ -93,11 +93,11 @@ impl Leader {
                 let begun =
                     self.jobs
                         .shadow
-                        .begin(cx.tick(), &mut draft, waiter, &mount, candidate);
-                (draft, begun)
+                        .begin(cx.tick(), &mut builder, waiter, &mount, candidate);
+                (builder, begun)
             }
             other => match Change::requested_by(&other) {
-                Some(change) => self.change_mount(cx, draft, session, change, plugins),
+                Some(change) => self.change_mount(cx, builder, session, change, plugins),
                 None => panic!("{other:?} does not call a guest"),
             },
         }
@@ -106,7 +106,7 @@ impl Leader {
     fn invoke(
         &mut self,
         cx: &mut Context,
-        draft: TransactionBuilder,
+        builder: TransactionBuilder,
         caller: Caller,
         path: &str,
         call: GuestCall,
@@ -115,17 +115,17 @@ impl Leader {
         let Caller {
             session, request, ..
         } = caller;
-        let mount = match callable(&draft, path, &call, plugins) {
+        let mount = match callable(&builder, path, &call, plugins) {
             Ok(mount) => mount,
-            Err(refusal) => return (draft, Err(refusal)),
+            Err(refusal) => return (builder, Err(refusal)),
         };
-        let account = Account::new(draft.view(), mount.id, &mount.path);
+        let account = Account::new(builder.view(), mount.id, &mount.path);
         if self.is_throttled(
             cx,
             &account,
-            shown_identity(identity_of(draft.view(), session)),
+            shown_identity(identity_of(builder.view(), session)),
         ) {
-            return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
+            return (builder, Err(Refusal::MountThrottled { mount: mount.path }));
         }
         let call = Call {
             term: self.term(),
@@ -134,10 +134,13 @@ impl Leader {
             function: call,
             recorded: None,
         };
-        let (mut draft, called) = self.call_recipe(cx, draft, call, plugins);
+        let (mut builder, called) = self.call_recipe(cx, builder, call, plugins);
         let (result, cost) = (called.result, called.cost);
         let faulted = result.is_err();
-        let charged = (&account, shown_identity(identity_of(draft.view(), session)));
+        let charged = (
+            &account,
+            shown_identity(identity_of(builder.view(), session)),
+        );
         self.mounts.health.called(charged, cx.tick(), cost, faulted);
         // The guest instance may remember the effects of a successful call, which can still be
         // refused below.
@@ -145,12 +148,12 @@ impl Leader {
         let reply = match result {
             Ok(Ok(GuestOutcome::Reply(bytes))) => Ok(Outcome::Invoked(bytes)),
             Ok(Ok(GuestOutcome::Wait { deadline, memo })) => {
-                let share = draft.check_wait_share(session, mount.id);
-                let reply = draft
+                let share = builder.check_wait_share(session, mount.id);
+                let reply = builder
                     .begin_wait(session, request, mount.id, deadline, memo)
-                    .map(|()| Outcome::Waiting(Ticket(draft.stamp().zxid.0)));
+                    .map(|()| Outcome::Waiting(Ticket(builder.stamp().zxid.0)));
                 match share {
-                    Err(refusal) if !frees_space(&draft, &reply) => Err(refusal),
+                    Err(refusal) if !frees_space(&builder, &reply) => Err(refusal),
                     _ => reply,
                 }
             }
@@ -161,9 +164,9 @@ impl Leader {
             Ok(Err(rejection)) => Err(refusal_of(rejection)),
             Err(fault) => Err(fault_refusal(fault.kind, fault.message)),
         };
-        let limit = u64::from(draft.view().limits().value_bytes_max);
+        let limit = u64::from(builder.view().limits().value_bytes_max);
         let too_large = |message| Err(fault_refusal(FaultKind::TooLarge, message));
-        let reply = match draft.check_reply(&reply) {
+        let reply = match builder.check_reply(&reply) {
             _ if reply_bytes(&reply) > limit => {
                 too_large(format!("the reply is larger than {limit} bytes"))
             }
@@ -172,13 +175,13 @@ impl Leader {
         };
         let reply = match reply {
             Ok(Outcome::Invoked(result)) if caller.keeps_result => {
-                draft.complete_now(session, request, mount.id, result)
+                builder.complete_now(session, request, mount.id, result)
             }
             reply => reply,
         };
-        let (before, after) = draft.state_bytes();
+        let (before, after) = builder.state_bytes();
         let reply = match self.takes_writes || (reply.is_ok() && after < before) {
-            true => cx.check_call_fits(&draft, session, &reply).and(reply),
+            true => cx.check_call_fits(&builder, session, &reply).and(reply),
             false => Err(Refusal::DiskFull),
         };
         let ended = match &reply {
@@ -192,7 +195,7 @@ impl Leader {
         if rolled_back && !mutation::is_on(Mutation::KeepInstanceAfterRejection) {
             plugins.discard(Discard::Mount(mount.id));
         }
-        (draft, reply)
+        (builder, reply)
     }
 
     /// Returns whether an identity's calls on this account are refused for now (rule R7).
@@ -207,26 +210,26 @@ impl Leader {
     pub(super) fn call_recipe(
         &mut self,
         cx: &mut Context,
-        draft: TransactionBuilder,
+        builder: TransactionBuilder,
         call: Call<'_>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Called) {
         let time = &mut self.mounts.migration_time;
-        let (draft, candidates) =
+        let (builder, candidates) =
             self.jobs
                 .shadow
-                .call_candidates(cx.tick(), draft, &call, time, plugins);
+                .call_candidates(cx.tick(), builder, &call, time, plugins);
         let recorder = &mut self.executor.recorder;
-        let is_recorded = recorder.calling(draft.view(), &call);
+        let is_recorded = recorder.calling(builder.view(), &call);
         let is_inspected = is_recorded || !candidates.is_empty();
         let inspected = is_inspected.then(|| call.clone());
-        let (draft, called) = call_and_log(cx, draft, call, plugins);
+        let (builder, called) = call_and_log(cx, builder, call, plugins);
         if let Some(call) = inspected {
-            let done = Done::new(&called, &draft);
+            let done = Done::new(&called, &builder);
             self.jobs.shadow.compare(&call.function, &done, &candidates);
-            recorder.called(&draft, call, done, &called.seen);
+            recorder.called(&builder, call, done, &called.seen);
         }
-        (draft, called)
+        (builder, called)
     }
 }
 
@@ -253,13 +256,13 @@ pub(in crate::execution::leader) fn awaits_compiler(
 
 /// Returns the mount at `path`, if it is ready for this call.
 fn callable(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     path: &str,
     call: &GuestCall,
     plugins: &dyn PluginRuntime,
 ) -> Result<Mount, Refusal> {
     let path = parse(path)?;
-    let Some(mount) = draft.view().mount_at(path.as_str()).cloned() else {
+    let Some(mount) = builder.view().mount_at(path.as_str()).cloned() else {
         return Err(Refusal::UnknownMount {
             mount: path.to_string(),
         });
@@ -277,14 +280,14 @@ fn callable(
 /// Makes a call, and passes its lines to the server's log.
 pub(super) fn call_and_log(
     cx: &mut Context,
-    draft: TransactionBuilder,
+    builder: TransactionBuilder,
     call: Call<'_>,
     plugins: &mut dyn PluginRuntime,
 ) -> (TransactionBuilder, Called) {
     let path = &call.mount.path;
     let callee = (call.term, call.mount);
-    let (draft, mut called) = call.make(draft, plugins);
-    crate::execution::leader::logs::keep_call(cx, draft.view(), callee, &called);
+    let (builder, mut called) = call.make(builder, plugins);
+    crate::execution::leader::logs::keep_call(cx, builder.view(), callee, &called);
     // The caller gets the fault too, but a fault in the handler of an event has no caller.
     if let Err(fault) = &called.result {
         let mut line = format!("plugin fault: {fault}");
@@ -295,7 +298,7 @@ pub(super) fn call_and_log(
         let mount = path.clone();
         cx.act(ExecutionAction::GuestLog { mount, line });
     }
-    (draft, called)
+    (builder, called)
 }
 
 pub(super) fn fault_refusal(kind: FaultKind, message: String) -> Refusal {

@@ -127,8 +127,8 @@ impl Leader {
         event: MountEvent,
         plugins: &mut dyn PluginRuntime,
     ) {
-        let mut draft = self.turn(cx).begin();
-        let mark = draft.mark();
+        let mut builder = self.turn(cx).begin();
+        let mark = builder.mark();
         let debt = Debt::classify(&event);
         let call = Call {
             term: self.term(),
@@ -141,28 +141,29 @@ impl Leader {
             mount: mount.id,
             count: 1,
         };
-        let dequeued = draft.effect(dequeue.clone());
-        let (mut draft, Called { result, cost, .. }) = self.call_recipe(cx, draft, call, plugins);
+        let dequeued = builder.effect(dequeue.clone());
+        let (mut builder, Called { result, cost, .. }) =
+            self.call_recipe(cx, builder, call, plugins);
         let faulted = dequeued.is_err()
-            || !cx.fits_event(&draft)
+            || !cx.fits_event(&builder)
             || !matches!(result, Ok(Ok(GuestOutcome::Done)));
-        let account = Account::new(draft.view(), mount.id, &mount.path);
+        let account = Account::new(builder.view(), mount.id, &mount.path);
         self.mounts
             .health
             .event_handled(&account, cx.tick(), cost, faulted);
         let ended = if faulted { Ended::Faulted } else { Ended::Well };
         self.mounts.usage.event_delivered(mount.id, cost, ended);
         if !faulted {
-            let written = draft.written_bytes();
+            let written = builder.written_bytes();
             (self.mounts.handler_writes).charge(
-                draft.view(),
+                builder.view(),
                 &mount.path,
                 debt,
                 written,
                 cx.tick(),
             );
             self.mounts.failing_events.remove(&mount.id);
-            return self.turn(cx).commit(draft, None);
+            return self.turn(cx).commit(builder, None);
         }
         let mut cause = match result {
             Err(fault) => fault.to_string(),
@@ -171,8 +172,8 @@ impl Leader {
         };
         cause.truncate(cause.floor_char_boundary(CAUSE_BYTES_MAX));
         plugins.discard(Discard::Mount(mount.id));
-        draft.roll_back(mark);
-        let view = draft.view();
+        builder.roll_back(mark);
+        let view = builder.view();
         self.mounts
             .failing_events
             .retain(|other, _| view.mount(*other).is_some());
@@ -186,10 +187,10 @@ impl Leader {
             self.mounts.failing_events.insert(mount, failing);
         }
         if mutation::is_on(Mutation::FaultLosesEvent) {
-            let _ = draft.effect(dequeue);
-            return self.turn(cx).commit(draft, None);
+            let _ = builder.effect(dequeue);
+            return self.turn(cx).commit(builder, None);
         }
-        self.turn(cx).abandon(draft);
+        self.turn(cx).abandon(builder);
     }
 
     fn event_due(&self, cx: &Context, mount: &Mount) -> Tick {

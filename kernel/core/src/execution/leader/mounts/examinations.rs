@@ -69,10 +69,10 @@ fn drop_due_uploads(turn: &mut impl Turn) {
     {
         return;
     }
-    turn.transact(|draft| {
-        let time = draft.stamp().log_time;
-        for digest in draft.view().due_uploads(time) {
-            draft.effect(Effect::DropUpload { digest })?;
+    turn.transact(|builder| {
+        let time = builder.stamp().log_time;
+        for digest in builder.view().due_uploads(time) {
+            builder.effect(Effect::DropUpload { digest })?;
         }
         Ok(())
     });
@@ -84,14 +84,14 @@ pub(in crate::execution::leader) fn install_examined(
     upload: (Digest, Ticket),
     result: Result<String, String>,
 ) {
-    turn.transact(|draft| {
-        let mark = draft.mark();
-        let installed = finish_install(draft, upload, result);
+    turn.transact(|builder| {
+        let mark = builder.mark();
+        let installed = finish_install(builder, upload, result);
         // A component that cannot be installed is refused, so that the waiting client gets the
         // reason.
         installed.or_else(|refusal| {
-            draft.roll_back(mark);
-            finish_install(draft, upload, Err(refusal.to_string()))
+            builder.roll_back(mark);
+            finish_install(builder, upload, Err(refusal.to_string()))
         })
     });
 }

@@ -72,9 +72,9 @@ impl<'a> Change<'a> {
     }
 
     /// Makes the checks that need no plugin, and returns the mount after the change.
-    fn check(self, draft: &TransactionBuilder) -> Result<Mount, Refusal> {
+    fn check(self, builder: &TransactionBuilder) -> Result<Mount, Refusal> {
         let path = parse(self.path)?;
-        let present = draft.view().mount_at(path.as_str());
+        let present = builder.view().mount_at(path.as_str());
         if let Some(conditions) = self.conditions
             && !mutation::is_on(Mutation::ReplaceAnyVersion)
         {
@@ -82,25 +82,25 @@ impl<'a> Change<'a> {
         }
         let config = self.config.or(present.map(|it| it.config.as_slice()));
         let mount = mountable(
-            draft,
+            builder,
             &path,
             self.digest,
             config.unwrap_or_default().to_vec(),
         )?;
         if self.conditions.is_none_or(|it| !it.replacement.force) {
-            succession::check(draft.view(), &mount)?;
+            succession::check(builder.view(), &mount)?;
         }
         Ok(mount)
     }
 
-    fn outcome(self, draft: &TransactionBuilder, migration: Option<&Called>) -> Outcome {
-        let nodes = node_changes(draft.written().0);
+    fn outcome(self, builder: &TransactionBuilder, migration: Option<&Called>) -> Outcome {
+        let nodes = node_changes(builder.written().0);
         match self.conditions {
             None if self.dry_run => Outcome::MountAccepted(nodes),
             None => Outcome::Mounted,
             Some(_) => {
-                let budget = migration.map_or_else(Vec::new, |called| used_budget(draft, called));
-                Outcome::Invoked(json(&Replaced::new(draft.stamp().zxid, nodes, budget)))
+                let budget = migration.map_or_else(Vec::new, |called| used_budget(builder, called));
+                Outcome::Invoked(json(&Replaced::new(builder.stamp().zxid, nodes, budget)))
             }
         }
     }
@@ -130,52 +130,56 @@ impl Leader {
     pub(super) fn change_mount(
         &mut self,
         cx: &mut Context,
-        mut draft: TransactionBuilder,
+        mut builder: TransactionBuilder,
         session: SessionId,
         change: Change<'_>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Result<Outcome, Refusal>) {
-        let mount = match change.check(&draft) {
+        let mount = match change.check(&builder) {
             Ok(mount) => mount,
-            Err(refusal) => return (draft, Err(refusal)),
+            Err(refusal) => return (builder, Err(refusal)),
         };
-        let mark = draft.mark();
-        let (mut draft, prepared) = self.prepare_mount(cx, draft, session, &mount, plugins);
+        let mark = builder.mark();
+        let (mut builder, prepared) = self.prepare_mount(cx, builder, session, &mount, plugins);
         let reply = prepared.and_then(|migration| {
-            succession::forget_removal(&mut draft, &mount.path)?;
-            put_mount(&mut draft, mount)?;
-            Ok(change.outcome(&draft, migration.as_ref()))
+            succession::forget_removal(&mut builder, &mount.path)?;
+            put_mount(&mut builder, mount)?;
+            Ok(change.outcome(&builder, migration.as_ref()))
         });
-        let reply = cx.check_fits(&draft, session, &reply).and(reply);
+        let reply = cx.check_fits(&builder, session, &reply).and(reply);
         if change.dry_run {
-            draft.roll_back(mark);
+            builder.roll_back(mark);
         }
-        (draft, reply)
+        (builder, reply)
     }
 
     /// Has plugins check the configuration, and convert the nodes. Returns the migration, if any.
     fn prepare_mount(
         &mut self,
         cx: &mut Context,
-        mut draft: TransactionBuilder,
+        mut builder: TransactionBuilder,
         session: SessionId,
         mount: &Mount,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Result<Option<Called>, Refusal>) {
-        let (calls, path, now) = (takeover(&draft, mount), mount.path.clone(), cx.tick());
+        let (calls, path, now) = (takeover(&builder, mount), mount.path.clone(), cx.tick());
         if !calls
             .iter()
             .all(|(callee, _)| plugins.is_ready(callee.digest))
         {
-            return (draft, Err(Refusal::PluginLoading { mount: path }));
+            return (builder, Err(Refusal::PluginLoading { mount: path }));
         }
-        let account = Account::new(draft.view(), MOUNTING, &path);
-        let identity = shown_identity(identity_of(draft.view(), session)).to_owned();
+        let account = Account::new(builder.view(), MOUNTING, &path);
+        let identity = shown_identity(identity_of(builder.view(), session)).to_owned();
         let migrates = calls.iter().any(|(_, function)| function.is_migration());
         if self.is_throttled(cx, &account, &identity)
-            || (migrates && !self.mounts.migration_time.admits(draft.view(), &path, now))
+            || (migrates
+                && !self
+                    .mounts
+                    .migration_time
+                    .admits(builder.view(), &path, now))
         {
-            return (draft, Err(Refusal::MountThrottled { mount: path }));
+            return (builder, Err(Refusal::MountThrottled { mount: path }));
         }
         let (mut migration, mut reply) = (None, Ok(()));
         for (callee, function) in calls {
@@ -188,14 +192,14 @@ impl Leader {
                 recorded: None,
             };
             let called;
-            (draft, called) = call_and_log(cx, draft, call, plugins);
+            (builder, called) = call_and_log(cx, builder, call, plugins);
             reply = match called.result.clone() {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(rejection)) => Err(refusal_of(rejection)),
                 Err(fault) => Err(fault_refusal(fault.kind, fault.message)),
             };
             if is_migration {
-                (self.mounts.migration_time).charge(draft.view(), &path, now, called.cost);
+                (self.mounts.migration_time).charge(builder.view(), &path, now, called.cost);
                 migration = Some(called);
             } else {
                 let charged = (&account, identity.as_str());
@@ -210,16 +214,16 @@ impl Leader {
         if reply.is_ok() || migrates {
             plugins.discard(Discard::Mount(mount.id));
         }
-        (draft, reply.map(|()| migration))
+        (builder, reply.map(|()| migration))
     }
 }
 
-fn used_budget(draft: &TransactionBuilder, migration: &Called) -> Vec<BudgetUse> {
-    let (changes_max, bytes_max) = draft.capacity();
+fn used_budget(builder: &TransactionBuilder, migration: &Called) -> Vec<BudgetUse> {
+    let (changes_max, bytes_max) = builder.capacity();
     let (host_calls, millis) = (migration.host_calls, migration.cost.cpu_nanos / 1_000_000);
     vec![
-        BudgetUse::new("changes", draft.len() as u64, changes_max as u64),
-        BudgetUse::new("bytes", draft.written_bytes() as u64, bytes_max as u64),
+        BudgetUse::new("changes", builder.len() as u64, changes_max as u64),
+        BudgetUse::new("bytes", builder.written_bytes() as u64, bytes_max as u64),
         BudgetUse::new(
             "host calls",
             host_calls.into(),
@@ -232,7 +236,7 @@ fn used_budget(draft: &TransactionBuilder, migration: &Called) -> Vec<BudgetUse>
 
 /// Returns the mount to create or change. Its path cannot be above or below that of another mount.
 fn mountable(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     path: &NodePath,
     digest: Digest,
     config: Vec<u8>,
@@ -243,14 +247,14 @@ fn mountable(
         });
     }
     check_short(path, "a mount's path")?;
-    let limits = draft.view().limits();
+    let limits = builder.view().limits();
     let value_max = usize::try_from(limits.value_bytes_max).unwrap_or(usize::MAX);
     check_count("bytes of a configuration", config.len(), value_max)?;
-    check_recipe(draft, digest)?;
-    let zxid = draft.stamp().zxid;
-    let id = match draft.view().mount_at(path.as_str()) {
+    check_recipe(builder, digest)?;
+    let zxid = builder.stamp().zxid;
+    let id = match builder.view().mount_at(path.as_str()) {
         Some(mount) => mount.id,
-        None => new_mount(draft, path, zxid)?,
+        None => new_mount(builder, path, zxid)?,
     };
     let mount = Mount {
         id,
@@ -266,8 +270,8 @@ fn mountable(
 }
 
 /// Checks that a component is installed and can be mounted.
-fn check_recipe(draft: &TransactionBuilder, digest: Digest) -> Result<(), Refusal> {
-    let Some(component) = draft.view().component(digest) else {
+fn check_recipe(builder: &TransactionBuilder, digest: Digest) -> Result<(), Refusal> {
+    let Some(component) = builder.view().component(digest) else {
         return Err(Refusal::UnknownComponent {
             digest: digest.to_string(),
         });
@@ -279,8 +283,12 @@ fn check_recipe(draft: &TransactionBuilder, digest: Digest) -> Result<(), Refusa
     Ok(())
 }
 
-fn new_mount(draft: &TransactionBuilder, path: &NodePath, zxid: Zxid) -> Result<MountId, Refusal> {
-    let view = draft.view();
+fn new_mount(
+    builder: &TransactionBuilder,
+    path: &NodePath,
+    zxid: Zxid,
+) -> Result<MountId, Refusal> {
+    let view = builder.view();
     let above = view.mount_covering(path.as_str());
     if let Some(mount) = above.or_else(|| view.mount_within(path.as_str())) {
         return Err(Refusal::MountExists {
@@ -311,10 +319,10 @@ fn new_mount(draft: &TransactionBuilder, path: &NodePath, zxid: Zxid) -> Result<
 
 /// Returns the calls with which a mount gets its component and configuration. If the state version
 /// changes, either the present component converts the nodes back, or the new one migrates them.
-fn takeover(draft: &TransactionBuilder, mount: &Mount) -> Vec<(Mount, GuestCall)> {
-    let layout = |digest| NodeLayout::installed(draft.view(), digest);
+fn takeover(builder: &TransactionBuilder, mount: &Mount) -> Vec<(Mount, GuestCall)> {
+    let layout = |digest| NodeLayout::installed(builder.view(), digest);
     let new = (mount.clone(), GuestCall::Configure);
-    let Some(present) = draft.view().mount(mount.id) else {
+    let Some(present) = builder.view().mount(mount.id) else {
         return vec![new];
     };
     let (from, to) = (layout(present.digest), layout(mount.digest));
@@ -358,13 +366,13 @@ fn node_changes(effects: &[Effect]) -> NodeChanges {
 
 /// Creates or changes a mount. An existing one gets an event, with which it can serve requests that
 /// wait for what only the new configuration or component permits.
-fn put_mount(draft: &mut TransactionBuilder, mount: Mount) -> Result<(), Refusal> {
-    if draft.view().node(&mount.path).is_none() {
-        tree::create(draft, &mount.path, Vec::new(), None, false)?;
+fn put_mount(builder: &mut TransactionBuilder, mount: Mount) -> Result<(), Refusal> {
+    if builder.view().node(&mount.path).is_none() {
+        tree::create(builder, &mount.path, Vec::new(), None, false)?;
     }
-    let (id, exists) = (mount.id, draft.view().mount(mount.id).is_some());
-    crate::transaction::previous::remember_mount(draft, &mount)?;
-    draft.effect(Effect::PutMount {
+    let (id, exists) = (mount.id, builder.view().mount(mount.id).is_some());
+    crate::transaction::previous::remember_mount(builder, &mount)?;
+    builder.effect(Effect::PutMount {
         mount: id,
         path: mount.path,
         digest: mount.digest,
@@ -372,7 +380,7 @@ fn put_mount(draft: &mut TransactionBuilder, mount: Mount) -> Result<(), Refusal
         version: mount.version,
     })?;
     if exists {
-        draft.queue_event(id, MountEvent::ConfigurationChanged)?;
+        builder.queue_event(id, MountEvent::ConfigurationChanged)?;
     }
     Ok(())
 }

@@ -102,17 +102,17 @@ fn is_unchanged(view: &impl View, operation: &Operation) -> bool {
 
 /// The request pays for the check as for keys that it touches (rule R55).
 pub(super) fn check(
-    draft: &TransactionBuilder,
+    builder: &TransactionBuilder,
     operation: &Operation,
     plugins: &dyn PluginRuntime,
 ) -> Result<(), Refusal> {
-    let Some((digest, description, config)) = to_check(draft.view(), operation) else {
+    let Some((digest, description, config)) = to_check(builder.view(), operation) else {
         return Ok(());
     };
     let checked = plugins.check_configuration(digest, description, config);
     if !mutation::is_on(Mutation::SchemaChecksFree) {
         let bytes = description.len() + config.len();
-        draft.charge(checked.steps * KEYS_PER_CHECK_STEP + bytes / BYTES_PER_KEY);
+        builder.charge(checked.steps * KEYS_PER_CHECK_STEP + bytes / BYTES_PER_KEY);
     }
     match checked.mistake {
         Some(message) if !mutation::is_on(Mutation::SchemaIgnored) => Err(Refusal::Rejected {

@@ -59,45 +59,45 @@ impl Leader {
             .and_then(|it| import::floor_of(it, cx.overlay()));
         executing.can_wait &= floor.is_none();
 
-        let mut draft = self.turn(cx).begin_above(floor.unwrap_or_default());
-        let mark = draft.mark();
-        let admitted = permitted.and_then(|it| self.admit(cx, &draft, session, &it).map(|()| it));
+        let mut builder = self.turn(cx).begin_above(floor.unwrap_or_default());
+        let mark = builder.mark();
+        let admitted = permitted.and_then(|it| self.admit(cx, &builder, session, &it).map(|()| it));
         let admitted = admitted
-            .and_then(|it| configurations::check(&draft, &it.operation, plugins).map(|()| it));
+            .and_then(|it| configurations::check(&builder, &it.operation, plugins).map(|()| it));
         let mut reply = match admitted {
             Err(refusal) => Err(refusal),
             Ok(request) if properties(&request.operation).calls_guest => {
                 let reply;
-                (draft, reply) = self.call_and_charge(cx, draft, session, request, plugins);
+                (builder, reply) = self.call_and_charge(cx, builder, session, request, plugins);
                 // A throttled call leaves the step's guest call to another mount.
                 executing.has_called_guest = !matches!(reply, Err(Refusal::MountThrottled { .. }));
                 reply
             }
-            Ok(request) if must_reserve(&draft, session, &request) => {
-                let Err(refusal) = self.reserve_map(cx, &mut draft, sender, request.into_inner())
+            Ok(request) if must_reserve(&builder, session, &request) => {
+                let Err(refusal) = self.reserve_map(cx, &mut builder, sender, request.into_inner())
                 else {
-                    self.turn(cx).commit(draft, None);
+                    self.turn(cx).commit(builder, None);
                     return false;
                 };
                 Err(refusal)
             }
-            Ok(request) => self.execute_in_kernel(cx, &mut draft, session, request),
+            Ok(request) => self.execute_in_kernel(cx, &mut builder, session, request),
         };
 
         match &mut reply {
             Err(refusal) => {
-                access::conceal(draft.view(), session, refusal);
-                draft.roll_back(mark);
+                access::conceal(builder.view(), session, refusal);
+                builder.roll_back(mark);
             }
             Ok(Outcome::Waiting(ticket)) => self.jobs.policy_requests.began(*ticket),
             Ok(_) => {}
         }
-        if self.waits_for_removal(&draft, executing, &reply) {
-            self.turn(cx).abandon(draft);
+        if self.waits_for_removal(&builder, executing, &reply) {
+            self.turn(cx).abandon(builder);
             refuse(cx, sender, executing.id, NotAdmitted::Overloaded);
         } else {
-            self.refund(cx, &draft, executing);
-            self.log(cx, draft, executing, reply);
+            self.refund(cx, &builder, executing);
+            self.log(cx, builder, executing, reply);
         }
         executing.has_called_guest
     }
@@ -119,13 +119,13 @@ impl Leader {
     fn admit(
         &mut self,
         cx: &Context,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         session: SessionId,
         request: &Request,
     ) -> Result<(), Refusal> {
         // It costs a commit, even if it is refused below.
         if request.operation == Operation::CloseSession {
-            self.sessions.closing(draft, cx.tick(), session);
+            self.sessions.closing(builder, cx.tick(), session);
         }
         // Only its result shows whether a call is a release.
         let Properties {
@@ -136,33 +136,33 @@ impl Leader {
         if !self.takes_writes && takes_room && called_mount.is_none() {
             return Err(Refusal::DiskFull);
         }
-        check_former_leases(draft, &request.operation)?;
-        check_guards(draft, &request.guards)?;
-        if creation::publishes(draft.view(), session, request) {
+        check_former_leases(builder, &request.operation)?;
+        check_guards(builder, &request.guards)?;
+        if creation::publishes(builder.view(), session, request) {
             return Ok(());
         }
-        let Some(growth) = least_growth(draft.view(), &request.operation) else {
+        let Some(growth) = least_growth(builder.view(), &request.operation) else {
             return Ok(());
         };
-        quotas::check_growth(draft.view(), session, growth)?;
-        let (size, _) = draft.state_bytes();
+        quotas::check_growth(builder.view(), session, growth)?;
+        let (size, _) = builder.state_bytes();
         cx.memory.check_growth(size, size + growth.state_bytes)
     }
 
     fn call_and_charge(
         &mut self,
         cx: &mut Context,
-        draft: TransactionBuilder,
+        builder: TransactionBuilder,
         session: SessionId,
         request: Permitted<Request>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Reply) {
         let payment = self.requests.rates.payment_for(&request);
-        let (draft, reply) = self.call_for(cx, draft, session, request, plugins);
+        let (builder, reply) = self.call_for(cx, builder, session, request, plugins);
         if let Some(paid) = payment.filter(|_| reply.is_ok()) {
-            (self.requests.rates).charge_call(session, paid, draft.written_bytes(), cx.tick());
+            (self.requests.rates).charge_call(session, paid, builder.written_bytes(), cx.tick());
         }
-        (draft, reply)
+        (builder, reply)
     }
 
     /// Begins the creation of a large map, and keeps the request until the map is filled. Its team pays for
@@ -170,20 +170,20 @@ impl Leader {
     fn reserve_map(
         &mut self,
         cx: &mut Context,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         sender: Sender,
         request: Request,
     ) -> Result<(), Refusal> {
         let Some(creation) = Creation::new(sender.session, &request) else {
             panic!("the request creates no map");
         };
-        let reply = creation.reserve(draft);
-        cx.check_fits(draft, sender.session, &reply).and(reply)?;
-        if let Some(team) = access::team_of(draft.view(), sender.session) {
+        let reply = creation.reserve(builder);
+        cx.check_fits(builder, sender.session, &reply).and(reply)?;
+        if let Some(team) = access::team_of(builder.view(), sender.session) {
             let keys = creation.layout.count() as u64 * KEYS_PER_PARTITION;
             self.requests.pauses.charge_team(team, cx.tick(), keys);
         }
-        let map = MapId(draft.stamp().zxid.0);
+        let map = MapId(builder.stamp().zxid.0);
         self.jobs.hidden_maps.hold(map, sender, request);
         Ok(())
     }
@@ -191,7 +191,7 @@ impl Leader {
     fn execute_in_kernel(
         &mut self,
         cx: &mut Context,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         session: SessionId,
         request: Permitted<Request>,
     ) -> Reply {
@@ -201,13 +201,13 @@ impl Leader {
             always_replans,
             ..
         } = properties(&request.operation);
-        let map = changed_map.and_then(|group| Some(draft.view().map_of(group)?.0));
-        let reply = operations::execute(draft, session, request);
+        let map = changed_map.and_then(|group| Some(builder.view().map_of(group)?.0));
+        let reply = operations::execute(builder, session, request);
         if takes_room {
-            cx.check_fits(draft, session, &reply)?;
+            cx.check_fits(builder, session, &reply)?;
         }
         if let (Some(map), Ok(outcome)) = (map, &reply)
-            && ((always_replans && draft.len() > 0) || *outcome == Outcome::MapChanged)
+            && ((always_replans && builder.len() > 0) || *outcome == Outcome::MapChanged)
         {
             self.jobs.maps.replan(map);
         }
@@ -217,20 +217,20 @@ impl Leader {
     /// Returns whether a refusal may be due only to partitions that are about to be deleted.
     fn waits_for_removal(
         &self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         executing: Executing,
         reply: &Reply,
     ) -> bool {
-        let may_lift = |refusal| self.jobs.hidden_maps.may_lift(draft.view(), refusal);
+        let may_lift = |refusal| self.jobs.hidden_maps.may_lift(builder.view(), refusal);
         executing.can_wait
             && !executing.has_called_guest
             && reply.as_ref().is_err_and(may_lift)
             && !self.executor.suspensions.contains(&Work::HiddenMaps)
     }
 
-    fn refund(&mut self, cx: &Context, draft: &TransactionBuilder, executing: Executing) {
-        let (before, after) = draft.state_bytes();
-        let has_removed = draft.len() > 0 && (!executing.has_called_guest || after < before);
+    fn refund(&mut self, cx: &Context, builder: &TransactionBuilder, executing: Executing) {
+        let (before, after) = builder.state_bytes();
+        let has_removed = builder.len() > 0 && (!executing.has_called_guest || after < before);
         if let Some(tokens) = executing.deposit.filter(|_| has_removed) {
             (self.requests.rates).refund(executing.sender.session, tokens, cx.tick());
         }
@@ -240,21 +240,21 @@ impl Leader {
     fn log(
         &mut self,
         cx: &mut Context,
-        mut draft: TransactionBuilder,
+        mut builder: TransactionBuilder,
         executing: Executing,
         reply: Reply,
     ) {
         let (session, request) = (executing.sender.session, executing.id);
         if reply.is_err() && mutation::is_on(Mutation::RefusalsUnlogged) {
-            self.turn(cx).abandon(draft);
+            self.turn(cx).abandon(builder);
             return cx.unlogged.push((session, request, reply));
         }
-        if reply == Ok(Outcome::SessionClosed) && draft.view().ending(session).is_some() {
+        if reply == Ok(Outcome::SessionClosed) && builder.view().ending(session).is_some() {
             // The client gets its reply when all its nodes are gone (rule R32).
-            return self.turn(cx).commit(draft, None);
+            return self.turn(cx).commit(builder, None);
         }
-        if intent::is_needed(&reply) && draft.view().feature_level() >= LEVEL_OF_ACCESS {
-            draft.describe(&self.requests.intent);
+        if intent::is_needed(&reply) && builder.view().feature_level() >= LEVEL_OF_ACCESS {
+            builder.describe(&self.requests.intent);
         }
         let origin = Origin {
             session,
@@ -262,10 +262,10 @@ impl Leader {
             acked_up_to: executing.acked_up_to,
             reply,
         };
-        self.turn(cx).commit(draft, Some(origin));
+        self.turn(cx).commit(builder, Some(origin));
     }
 }
 
-fn must_reserve(draft: &TransactionBuilder, session: SessionId, request: &Request) -> bool {
-    Creation::new(session, request).is_some_and(|it| it.must_reserve(draft.view()))
+fn must_reserve(builder: &TransactionBuilder, session: SessionId, request: &Request) -> bool {
+    Creation::new(session, request).is_some_and(|it| it.must_reserve(builder.view()))
 }

@@ -67,14 +67,14 @@ impl Attachments<'_> {
             timeout_ms,
             server,
         };
-        let opened = LeaderTurn::new(cx, self.executor).transact(|draft| {
-            draft.effect(effect)?;
+        let opened = LeaderTurn::new(cx, self.executor).transact(|builder| {
+            builder.effect(effect)?;
             // The sender has applied a feature level that permits this, and so the log contains it.
             if let Some(process) = process {
-                draft.effect(Effect::NameOpener { process })?;
+                builder.effect(Effect::NameOpener { process })?;
             }
-            let session = SessionId(draft.stamp().zxid.0);
-            identify(draft, session, credential)
+            let session = SessionId(builder.stamp().zxid.0);
+            identify(builder, session, credential)
         });
         opened.map(|stamp| self.attached(SessionId(stamp.zxid.0), attempt, timeout_ms))
     }
@@ -118,9 +118,9 @@ impl Attachments<'_> {
             epoch: epoch.next(),
             server,
         };
-        let attached = LeaderTurn::new(cx, self.executor).transact(|draft| {
-            draft.effect(effect)?;
-            identify(draft, id, credential)
+        let attached = LeaderTurn::new(cx, self.executor).transact(|builder| {
+            builder.effect(effect)?;
+            identify(builder, id, credential)
         });
         attached.map(|_| self.attached(id, attempt, timeout_ms))
     }
@@ -142,12 +142,12 @@ impl Attachments<'_> {
             epoch: epoch.next(),
             server: session.server,
         };
-        LeaderTurn::new(cx, self.executor).transact(|draft| {
-            identify(draft, id, Some(Box::new(credential)))?;
+        LeaderTurn::new(cx, self.executor).transact(|builder| {
+            identify(builder, id, Some(Box::new(credential)))?;
             if mutation::is_on(Mutation::NameWithoutAttachment) {
                 return Ok(());
             }
-            draft.effect(attachment)
+            builder.effect(attachment)
         });
     }
 
@@ -195,13 +195,13 @@ fn is_admitted(
 
 /// Records the credential with which a session is attached.
 fn identify(
-    draft: &mut TransactionBuilder,
+    builder: &mut TransactionBuilder,
     session: SessionId,
     credential: Option<Box<Credential>>,
 ) -> Result<(), Refusal> {
     credential.map_or(Ok(()), |credential| {
-        let credential = access::to_log(draft.view(), session, credential);
-        draft.effect(Effect::IdentifySession {
+        let credential = access::to_log(builder.view(), session, credential);
+        builder.effect(Effect::IdentifySession {
             session,
             credential,
         })

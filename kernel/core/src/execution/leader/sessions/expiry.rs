@@ -292,7 +292,7 @@ impl Leader {
         let ended = self.contain(cx, work.clone(), |leader, cx| {
             let cause = leader.cause_of_expiry(cx, session, timeout_ms);
             let mut turn = leader.turn(cx);
-            let ended = turn.transact(|draft| expire_session(draft, session, cause));
+            let ended = turn.transact(|builder| expire_session(builder, session, cause));
             if ended.is_some() {
                 leader.sessions.deadlines.end(session);
                 leader

@@ -55,19 +55,19 @@ impl SessionRateLimiter {
     /// Records that a client closes its session.
     pub(in crate::execution::leader) fn closing(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         now: Tick,
         session: SessionId,
     ) {
-        let ripe_at = draft
+        let ripe_at = builder
             .view()
             .session(session)
             .map(|open| open.opened.plus_millis(BRIEF_MS));
-        if ripe_at.is_none_or(|at| at <= draft.stamp().log_time) {
+        if ripe_at.is_none_or(|at| at <= builder.stamp().log_time) {
             return;
         }
-        let version = draft.view().access().map_or(0, |access| access.version());
-        for (name, role) in rights_of(draft.view(), session).roles() {
+        let version = builder.view().access().map_or(0, |access| access.version());
+        for (name, role) in rights_of(builder.view(), session).roles() {
             if let Some(rate) = role.writes_per_second {
                 let nanos = 1_000_000_000 / rate.max(RATE_MIN);
                 self.0.take((version, name.to_owned()), now, nanos);

@@ -38,7 +38,7 @@ impl Run {
     /// Begins planned moves, the most urgent first, as far as the budget allows.
     pub(super) fn begin_targets(
         &mut self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         controller: &mut Controller,
     ) -> Result<Pending, Refusal> {
         if controller.is_planning() {
@@ -50,8 +50,8 @@ impl Run {
             controller.planned = true;
             return Ok(Pending::Yes);
         }
-        self.wake(draft, controller);
-        let merging = notes::merging(draft.view(), &self.record.group);
+        self.wake(builder, controller);
+        let merging = notes::merging(builder.view(), &self.record.group);
         let mut steps = 0..STEPS_PER_TXN;
         for class in Class::ALL {
             while steps.next().is_some()
@@ -67,14 +67,14 @@ impl Run {
                     planned.target.members.truncate(1);
                 }
                 match self.begin_target(
-                    draft,
+                    builder,
                     (partition, &mut planned.target),
                     &controller.room,
                 )? {
                     Begun::Yes => {
                         self.explain(partition, planned.explanation);
-                        let after = self.assignment(draft, partition).unwrap_or_default();
-                        self.weigh(draft, (partition, &after), &mut controller.room);
+                        let after = self.assignment(builder, partition).unwrap_or_default();
+                        self.weigh(builder, (partition, &after), &mut controller.room);
                         controller.began((partition, &after), planned.target);
                     }
                     Begun::Stale => controller.planner.target_outdated(),
@@ -87,7 +87,7 @@ impl Run {
             }
         }
         // Moves that were set aside for one member can have waited for another one by now.
-        self.wake(draft, controller);
+        self.wake(builder, controller);
         controller.planned = controller.targets.has_unblocked();
         Ok(match controller.targets.is_empty() {
             true => Pending::No,
@@ -96,8 +96,8 @@ impl Run {
     }
 
     /// Brings back the moves that were set aside, as far as they can begin now.
-    fn wake(&mut self, draft: &TransactionBuilder, controller: &mut Controller) {
-        let (view, now) = (draft.view(), draft.stamp().log_time);
+    fn wake(&mut self, builder: &TransactionBuilder, controller: &mut Controller) {
+        let (view, now) = (builder.view(), builder.stamp().log_time);
         controller.targets.wake(now, |class, member| {
             self.roster.member(view, &self.record, member);
             self.places_at(member, class, now)
@@ -115,27 +115,27 @@ impl Run {
 
     fn begin_target(
         &mut self,
-        draft: &mut TransactionBuilder,
+        builder: &mut TransactionBuilder,
         (partition, target): (PartitionId, &mut Target),
         room: &Capacities,
     ) -> Result<Begun, Refusal> {
-        let Some(before) = self.assignment(draft, partition) else {
+        let Some(before) = self.assignment(builder, partition) else {
             return Ok(Begun::Stale);
         };
-        if !self.is_current(draft, &before, target) && !mutation::is_on(Mutation::StalePlan) {
+        if !self.is_current(builder, &before, target) && !mutation::is_on(Mutation::StalePlan) {
             return Ok(Begun::Stale);
         }
-        let (class, now) = (target.class, draft.stamp().log_time);
-        let mut all = self.members(draft.view());
+        let (class, now) = (target.class, builder.stamp().log_time);
+        let mut all = self.members(builder.view());
         let waits = all.standing((partition, &before), now).waits && target.stalled.is_none();
         if waits || (class == Class::Balance && self.record.frozen) {
             return Ok(Begun::Stale);
         }
-        let stored = draft.view().partition(self.map, partition);
+        let stored = builder.view().partition(self.map, partition);
         let weights = capacity::weights(stored.map_or(&[], |it| &it.spec.weights));
         let is_full = |member: &MemberIndex| {
             replica_on(&before, *member).is_none()
-                && !capacity::take(&mut self.room_at(draft.view(), *member, room), &weights)
+                && !capacity::take(&mut self.room_at(builder.view(), *member, room), &weights)
                 && !mutation::is_on(Mutation::MoveIgnoresRoom)
         };
         match target.members.iter().copied().find(is_full) {
@@ -151,7 +151,7 @@ impl Run {
         }
         let (target, reason) = (target.members.clone(), class.reason());
         let step = self.step(
-            draft,
+            builder,
             (partition, &before),
             &Event::Begin { target, reason },
         )?;
@@ -242,12 +242,12 @@ impl Run {
     /// and new members still accept partitions (rule R41).
     fn is_current(
         &mut self,
-        draft: &TransactionBuilder,
+        builder: &TransactionBuilder,
         before: &Assignment,
         target: &Target,
     ) -> bool {
         let moving = before.movement.as_ref().map(|it| (it.id, it.phase));
-        let moving = moving.filter(|_| self.members(draft.view()).is_moving(before));
+        let moving = moving.filter(|_| self.members(builder.view()).is_moving(before));
         let expected = target.stalled.map(|id| (id, MovePhase::Preparing));
         if moving != expected || before.owner != target.owner {
             return false;
@@ -256,7 +256,7 @@ impl Run {
         let (roster, record) = (&mut self.roster, &self.record);
         incarnations.all(|(member, incarnation)| {
             let has = replica_on(before, *member).is_some();
-            let facts = roster.member(draft.view(), record, *member);
+            let facts = roster.member(builder.view(), record, *member);
             facts.incarnation == Some(*incarnation) && (has || facts.accepts_partitions())
         })
     }

@@ -58,13 +58,13 @@ impl Faults {
     }
 
     /// Writes the members' records. A fault that does not fit counts the next time.
-    pub(super) fn record(&self, draft: &mut TransactionBuilder, map: &MapRecord) {
+    pub(super) fn record(&self, builder: &mut TransactionBuilder, map: &MapRecord) {
         let named = |it: &MemberIndex| Some((&*map.group, &**map.members.get(it.0 as usize)?));
-        let _ = draft.as_far_as_fits(&self.paces, |draft, (member, pace)| {
-            named(member).map_or(Ok(()), |it| record_pace(draft, it, *pace))
+        let _ = builder.as_far_as_fits(&self.paces, |builder, (member, pace)| {
+            named(member).map_or(Ok(()), |it| record_pace(builder, it, *pace))
         });
-        let _ = draft.as_far_as_fits(&self.failed, |draft, (member, failure)| {
-            named(member).map_or(Ok(()), |it| record_failure(draft, it, *failure))
+        let _ = builder.as_far_as_fits(&self.failed, |builder, (member, failure)| {
+            named(member).map_or(Ok(()), |it| record_failure(builder, it, *failure))
         });
     }
 }
