@@ -1,4 +1,8 @@
 //! The interface through which partition maps, failure detection and inspection work for the leader.
+//!
+//! In each of its steps, the leader runs its parts one after another. A *turn* is the time in which one
+//! part runs, and has the overlay to itself. It is not a turn of the `driver`, which is a batch of
+//! inputs and the step that follows them.
 
 mod work;
 

@@ -42,7 +42,7 @@ struct Budget {
 pub(crate) struct Account {
     id: u64,
     budget: Buffers,
-    place: Mutex<PoolPermit>,
+    permit: Mutex<PoolPermit>,
     /// `None` once the connection is evicted. Its buffers are about to be freed, and must not cost
     /// another connection its place meanwhile.
     bytes: Mutex<Option<usize>>,
@@ -100,7 +100,7 @@ impl Buffers {
         let account = Arc::new(Account {
             id: self.0.next_id.fetch_add(1, Ordering::Relaxed),
             budget: self.clone(),
-            place: Mutex::new(self.0.connections.force(self.connections_max())),
+            permit: Mutex::new(self.0.connections.force(self.connections_max())),
             bytes: Mutex::new(Some(0)),
             evicted: Notify::new(),
         });
@@ -124,7 +124,7 @@ impl Buffers {
         let accounts = lock(&self.0.accounts).values().cloned().collect::<Vec<_>>();
         let mut teams = HashMap::<_, Vec<_>>::new();
         for account in accounts.iter().filter_map(Weak::upgrade) {
-            let team = lock(&account.place).team().cloned();
+            let team = lock(&account.permit).team().cloned();
             let bytes = lock(&account.bytes).unwrap_or_default();
             if bytes > 0 {
                 teams.entry(team).or_default().push((bytes, account));
@@ -162,7 +162,7 @@ impl Buffers {
 impl Account {
     /// Charges the connection and its buffers to a team.
     pub(crate) fn assign(&self, team: &Team, urgency: Urgency) -> Result<(), BeyondShare> {
-        lock(&self.place).assign(team, urgency)
+        lock(&self.permit).assign(team, urgency)
     }
 
     /// Waits until the connection must be closed. Only one task may wait.

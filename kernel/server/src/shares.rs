@@ -1,6 +1,6 @@
 //! The shares of teams in the pools of one server (rule R55).
 //!
-//! [`SharedPool`] refuse a team beyond its share, and [`TeamSemaphores`] let it wait behind its own work. Until a
+//! A [`SharedPool`] refuses a team beyond its share, and [`TeamSemaphores`] let it wait behind its own work. Until a
 //! client has proved an identity, its address can take the part of its team.
 
 use std::collections::HashMap;
@@ -38,37 +38,37 @@ impl SharedPool {
         lock(&self.0).room(team, limit as u64) as usize
     }
 
-    /// Returns a place that holds nothing yet, in a pool of the size `limit`.
+    /// Returns a permit that holds nothing yet, in a pool of the size `limit`.
     #[must_use]
     pub fn empty(&self, team: Option<&Team>, limit: usize) -> PoolPermit {
         PoolPermit {
-            places: self.clone(),
+            pool: self.clone(),
             team: team.cloned(),
             amount: 0,
             limit,
         }
     }
 
-    /// Returns a place of the size one, unless the user has its share.
+    /// Returns a permit of the size one, unless the user has its share.
     #[must_use]
     pub fn take(&self, team: Option<&Team>, limit: usize) -> Option<PoolPermit> {
-        let mut place = self.empty(team, limit);
-        place.grow(1).then_some(place)
+        let mut permit = self.empty(team, limit);
+        permit.grow(1).then_some(permit)
     }
 
-    /// Returns such a place without a team, even beyond the limit.
+    /// Returns such a permit without a team, even beyond the limit.
     pub(crate) fn force(&self, limit: usize) -> PoolPermit {
-        let mut place = self.empty(None, limit);
+        let mut permit = self.empty(None, limit);
         lock(&self.0).add(None, 1);
-        place.amount = 1;
-        place
+        permit.amount = 1;
+        permit
     }
 }
 
 /// A part of a pool, until it is dropped.
 #[derive(Debug)]
 pub struct PoolPermit {
-    places: SharedPool,
+    pool: SharedPool,
     team: Option<Team>,
     amount: u64,
     limit: usize,
@@ -81,7 +81,7 @@ impl PoolPermit {
 
     /// Takes more of the pool. Returns false, and takes nothing, if that exceeds the share.
     pub fn grow(&mut self, amount: usize) -> bool {
-        let (mut pool, amount) = (lock(&self.places.0), amount as u64);
+        let (mut pool, amount) = (lock(&self.pool.0), amount as u64);
         let fits = amount <= pool.room(self.team.as_ref(), self.limit as u64);
         if fits {
             pool.add(self.team.as_ref(), amount);
@@ -90,12 +90,12 @@ impl PoolPermit {
         fits
     }
 
-    /// Charges the place of a connection to another team.
+    /// Charges the permit of a connection to another team.
     pub(crate) fn assign(&mut self, team: &Team, urgency: Urgency) -> Result<(), BeyondShare> {
         if self.team() == Some(team) {
             return Ok(());
         }
-        let mut pool = lock(&self.places.0);
+        let mut pool = lock(&self.pool.0);
         pool.remove(self.team.as_ref(), self.amount);
         let fits = self.amount <= pool.room(Some(team), usable(self.limit, urgency) as u64);
         if fits {
@@ -108,7 +108,7 @@ impl PoolPermit {
 
 impl Drop for PoolPermit {
     fn drop(&mut self) {
-        lock(&self.places.0).remove(self.team.as_ref(), self.amount);
+        lock(&self.pool.0).remove(self.team.as_ref(), self.amount);
     }
 }
 
@@ -127,16 +127,16 @@ pub(crate) fn usable(limit: usize, urgency: Urgency) -> usize {
     }
 }
 
-/// The places of one socket, which it takes before its client has an identity. Cheap to clone.
+/// The permits of one socket, which it takes before its client has an identity. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionPermits(Arc<Mutex<Vec<PoolPermit>>>);
 
 impl ConnectionPermits {
-    pub fn new(places: impl IntoIterator<Item = PoolPermit>) -> Self {
-        Self(Arc::new(Mutex::new(Vec::from_iter(places))))
+    pub fn new(permits: impl IntoIterator<Item = PoolPermit>) -> Self {
+        Self(Arc::new(Mutex::new(Vec::from_iter(permits))))
     }
 
-    /// Charges the places to the client's team.
+    /// Charges the permits to the client's team.
     ///
     /// # Errors
     ///
@@ -144,7 +144,7 @@ impl ConnectionPermits {
     pub fn assign(&self, team: &Team, urgency: Urgency) -> Result<(), BeyondShare> {
         lock(&self.0)
             .iter_mut()
-            .try_for_each(|place| place.assign(team, urgency))
+            .try_for_each(|permit| permit.assign(team, urgency))
     }
 }
 
@@ -168,10 +168,10 @@ impl TeamSemaphores {
     pub(crate) fn get(&self, team: &Team) -> Arc<Semaphore> {
         let mut teams = lock(&self.teams);
         teams.get(team).and_then(Weak::upgrade).unwrap_or_else(|| {
-            teams.retain(|_, lane| lane.strong_count() > 0);
-            let lane = Arc::new(Semaphore::new(self.permits));
-            teams.insert(team.clone(), Arc::downgrade(&lane));
-            lane
+            teams.retain(|_, semaphore| semaphore.strong_count() > 0);
+            let semaphore = Arc::new(Semaphore::new(self.permits));
+            teams.insert(team.clone(), Arc::downgrade(&semaphore));
+            semaphore
         })
     }
 
@@ -191,25 +191,25 @@ mod tests {
 
     #[test]
     fn one_address_cannot_take_all_connections() {
-        let places = SharedPool::default();
+        let pool = SharedPool::default();
         let take_all = |last| {
             let from = Team::at(IpAddr::from([10, 0, 0, last]));
-            Vec::from_iter(std::iter::from_fn(|| places.take(Some(&from), 64)))
+            Vec::from_iter(std::iter::from_fn(|| pool.take(Some(&from), 64)))
         };
         let taken = [1, 2, 3, 4, 5].map(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [48, 12, 3, 1, 0]);
         drop(taken);
-        assert_eq!(*lock(&places.0), Pool::default());
+        assert_eq!(*lock(&pool.0), Pool::default());
     }
 
     #[test]
     fn r55_a_team_waits_only_in_its_own_lane() {
-        let lanes = TeamSemaphores::new(1);
-        let turn = |team: &str| lanes.turn(Some(&team.into())).now_or_never();
+        let semaphores = TeamSemaphores::new(1);
+        let turn = |team: &str| semaphores.turn(Some(&team.into())).now_or_never();
         let first = turn("shop");
         assert!(turn("shop").is_none() && turn("pay").is_some());
         drop(first);
         assert!(turn("shop").is_some());
-        assert_eq!(lock(&lanes.teams).len(), 1);
+        assert_eq!(lock(&semaphores.teams).len(), 1);
     }
 }

@@ -28,17 +28,17 @@ pub(super) struct Excess {
 
 impl Excess {
     /// Returns the excess of a session's team, if it has one.
-    pub(super) fn find(view: &impl View, room: MemoryLimit, session: SessionId) -> Option<Self> {
+    pub(super) fn find(view: &impl View, memory: MemoryLimit, session: SessionId) -> Option<Self> {
         if view.counters().team_sums == 0 || mutation::is_on(Mutation::ResultsUnshared) {
             return None;
         }
         let (limit, total) = (
-            room.result_bytes_max(),
+            memory.result_bytes_max(),
             sum(view, Measure::ResultBytes, None),
         );
         let team = (total > share(limit, 0)).then(|| team_of(view, session))??;
         let held = sum(view, Measure::ResultBytes, Some(&team));
-        let share = result_share(view, room, held);
+        let share = result_share(view, memory, held);
         (held > share).then_some(Self { team, share, held })
     }
 
@@ -58,8 +58,8 @@ impl Excess {
 }
 
 /// Returns the share of a team whose results have `held` bytes.
-pub(super) fn result_share(view: &impl View, room: MemoryLimit, held: u64) -> u64 {
-    let limit = room.result_bytes_max();
+pub(super) fn result_share(view: &impl View, memory: MemoryLimit, held: u64) -> u64 {
+    let limit = memory.result_bytes_max();
     let others = sum(view, Measure::ResultBytes, None).saturating_sub(held);
     soft_share(limit, others)
 }
@@ -79,12 +79,12 @@ pub(super) fn frees_space(builder: &TransactionBuilder, reply: &Reply) -> bool {
 ///
 /// Large results always count: a team could otherwise turn nodes into results, and refill its quota.
 pub(super) fn check_call(
-    room: MemoryLimit,
+    memory: MemoryLimit,
     builder: &TransactionBuilder,
     session: SessionId,
     reply: &Reply,
 ) -> Result<(), Refusal> {
-    let Some(excess) = Excess::find(builder.view(), room, session) else {
+    let Some(excess) = Excess::find(builder.view(), memory, session) else {
         return Ok(());
     };
     let completed = builder
@@ -104,7 +104,7 @@ pub(super) fn check_call(
 
 /// Checks a write, which can create the node of a result.
 pub(super) fn check_write(
-    room: MemoryLimit,
+    memory: MemoryLimit,
     builder: &TransactionBuilder,
     session: SessionId,
 ) -> Result<(), Refusal> {
@@ -126,7 +126,7 @@ pub(super) fn check_write(
         if !is_own && team_of(view, session).is_some() {
             return Err(Refusal::Forbidden { path: path.clone() });
         }
-        if let Some(mut excess) = Excess::find(view, room, session) {
+        if let Some(mut excess) = Excess::find(view, memory, session) {
             // The node replaces a completion, which the gateway acknowledges next.
             let open = view.session(session).filter(|open| open.completions > 0);
             // A client that has released something waits for this node.

@@ -233,20 +233,20 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
     let stored = StoredMember::at(view, &format!("{}/{name}", members_path(group)));
     let Some(StoredMember {
         record,
-        conduct,
+        failure_history,
         cordoned,
         ..
     }) = stored
     else {
         return facts;
     };
-    facts.conduct = conduct;
+    facts.conduct = failure_history;
     facts.presence = Presence {
-        changed: conduct.changed.unwrap_or_default(),
+        changed: failure_history.changed.unwrap_or_default(),
         draining: record.draining,
         has_left: record.why == "left",
         cordoned: cordoned || record.suspect || !record.healthy,
-        has_failed: conduct.avoided_until().is_some(),
+        has_failed: failure_history.avoided_until().is_some(),
         restart_delay_ms: record.restart_delay_ms,
         offline_until: record.offline_until,
         fenced_until: record.fenced_until,
@@ -260,5 +260,5 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
 /// Returns the end of a member's pause after a failure.
 pub(super) fn avoided_until(view: &impl View, group: &str, name: &str) -> Option<LogTime> {
     let stored = StoredMember::at(view, &format!("{}/{name}", members_path(group)))?;
-    stored.conduct.avoided_until()
+    stored.failure_history.avoided_until()
 }

@@ -132,16 +132,16 @@ impl Questions {
                 .is_none_or(|first| first.id > id)
         };
         let has_run = has_run && question.is_some_and(|question| is_next(question.asker));
-        let is_overdue = |lane: &PolicyThread| lane.overdue.iter().any(|(late, _)| *late == id);
-        let lane = match question {
+        let is_overdue = |thread: &PolicyThread| thread.overdue.iter().any(|(late, _)| *late == id);
+        let thread = match question {
             Some(question) if has_run => {
                 Some(self.threads.entry(question.asker.lane()).or_default())
             }
-            _ => self.threads.values_mut().find(|lane| is_overdue(lane)),
+            _ => self.threads.values_mut().find(|thread| is_overdue(thread)),
         };
-        if let Some(lane) = lane {
-            lane.free_at = now;
-            lane.overdue.retain(|(late, _)| *late > id);
+        if let Some(thread) = thread {
+            thread.free_at = now;
+            thread.overdue.retain(|(late, _)| *late > id);
         }
         question
     }
@@ -153,8 +153,8 @@ impl Questions {
     }
 
     fn began(&self, question: &Question) -> Tick {
-        let lane = self.threads.get(&question.asker.lane());
-        lane.map_or(question.began, |lane| lane.free_at.max(question.began))
+        let thread = self.threads.get(&question.asker.lane());
+        thread.map_or(question.began, |thread| thread.free_at.max(question.began))
     }
 
     pub(super) fn first_of(&self, lane: u8) -> Option<&Question> {

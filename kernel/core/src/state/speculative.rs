@@ -25,7 +25,9 @@ use super::usage;
 use super::value::{Counters, Directory, Node, NodeFixed, NodeRecord, Space, Value};
 use super::view::View;
 
-/// A committed state with an overlay. While the overlay is empty, reads return the committed state.
+/// The state with the overlay: the applied state, and on top of it the effects of the transactions that
+/// the leader has executed and not yet applied. Comments call the whole "the overlay", and the applied
+/// state its *base*. While the overlay is empty, reads return the applied state.
 #[derive(Debug)]
 pub struct Speculative {
     base: State,

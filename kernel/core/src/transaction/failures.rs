@@ -235,10 +235,10 @@ mod tests {
         let config = MapConfig::default();
         for (later, moves_max) in [(LogTime(1), 8), (LogTime(config.prepare_timeout_ms), 2)] {
             for (first, second) in [(false, false), (false, true), (true, false), (true, true)] {
-                let mut conduct = FailureHistory::default();
-                conduct.slow_down((32, first), &config, LogTime(0));
-                conduct.slow_down((8, second), &config, later);
-                let slowed = conduct.slowed(later).unwrap();
+                let mut failure_history = FailureHistory::default();
+                failure_history.slow_down((32, first), &config, LogTime(0));
+                failure_history.slow_down((8, second), &config, later);
+                let slowed = failure_history.slowed(later).unwrap();
                 assert_eq!(
                     (slowed.moves_max, slowed.is_source),
                     (moves_max, first || second)

@@ -125,7 +125,7 @@ pub(crate) struct StoredMember {
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(crate) cordoned: bool,
     #[serde(flatten)]
-    pub(crate) conduct: FailureHistory,
+    pub(crate) failure_history: FailureHistory,
 }
 
 impl StoredMember {
@@ -172,10 +172,10 @@ pub(crate) fn live_node_removed(
     let session = record.session.and_then(|id| builder.view().session(id));
     let timeout_ms = session.map_or(0, |session| session.timeout_ms);
     record.end(why, until, stamp.wall_time);
-    member.put_with(builder, &record, |conduct, config| {
+    member.put_with(builder, &record, |failure_history, config| {
         match record.restart_delay_ms {
-            Some(_) => conduct.stopped(stamp.log_time),
-            None => conduct.vanished(config, timeout_ms, stamp.log_time),
+            Some(_) => failure_history.stopped(stamp.log_time),
+            None => failure_history.vanished(config, timeout_ms, stamp.log_time),
         }
     })
 }
@@ -187,10 +187,10 @@ pub(crate) fn record_failure(
     (failure, moves): (Failure, usize),
 ) -> Result<(), Refusal> {
     let now = builder.stamp().log_time;
-    Member::new(group, member).change_conduct(builder, |conduct, config| {
-        conduct.fail(failure, config, now);
+    Member::new(group, member).change_failure_history(builder, |failure_history, config| {
+        failure_history.fail(failure, config, now);
         if failure == Failure::NotReady {
-            conduct.slow_down((moves, false), config, now);
+            failure_history.slow_down((moves, false), config, now);
         }
     })
 }
@@ -202,13 +202,14 @@ pub(crate) fn record_pace(
     pace: Pace,
 ) -> Result<(), Refusal> {
     let now = builder.stamp().log_time;
-    Member::new(group, member).change_conduct(builder, |conduct, config| match pace {
+    Member::new(group, member).change_failure_history(builder, |failure_history, config| match pace
+    {
         Pace::Late { moves, receivers } => {
             for receiver in receivers {
-                conduct.sent_late((moves, receiver), config, now);
+                failure_history.sent_late((moves, receiver), config, now);
             }
         }
-        Pace::Quick { copies } => conduct.speed_up(copies, config),
+        Pace::Quick { copies } => failure_history.speed_up(copies, config),
     })
 }
 
@@ -218,9 +219,12 @@ pub(crate) fn end_pause(
     (group, member): (&str, &str),
 ) -> Result<(), Refusal> {
     let now = builder.stamp().log_time;
-    Member::new(group, member).change_conduct(builder, |conduct, _| {
-        if conduct.avoided_until().is_some_and(|until| until <= now) {
-            conduct.end_pause();
+    Member::new(group, member).change_failure_history(builder, |failure_history, _| {
+        if failure_history
+            .avoided_until()
+            .is_some_and(|until| until <= now)
+        {
+            failure_history.end_pause();
         }
     })
 }
@@ -297,8 +301,8 @@ impl<'a> Member<'a> {
         let before = self.record(builder);
         let record =
             MemberRecord::joined(before.as_ref(), spec, session, stamp.zxid, stamp.wall_time);
-        self.put_with(builder, &record, |conduct, _| {
-            conduct.joined(stamp.log_time)
+        self.put_with(builder, &record, |failure_history, _| {
+            failure_history.joined(stamp.log_time)
         })?;
         member_joined(builder, self.group, self.id)
     }
@@ -351,8 +355,8 @@ impl<'a> Member<'a> {
         let mut record = self.known(builder)?;
         let stamp = builder.stamp();
         record.end("left", stamp.log_time, stamp.wall_time);
-        self.put_with(builder, &record, |conduct, _| {
-            conduct.stopped(stamp.log_time)
+        self.put_with(builder, &record, |failure_history, _| {
+            failure_history.stopped(stamp.log_time)
         })
     }
 
@@ -463,7 +467,7 @@ impl<'a> Member<'a> {
         self.put_with(builder, record, |_, _| {})
     }
 
-    /// Writes the record, with a change of the conduct if the group's map keeps one.
+    /// Writes the record, with a change of the failure history if the group's map keeps one.
     fn put_with(
         &self,
         builder: &mut TransactionBuilder,
@@ -471,14 +475,14 @@ impl<'a> Member<'a> {
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> Result<(), Refusal> {
         let before = StoredMember::at(builder.view(), &self.record);
-        let (own_drain, cordoned, conduct) = before
-            .map(|it| (it.own_drain, it.cordoned, it.conduct))
+        let (own_drain, cordoned, failure_history) = before
+            .map(|it| (it.own_drain, it.cordoned, it.failure_history))
             .unwrap_or_default();
         let stored = StoredMember {
             record: record.clone(),
             own_drain: own_drain && record.draining,
             cordoned,
-            conduct: self.changed(builder, conduct, change),
+            failure_history: self.changed(builder, failure_history, change),
         };
         self.store(builder, stored)
     }
@@ -486,20 +490,20 @@ impl<'a> Member<'a> {
     fn changed(
         &self,
         builder: &TransactionBuilder,
-        mut conduct: FailureHistory,
+        mut failure_history: FailureHistory,
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> FailureHistory {
         let view = builder.view();
         match view.map_of(self.group) {
             Some((_, map)) if view.feature_level() >= LEVEL_OF_FAILURES => {
-                change(&mut conduct, &map.config)
+                change(&mut failure_history, &map.config)
             }
-            _ => conduct = FailureHistory::default(),
+            _ => failure_history = FailureHistory::default(),
         }
-        conduct
+        failure_history
     }
 
-    fn change_conduct(
+    fn change_failure_history(
         &self,
         builder: &mut TransactionBuilder,
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
@@ -507,12 +511,12 @@ impl<'a> Member<'a> {
         let Some(mut stored) = StoredMember::at(builder.view(), &self.record) else {
             return Ok(());
         };
-        let conduct = self.changed(builder, stored.conduct, change);
-        let former = core::mem::replace(&mut stored.conduct, conduct);
-        if conduct == former {
+        let failure_history = self.changed(builder, stored.failure_history, change);
+        let former = core::mem::replace(&mut stored.failure_history, failure_history);
+        if failure_history == former {
             return Ok(());
         }
-        if stored.record.state == MemberState::Alive && conduct.failed != former.failed {
+        if stored.record.state == MemberState::Alive && failure_history.failed != former.failed {
             "tried-again".clone_into(&mut stored.record.why);
             stored.record.since = builder.stamp().wall_time;
         }
@@ -528,7 +532,7 @@ impl<'a> Member<'a> {
         if let Some(why) = stored
             .cordoned
             .then_some("cordoned")
-            .or(stored.conduct.why())
+            .or(stored.failure_history.why())
             && stored.record.state == MemberState::Alive
         {
             why.clone_into(&mut stored.record.why);
@@ -536,7 +540,7 @@ impl<'a> Member<'a> {
         let mut bytes = json(&stored);
         // Only a zone that consists of quotes leaves no room.
         if bytes.len() > MEMBER_RECORD_BYTES_MAX {
-            stored.conduct = FailureHistory::default();
+            stored.failure_history = FailureHistory::default();
             bytes = json(&stored);
         }
         assert!(

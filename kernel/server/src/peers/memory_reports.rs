@@ -98,42 +98,43 @@ mod tests {
     const VOTERS: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];
     const MIB: u64 = 1 << 20;
 
-    /// Returns the room of a server after these reports of servers 1, 2 and so on, in MiB.
-    fn room(own: u64, limits: &[u64]) -> MemoryReports {
-        let mut room = MemoryReports::new(ServerId(own));
+    /// Returns what a server has recorded after these reports of servers 1, 2 and so on, in MiB.
+    fn reports(own: u64, limits: &[u64]) -> MemoryReports {
+        let mut reports = MemoryReports::new(ServerId(own));
         for (server, limit) in (1..).zip(limits) {
-            room.reported(ServerId(server), limit * MIB, Tick::ZERO);
+            reports.reported(ServerId(server), limit * MIB, Tick::ZERO);
         }
-        room
+        reports
     }
 
     #[test]
     fn r51_only_a_voter_that_the_majority_needs_limits_the_state() {
-        let limit =
-            |limits: &[u64]| room(1, limits).limit(&VOTERS, |_| true, |_| true, Tick::ZERO) / MIB;
+        let limit = |limits: &[u64]| {
+            reports(1, limits).limit(&VOTERS, |_| true, |_| true, Tick::ZERO) / MIB
+        };
         assert_eq!(limit(&[90, 10, 80]), 80);
         assert_eq!(limit(&[10, 90, 80, 5]), 80, "beside an observer");
         assert_eq!(limit(&[90, 10]), 10, "without the third voter");
         assert_eq!(limit(&[90]), 90);
         let serves = |server| server != ServerId(3);
-        let beside_sick = room(1, &[90, 10, 80]).limit(&VOTERS, serves, |_| true, Tick::ZERO);
+        let beside_sick = reports(1, &[90, 10, 80]).limit(&VOTERS, serves, |_| true, Tick::ZERO);
         assert_eq!(beside_sick, 10 * MIB);
         let is_present = |server| server != ServerId(4);
         let beside_earlier =
-            room(1, &[90, 90, 90, 5]).limit(&VOTERS, |_| true, is_present, Tick::ZERO);
+            reports(1, &[90, 90, 90, 5]).limit(&VOTERS, |_| true, is_present, Tick::ZERO);
         assert_eq!(beside_earlier, 5 * MIB);
     }
 
     #[test]
     fn r51_a_server_without_room_stops_only_if_a_majority_continues() {
         let stops = |own, limits: &[u64], size| {
-            let mut room = room(own, limits);
+            let mut reports = reports(own, limits);
             // A limit of 99 stands for a server whose disk hangs.
             let serves = |server: ServerId| limits.get(server.0 as usize - 1) != Some(&99);
-            assert!(!room.must_stop(&VOTERS, serves, size * MIB, true, Tick::ZERO));
+            assert!(!reports.must_stop(&VOTERS, serves, size * MIB, true, Tick::ZERO));
             let later = Tick::ZERO.plus_millis(1000);
-            assert!(!room.must_stop(&VOTERS, serves, size * MIB, false, later));
-            room.must_stop(&VOTERS, serves, size * MIB, true, later)
+            assert!(!reports.must_stop(&VOTERS, serves, size * MIB, false, later));
+            reports.must_stop(&VOTERS, serves, size * MIB, true, later)
         };
         assert!(stops(1, &[20, 90, 90], 23));
         assert!(stops(4, &[90, 90, 90, 20], 23), "an observer");

@@ -26,7 +26,7 @@ const FRAME_BYTES_MIN: usize = 256;
 /// Space in the queue, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Permit {
-    _in_lane: Option<OwnedSemaphorePermit>,
+    _in_team_queue: Option<OwnedSemaphorePermit>,
     _in_queue: OwnedSemaphorePermit,
 }
 
@@ -148,8 +148,8 @@ impl ExecutionQueue {
 
     pub(crate) fn team_queue(&self, team: Team) -> QueueShare {
         QueueShare {
-            requests: self.budget.lanes.get(&team),
-            heartbeats: self.heartbeat_budget.lanes.get(&team),
+            requests: self.budget.team_semaphores.get(&team),
+            heartbeats: self.heartbeat_budget.team_semaphores.get(&team),
             team,
         }
     }
@@ -176,7 +176,7 @@ impl ExecutionQueue {
 struct Budget {
     bytes_max: usize,
     free: Arc<Semaphore>,
-    lanes: TeamSemaphores,
+    team_semaphores: TeamSemaphores,
 }
 
 impl Budget {
@@ -184,13 +184,13 @@ impl Budget {
         Self {
             bytes_max,
             free: Arc::new(Semaphore::new(bytes_max)),
-            lanes: TeamSemaphores::new(queue_share(bytes_max)),
+            team_semaphores: TeamSemaphores::new(queue_share(bytes_max)),
         }
     }
 
     async fn admit(&self, team_queue: Option<&Arc<Semaphore>>, bytes: usize) -> Option<Permit> {
         Some(Permit {
-            _in_lane: match team_queue {
+            _in_team_queue: match team_queue {
                 Some(team_queue) => {
                     acquire(team_queue, bytes.min(queue_share(self.bytes_max))).await
                 }

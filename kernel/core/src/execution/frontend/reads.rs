@@ -73,7 +73,7 @@ pub(super) struct ReadEnv<'a> {
 #[derive(Debug, Default)]
 struct ReadQueue {
     waiting: BTreeMap<u64, Waiting>,
-    places: Pool,
+    pool: Pool,
     /// The number of waiting reads of each stream that has had one.
     of_stream: BTreeMap<StreamId, usize>,
     /// Reads behind a request that is not executed yet. They are not checked before that request,
@@ -133,13 +133,13 @@ impl ReadQueue {
     fn has_room(&self, waiting: &Waiting) -> bool {
         let own = self.of_stream.get(&waiting.stream);
         own.is_none_or(|own| *own < WAITING_OF_SESSION_MAX)
-            && waiting.weight() <= self.places.room(waiting.team.as_ref(), WAITING_MAX)
+            && waiting.weight() <= self.pool.room(waiting.team.as_ref(), WAITING_MAX)
     }
 
     /// Adds a waiting read. `is_executed` applies to the request that it follows.
     fn push(&mut self, waiting: Waiting, is_executed: bool) {
         self.last += 1;
-        self.places.add(waiting.team.as_ref(), waiting.weight());
+        self.pool.add(waiting.team.as_ref(), waiting.weight());
         *self.of_stream.entry(waiting.stream).or_default() += 1;
         match is_executed {
             true => self.next.insert(self.last),
@@ -152,7 +152,7 @@ impl ReadQueue {
         let waiting = self.waiting.remove(&number)?;
         self.behind.remove(&waiting.place(number));
         self.next.remove(&number);
-        self.places.remove(waiting.team.as_ref(), waiting.weight());
+        self.pool.remove(waiting.team.as_ref(), waiting.weight());
         if let Some(own) = self.of_stream.get_mut(&waiting.stream) {
             *own -= 1;
         }

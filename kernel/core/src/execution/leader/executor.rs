@@ -45,7 +45,7 @@ pub(in crate::execution) struct Executor {
     /// The overlay before the present transaction, while there is one.
     unfinished: Option<Savepoint>,
     pub(super) suspensions: Suspensions,
-    pub(super) policy_turns: PolicyScheduler,
+    pub(super) policy_scheduler: PolicyScheduler,
 }
 
 impl Executor {
@@ -67,7 +67,7 @@ impl Executor {
             recorder: Recorder::default(),
             unfinished: None,
             suspensions: Suspensions::default(),
-            policy_turns: PolicyScheduler::default(),
+            policy_scheduler: PolicyScheduler::default(),
         }
     }
 
@@ -206,8 +206,8 @@ impl Executor {
 
     /// Sends the questions whose turn has come.
     pub(super) fn ask_in_turn(&mut self, cx: &mut Context) {
-        let turns = &mut self.policy_turns;
-        while let Some((question, call)) = turns.take(cx.overlay(), &cx.questions, cx.tick()) {
+        let scheduler = &mut self.policy_scheduler;
+        while let Some((question, call)) = scheduler.take(cx.overlay(), &cx.questions, cx.tick()) {
             send(cx, question, call);
         }
     }
@@ -381,14 +381,17 @@ impl Turn for LeaderTurn<'_> {
         let now = (self.cx.tick(), self.executor.active());
         let question = (self.cx.questions).prepare((asker, call.digest), self.executor.term, now);
         match self.view().access().is_some() {
-            true => self.executor.policy_turns.push(question, Box::new(call)),
+            true => self
+                .executor
+                .policy_scheduler
+                .push(question, Box::new(call)),
             false => send(self.cx, question, Box::new(call)),
         }
         question.id
     }
 
     fn askers(&self) -> impl Iterator<Item = Asker> {
-        let waiting = self.executor.policy_turns.askers();
+        let waiting = self.executor.policy_scheduler.askers();
         self.cx.questions.askers().chain(waiting)
     }
 }

@@ -239,7 +239,7 @@ impl Leader {
         self.jobs.reset(cx.overlay());
         let base = cx.overlay().zxid();
         cx.questions.overlay_dropped(base);
-        self.executor.policy_turns.overlay_dropped(base);
+        self.executor.policy_scheduler.overlay_dropped(base);
         self.resume(cx);
     }
 

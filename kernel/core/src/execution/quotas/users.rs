@@ -28,7 +28,7 @@ const CROWDED_MAX: usize = 4;
 pub(in crate::execution) fn add_users(
     usages: &mut Usages,
     view: &impl View,
-    room: MemoryLimit,
+    memory: MemoryLimit,
     identity: &str,
 ) {
     let Some(access) = view.access().map(|access| &**access) else {
@@ -43,7 +43,7 @@ pub(in crate::execution) fn add_users(
         rights,
     };
     listing.add_roles();
-    listing.add_sums(view, room);
+    listing.add_sums(view, memory);
     listing.add_pools(view);
     listing.add_components(view);
     listing.add_waits(view);
@@ -77,7 +77,7 @@ impl Listing<'_> {
     }
 
     /// Adds the shares that count for the team of a session.
-    fn add_sums(&mut self, view: &impl View, room: MemoryLimit) {
+    fn add_sums(&mut self, view: &impl View, memory: MemoryLimit) {
         for ((measure, team), used) in usage::kept(view).teams {
             let Some(team) = team.filter(|team| self.sees(team)) else {
                 continue;
@@ -87,7 +87,7 @@ impl Listing<'_> {
                     let others = view.counters().sessions.saturating_sub(used);
                     ("sessions", share(view.limits().sessions_max.into(), others))
                 }
-                Measure::ResultBytes => ("result_bytes", result_share(view, room, used)),
+                Measure::ResultBytes => ("result_bytes", result_share(view, memory, used)),
             };
             self.add_share(&team, resource, used, limit);
         }

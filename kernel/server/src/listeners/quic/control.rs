@@ -141,7 +141,11 @@ impl ControlStream {
             request,
             reply,
         };
-        let turn = self.context.operator_lanes.turn(self.client.team()).await;
+        let turn = self
+            .context
+            .operator_semaphores
+            .turn(self.client.team())
+            .await;
         // These fail only while the server stops.
         let _ = self.context.operators.send(event).await;
         drop(turn);

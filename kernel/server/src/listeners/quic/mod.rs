@@ -171,7 +171,7 @@ struct OwnCertificate {
 struct ClientsContext {
     events: mpsc::Sender<ClientsEvent>,
     operators: mpsc::Sender<OperatorEvent>,
-    operator_lanes: TeamSemaphores,
+    operator_semaphores: TeamSemaphores,
     /// The streams of teams, beyond [`OWN_STREAMS`].
     streams: SharedPool,
     greeting: Arc<Greeting>,
@@ -199,7 +199,7 @@ impl ClientsContext {
         Self {
             events,
             operators,
-            operator_lanes: TeamSemaphores::new(1),
+            operator_semaphores: TeamSemaphores::new(1),
             streams: SharedPool::default(),
             handshakes: Arc::new(handshakes),
             greeting: Arc::new(greeting),
@@ -293,7 +293,7 @@ struct Client {
     handle: Handle,
     version: Version,
     authenticated: Authenticated,
-    /// The lane of the team that the client had at its hello.
+    /// The queue of the team that the client had at its hello.
     team_queue: Option<QueueShare>,
 }
 
@@ -422,8 +422,8 @@ fn charge_stream(
         return Ok(None);
     };
     let limit = STREAMS_PER_CONNECTION * context.services.buffers.connections_max();
-    let place = context.streams.take(Some(team), limit);
-    place.map(Some).ok_or_else(|| BeyondShare {
+    let permit = context.streams.take(Some(team), limit);
+    permit.map(Some).ok_or_else(|| BeyondShare {
         team: team.clone(),
         pool: "streams of sessions",
     })
@@ -446,7 +446,7 @@ async fn open_stream(
     context: &ClientsContext,
 ) {
     let is_open = match charge_stream(client, budget, context) {
-        Ok(place) => Arc::new((budget.streams.clone(), place)),
+        Ok(permit) => Arc::new((budget.streams.clone(), permit)),
         Err(refusal) => return Box::pin(refuse_stream(client, send, refusal)).await,
     };
     let stream = output::new_stream(&context.ids, client.version);

@@ -59,7 +59,7 @@ pub(super) fn find(
         path,
         kind,
     } = read;
-    let mut room = ReplyBudget(bytes_max);
+    let mut budget = ReplyBudget(bytes_max);
     if kind == ReadKind::Ephemerals && path == WAITING_REQUESTS {
         let tickets = cx.state().waits_of_session(session).into_iter();
         let waits = tickets.filter_map(|ticket| cx.state().wait(ticket));
@@ -67,7 +67,7 @@ pub(super) fn find(
         return Ok(found(Found::Paths(ids.collect())));
     }
     if kind == ReadKind::Ephemerals {
-        let paths = ephemerals(cx.state(), session, &path, room);
+        let paths = ephemerals(cx.state(), session, &path, budget);
         if paths.is_err() {
             cx.search_bytes += bytes_max;
         }
@@ -97,7 +97,7 @@ pub(super) fn find(
             return Ok(found(Found::Stat(stat)));
         }
         let names = Reader::admitted(state, session, credential)?.children_on_way(&path);
-        let names = names.iter().map(|name| room.copy(name));
+        let names = names.iter().map(|name| budget.copy(name));
         return Ok(found(Found::Children(
             names.collect::<Result<_, _>>()?,
             stat,
@@ -112,13 +112,13 @@ pub(super) fn find(
     Ok(found(match kind {
         ReadKind::Stat | ReadKind::Exists | ReadKind::Ephemerals => Found::Stat(stat),
         ReadKind::Data => {
-            room.take(node.data.len())?;
+            budget.take(node.data.len())?;
             let is_null = node.data.is_empty()
                 && state.attributes(&path).is_some_and(|stored| stored.is_null);
             Found::Data((!is_null).then(|| node.data.to_vec()), stat)
         }
         ReadKind::Acl => {
-            room.take(acl.iter().map(AclEntry::bytes).sum())?;
+            budget.take(acl.iter().map(AclEntry::bytes).sum())?;
             Found::Acl {
                 acl: acl.to_vec(),
                 stat,
@@ -132,7 +132,7 @@ pub(super) fn find(
                 path != CALL_RESULTS || permits(acl(), &identities, permission::READ)
             };
             let names = state.child_names(&path, None).filter(is_listed);
-            let names = names.map(|name| room.copy(name));
+            let names = names.map(|name| budget.copy(name));
             Found::Children(names.collect::<Result<_, _>>()?, stat)
         }
     }))
@@ -143,7 +143,7 @@ fn ephemerals(
     state: &impl View,
     session: SessionId,
     prefix: &str,
-    mut room: ReplyBudget,
+    mut budget: ReplyBudget,
 ) -> Result<Found, ReadRefusal> {
     let mut paths = Vec::new();
     let mut copied = Ok(());
@@ -153,7 +153,7 @@ fn ephemerals(
             Key::EphemeralOf(owner, path)
                 if *owner == session && path.as_str().starts_with(prefix) =>
             {
-                copied = room.copy(path.as_str()).map(|path| paths.push(path));
+                copied = budget.copy(path.as_str()).map(|path| paths.push(path));
             }
             _ => return ControlFlow::Break(()),
         }
