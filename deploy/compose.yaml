@@ -2,7 +2,7 @@
 name: folkmoot
 
 x-folkmoot: &folkmoot
-  image: ${FOLKMOOT_IMAGE:-localhost/folkmoot:0.1.2}
+  image: ${FOLKMOOT_IMAGE:-localhost/folkmoot:0.1.3}
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
