@@ -9,10 +9,11 @@ use std::{env, fs, io};
 use xtask::name_of;
 
 /// The packed crates, and their directories in the repository.
-const CRATES: [(&str, &str); 8] = [
+const CRATES: [(&str, &str); 9] = [
     ("folkmoot-sdk", "sdk-guest"),
     ("folkmoot-test-kernel", "sdk-guest/test-kernel"),
     ("folkmoot-core", "kernel/core"),
+    ("folkmoot-replication", "kernel/replication"),
     ("folkmoot-proto", "kernel/proto"),
     ("folkmoot-mutation", "kernel/mutation"),
     ("folkmoot-io", "kernel/io"),

@@ -2,8 +2,11 @@
 
 use crate::{assert_none, files};
 
-/// The modules of `kernel/core`. Each imports only those before it.
-const CORE: &str = "mutation fairness state access log checkpoint consensus health policy transaction audit plugin \
+/// The modules of `kernel/replication`. Each imports only those before it.
+const REPLICATION: &str = "mutation log checkpoint consensus health driver";
+
+/// The modules of `kernel/core`, in the same way.
+const CORE: &str = "mutation fairness state access policy transaction audit plugin \
     turn partitions detection inspection execution driver";
 
 /// The modules of `kernel/server`, in the same way.
@@ -133,6 +136,7 @@ fn upward_imports(files: &[(String, String)], parent: &[&str], order: &str) -> V
 #[test]
 fn modules_import_in_one_direction() {
     let problems = [
+        upward_imports(&files("kernel/replication/src/", ".rs"), &[], REPLICATION),
         upward_imports(&files("kernel/core/src/", ".rs"), &[], CORE),
         upward_imports(&files("kernel/server/src/", ".rs"), &[], SERVER),
         upward_imports(&files("cli/src/", ".rs"), &["commands"], COMMANDS),

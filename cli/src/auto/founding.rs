@@ -4,11 +4,11 @@ use std::time::SystemTime;
 
 use folkmoot_admin::init::{self, Plan};
 use folkmoot_auto::{Founding, Own, Source, Write, first_zxid};
-use folkmoot_core::consensus::bootstrap_entry;
 use folkmoot_core::state::founding::{self, FormerClients};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{ClusterId, LogIndex, Term, Zxid};
+use folkmoot_replication::consensus::bootstrap_entry;
 use folkmoot_server::{ServerConfig, Store, zxid_of_time};
 
 use super::Settings;

@@ -1,5 +1,5 @@
-//! The kernel without I/O: two state machines with bounded queues between them (rule R7), and the
-//! encoding of the log.
+//! Execution without I/O: the state machine that turns requests into transactions, and applies those
+//! that [`folkmoot_replication`] has committed. Bounded queues connect the two (rule R7).
 //!
 //! A module imports only those before it in this list.
 //!
@@ -7,10 +7,6 @@
 //! - [`fairness`]: the queue, the token bucket and the pool with which teams share a server.
 //! - [`state`]: the replicated state, the leader's overlay, and how effects are applied.
 //! - [`access`]: the rights that each request needs.
-//! - [`log`]: how log records are encoded in segments, and how they are recovered.
-//! - [`checkpoint`]: the interface to the storage that keeps the state between restarts.
-//! - [`consensus`]: Raft, independent of nodes and plugins.
-//! - [`health`]: whether a server keeps its leadership and its clients.
 //! - [`policy`]: the interface through which execution calls a policy.
 //! - `transaction`: what each operation checks and changes.
 //! - [`audit`]: the line of the audit log for each transaction.
@@ -20,22 +16,18 @@
 //! - [`detection`]: failure detectors, and the statistics of heartbeats that they get.
 //! - [`inspection`]: recordings of plugins, their replay, and candidates that run beside them.
 //! - [`execution`]: the leader, which executes requests, and the frontend, which serves clients.
-//! - [`driver`]: the order of steps on a server's threads.
+//! - [`driver`]: the order in which a server passes inputs to execution.
 //!
 //! Time, seeds and bytes are passed in as arguments, and work is returned as actions. Nothing here
 //! reads a clock, draws random numbers, starts a thread, does I/O or iterates in hash order.
 
 pub mod access;
 pub mod audit;
-pub mod checkpoint;
-pub mod consensus;
 pub mod detection;
 pub mod driver;
 pub mod execution;
 pub mod fairness;
-pub mod health;
 pub mod inspection;
-pub mod log;
 pub mod partitions;
 pub mod plugin;
 pub mod policy;
@@ -44,6 +36,9 @@ mod transaction;
 mod turn;
 
 pub use folkmoot_mutation as mutation;
+// Releases have these modules here.
+#[doc(hidden)]
+pub use folkmoot_replication::{checkpoint, consensus, health, log};
 
 pub use transaction::import::can_import;
 pub use transaction::import::{

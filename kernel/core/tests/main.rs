@@ -2,8 +2,6 @@
 
 #![cfg(test)]
 
-mod consensus;
-mod log;
 mod state_history;
 mod stored_marks;
 mod stored_work;

@@ -70,11 +70,11 @@ use std::num::{NonZeroU8, NonZeroU32, NonZeroUsize};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use folkmoot_core::log::BLOCK_BYTES;
 use folkmoot_io::{text, units};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
+use folkmoot_replication::log::BLOCK_BYTES;
 
 pub use self::audit::Audit;
 pub use self::http::{Http, HttpConfigError, HttpTls};

@@ -1,6 +1,6 @@
 //! Memory with the alignment that `O_DIRECT` requires.
 
-use folkmoot_core::log::BLOCK_BYTES;
+use folkmoot_replication::log::BLOCK_BYTES;
 
 /// Maximum bytes to keep between writes: enough for a transaction of maximum size and the other
 /// records of a write.

@@ -22,8 +22,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore, FullWriter, Records};
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore, FullWriter, Records};
 
 use self::database::StateDatabase;
 use self::full::IngestingWriter;

@@ -20,7 +20,7 @@ use std::task::Waker;
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
-use folkmoot_core::log::{
+use folkmoot_replication::log::{
     BLOCK_BYTES, Disk, DiskError, DiskOp, DiskOpKind, LogFile, LogReader, OpId, SegmentNumber,
 };
 use rustix::fs::{FallocateFlags, OFlags, fallocate};
@@ -457,7 +457,7 @@ fn io_error(file: LogFile, error: &io::Error) -> DiskError {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_core::log::SegmentNumber;
+    use folkmoot_replication::log::SegmentNumber;
 
     use super::*;
     use crate::Missing;

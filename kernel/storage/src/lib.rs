@@ -1,6 +1,6 @@
 //! The files of a server: the segments of the write-ahead log, and the checkpoint in fjall.
 //!
-//! - [`FileDisk`] carries out the log's disk operations on files; [`folkmoot_core::log::Disk`]
+//! - [`FileDisk`] carries out the log's disk operations on files; [`folkmoot_replication::log::Disk`]
 //!   defines their guarantees.
 //! - [`LogService`] recovers a log and runs it in a stage, which writes, syncs and reports.
 //! - [`FjallStore`] is the checkpoint store. No other crate depends on fjall.

@@ -8,14 +8,14 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
-use folkmoot_core::consensus::{LogRead, LogReadRequest, PersistId, RecoveredLog};
-use folkmoot_core::log::{
+use folkmoot_proto::LogIndex;
+use folkmoot_proto::entry::Entry;
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore};
+use folkmoot_replication::consensus::{LogRead, LogReadRequest, PersistId, RecoveredLog};
+use folkmoot_replication::log::{
     Disk as _, DiskError, DiskOpKind, Log, LogConfig, LogFailed, LogOrigin, LogReadError,
     LogRecord, RecoverError, Recovered, SnapshotStep,
 };
-use folkmoot_proto::LogIndex;
-use folkmoot_proto::entry::Entry;
 use folkmoot_stages::hand_off;
 
 use crate::disk::{FileDisk, sync_directory};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use folkmoot_core::log::Log;
+use folkmoot_replication::log::Log;
 
 /// The state of the disk space, shared by the log stage, the checkpoint thread and the network
 /// stage.

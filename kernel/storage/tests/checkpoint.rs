@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::{ClusterId, LogIndex, LogTime, Term, Zxid};
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_storage::{FjallStore, Missing};
 
 fn meta(index: u64) -> StateMeta {

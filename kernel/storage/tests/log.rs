@@ -9,13 +9,13 @@ use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Select, Sender, TryRecvError};
-use folkmoot_core::checkpoint::CheckpointStore;
-use folkmoot_core::consensus::{LogReadId, LogReadRequest, PersistId, RecoveredLog};
-use folkmoot_core::log::{LogConfig, LogOrigin, LogRecord, RecoverError};
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{ClusterId, Incarnation, LogIndex, LogTime, ServerId, Term, WallTime, Zxid};
+use folkmoot_replication::checkpoint::CheckpointStore;
+use folkmoot_replication::consensus::{LogReadId, LogReadRequest, PersistId, RecoveredLog};
+use folkmoot_replication::log::{LogConfig, LogOrigin, LogRecord, RecoverError};
 use folkmoot_storage::{FjallStore, LogCommand, LogDone, LogOpenError, LogService, LogStopped};
 
 const SEGMENT_BYTES: u64 = 256 * 1024;

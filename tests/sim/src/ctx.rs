@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use folkmoot_core::execution::{ConnectionId, StreamId};
-use folkmoot_core::log::OpId;
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::{ServerId, SessionSecret, Term};
 use folkmoot_relay::CallId;
+use folkmoot_replication::log::OpId;
 
 use crate::ambushes::{Ambushes, Opening};
 use crate::bugs::PlantedBug;
@@ -121,7 +121,7 @@ pub(crate) struct Ctx {
     pub(crate) exchanges: Exchanges,
     pub(crate) departures: Departures,
     /// What each running server does with its clients.
-    pub(crate) services: BTreeMap<ServerId, folkmoot_core::health::Service>,
+    pub(crate) services: BTreeMap<ServerId, folkmoot_replication::health::Service>,
     /// When a ZooKeeper client last got the lock.
     pub(crate) visitor_locked_at: Moment,
     pub(crate) dice: Dice,

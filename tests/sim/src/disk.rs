@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_core::log::{DiskError, DiskOp, DiskOpKind, LogFile, LogReader, OpId, SegmentNumber};
+use folkmoot_replication::log::{
+    DiskError, DiskOp, DiskOpKind, LogFile, LogReader, OpId, SegmentNumber,
+};
 
 use crate::dice::Dice;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore, FullWriter, Records};
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore, FullWriter, Records};
 
 /// A state: its position, and its records by key.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ pub(crate) mod stops;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
+use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId};
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
@@ -21,6 +21,7 @@ use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::servers::{FEATURE_LEVEL, Servers};
 use folkmoot_proto::{LogIndex, ServerId, WallTime, Zxid};
+use folkmoot_replication::driver::ConsensusInput;
 
 use crate::ambushes::Ambushes;
 use crate::bugs::PlantedBug;

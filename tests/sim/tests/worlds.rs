@@ -44,7 +44,9 @@ fn every_rule_has_a_mutant_or_names_a_test() {
         }
         let named = text.split_once("**In place of a mutant:** ");
         let (before, named) = named.unwrap_or_else(|| panic!("no mutation switches {rule} off"));
-        assert!(!before.contains("`kernel/core/"), "{rule} needs a mutant");
+        let is_simulated =
+            before.contains("`kernel/core/") || before.contains("`kernel/replication/");
+        assert!(!is_simulated, "{rule} needs a mutant");
         let quoted = Vec::from_iter(named.split('`').skip(1).step_by(2));
         let [test, file] = quoted[..] else {
             panic!("{rule} must name a test and its file, but names {quoted:?}");

@@ -13,9 +13,9 @@ use folkmoot_proto::zookeeper;
 use folkmoot_proto::{
     ConnEpoch, Digest, LogIndex, ReadId, SecretHash, ServerId, SessionId, Tick, Ticket, Zxid,
 };
+use folkmoot_replication::consensus::ProposedBatch;
 
 use super::ListenerId;
-use crate::consensus::ProposedBatch;
 use crate::detection::DetectorStanding;
 use crate::policy::{PolicyCall, PolicyCallId};
 use crate::state::{Miscount, NodeChange, ZooKeeperCounters};

@@ -35,6 +35,7 @@ use folkmoot_proto::entry::Entry;
 use folkmoot_proto::intent::{Intent, Refused};
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::{Digest, LogIndex, Now, ServerId, Term, Tick, Ticket};
+use folkmoot_replication::consensus::ConsensusEvent;
 
 use self::context::Context;
 use self::deferred::Deferred;
@@ -45,7 +46,6 @@ use self::leader::{Bequest, Leader};
 pub use self::losses::DataLoss;
 use self::recounts::Recounts;
 use self::service_reports::ServiceReports;
-use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
 pub use crate::partitions::ranges::RangeChanges;
 use crate::plugin::PluginRuntime;

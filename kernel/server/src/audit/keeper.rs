@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use folkmoot_core::audit::Auditor;
-use folkmoot_core::log::BLOCK_BYTES;
 use folkmoot_core::state::State;
 use folkmoot_proto::entry::Entry;
 use folkmoot_proto::{ClusterId, LogIndex, ServerId};
+use folkmoot_replication::log::BLOCK_BYTES;
 use folkmoot_storage::LogCommand;
 use tokio::runtime::Runtime;
 

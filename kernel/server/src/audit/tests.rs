@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use folkmoot_core::audit::Auditor;
-use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_proto::access::Access;
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{ClusterId, LogIndex, LogTime, SecretHash, ServerId, Term, WallTime, Zxid};
+use folkmoot_replication::consensus::ConsensusEvent;
 use tempfile::TempDir;
 
 use super::files::{self, CURSOR};

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 
-use folkmoot_core::driver::ConsensusInput;
+use folkmoot_replication::driver::ConsensusInput;
 use folkmoot_stages::{Timer, hand_off};
 use folkmoot_storage::{LogCommand, LogDone, LogService};
 use tokio::sync::mpsc;

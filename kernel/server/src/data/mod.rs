@@ -13,13 +13,13 @@ use std::panic::resume_unwind;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
-use folkmoot_core::consensus::RecoveredLog;
-use folkmoot_core::log::{DiskError, LogConfig, LogFailed, LogOrigin, RecoverError};
 use folkmoot_core::state::{RestoreError, State};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::servers::Servers;
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore};
+use folkmoot_replication::consensus::RecoveredLog;
+use folkmoot_replication::log::{DiskError, LogConfig, LogFailed, LogOrigin, RecoverError};
 use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve, StoredState};
 
 use crate::config::ServerConfig;

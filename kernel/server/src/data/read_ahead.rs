@@ -3,8 +3,8 @@
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use folkmoot_core::checkpoint::CheckpointError;
 use folkmoot_proto::record::RecordChange;
+use folkmoot_replication::checkpoint::CheckpointError;
 
 /// The memory of the records that pass between the threads at once.
 const CHUNK_BYTES: usize = 256 * 1024;

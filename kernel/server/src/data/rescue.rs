@@ -8,13 +8,13 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore as _};
-use folkmoot_core::log::{
+use folkmoot_core::state::State;
+use folkmoot_proto::LogIndex;
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore as _};
+use folkmoot_replication::log::{
     BLOCK_BYTES, DiskError, Log, LogConfig, LogReader, RecoverError, Recovered, SegmentNumber,
     SnapshotStep,
 };
-use folkmoot_core::state::State;
-use folkmoot_proto::LogIndex;
 use folkmoot_storage::{FjallStore, LogFiles, create_private_dir};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;

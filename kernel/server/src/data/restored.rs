@@ -9,10 +9,10 @@ use std::time::Duration;
 use std::{fs, io};
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore as _};
-use folkmoot_core::consensus::PersistId;
-use folkmoot_core::log::LogRecord;
 use folkmoot_core::state::State;
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore as _};
+use folkmoot_replication::consensus::PersistId;
+use folkmoot_replication::log::LogRecord;
 use folkmoot_storage::{FjallStore, LogCommand, LogDone, LogService};
 
 use crate::backups::file::{BackupError, Chunks, load_backup};

@@ -17,10 +17,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput, execution_turn_with_permits};
+use folkmoot_core::driver::{ExecutionInput, execution_turn_with_permits};
 use folkmoot_core::execution::{Execution, ExecutionAction, Progress};
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::{LogIndex, ServerId};
+use folkmoot_replication::driver::ConsensusInput;
 use folkmoot_stages::{Timer, hand_off};
 use folkmoot_storage::LogPace;
 use tokio::sync::mpsc;

@@ -3,13 +3,13 @@
 
 use std::collections::VecDeque;
 
-use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{Execution, ExecutionAction};
 use folkmoot_core::state::View as _;
 use folkmoot_proto::access::Target;
 use folkmoot_proto::client::{NotAdmitted, ServerFrame, WatchEnd};
 use folkmoot_proto::{ServerId, Tick, Zxid};
+use folkmoot_replication::consensus::ConsensusEvent;
 
 use super::figures::{Figures, between};
 use super::plugins::Plugins;

@@ -1,8 +1,8 @@
 //! The state of the other servers, which the network stage publishes for ZooKeeper's monitors, and the
 //! last elections.
 
-use folkmoot_core::consensus::Consensus;
 use folkmoot_proto::{LogIndex, ServerId, Tick};
+use folkmoot_replication::consensus::Consensus;
 
 use crate::views::{Elections, EnsembleView};
 

@@ -3,12 +3,12 @@
 
 use std::sync::atomic::Ordering;
 
-use folkmoot_core::consensus::Consensus;
-use folkmoot_core::health::{Health, Symptoms, Verdict};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{Fitness, PeerMessage};
 use folkmoot_proto::servers::{ServerRole, Servers};
 use folkmoot_proto::{ServerId, Tick};
+use folkmoot_replication::consensus::Consensus;
+use folkmoot_replication::health::{Health, Symptoms, Verdict};
 
 use crate::error::RunError;
 use crate::peers::dial::Peers;

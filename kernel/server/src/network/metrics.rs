@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use folkmoot_core::consensus::{Consensus, PeerProgress};
-use folkmoot_core::health::Health;
 use folkmoot_proto::servers::{ServerRecord, ServerRole};
 use folkmoot_proto::{Term, Tick};
+use folkmoot_replication::consensus::{Consensus, PeerProgress};
+use folkmoot_replication::health::Health;
 
 use super::operator::role;
 use crate::clock;

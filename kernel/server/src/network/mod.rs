@@ -17,13 +17,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use folkmoot_core::consensus::{Action, Consensus, Role};
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn, drain};
-use folkmoot_core::health::REVIEW_EVERY_MS;
+use folkmoot_core::driver::ExecutionInput;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
+use folkmoot_replication::consensus::{Action, Consensus, Role};
+use folkmoot_replication::driver::{ConsensusInput, consensus_turn, drain};
+use folkmoot_replication::health::REVIEW_EVERY_MS;
 use folkmoot_stages::{Timer, yield_now};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{mpsc, oneshot};

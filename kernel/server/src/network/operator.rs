@@ -2,13 +2,13 @@
 
 use folkmoot_core::access::Permitted;
 use folkmoot_core::access::control::OperatorRequest;
-use folkmoot_core::consensus::{ConsensusStatus, Role};
 use folkmoot_proto::client::{
     ControlReply, DetectorStatus, ListedServer, PeerStatus, ServerStatus,
 };
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::{Problem, ServerHealth, UNANSWERED};
 use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, FEATURE_LEVEL, ServerRecord};
+use folkmoot_replication::consensus::{ConsensusStatus, Role};
 
 use super::{Loop, NetworkStage};
 use crate::clock;

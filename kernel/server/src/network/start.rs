@@ -3,10 +3,10 @@
 use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 
-use folkmoot_core::consensus::{Consensus, ConsensusConfig, RecoveredLog};
 use folkmoot_proto::Digest;
 use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::peer::PeerProcess;
+use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog};
 use folkmoot_stages::{Stage, Timer};
 use tokio::sync::mpsc;
 

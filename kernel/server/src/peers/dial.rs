@@ -197,7 +197,7 @@ impl Peers {
     }
 
     /// Sends each connected peer the form of a report that it can read.
-    pub(crate) fn report(&self, report: folkmoot_core::health::Report, links: &[ServerId]) {
+    pub(crate) fn report(&self, report: folkmoot_replication::health::Report, links: &[ServerId]) {
         for server in self.links.keys() {
             if let Some(message) = self
                 .version(*server)

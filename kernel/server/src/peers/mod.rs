@@ -13,12 +13,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use folkmoot_core::driver::ConsensusInput;
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::handshake::{Protocol, Version, server_name};
 use folkmoot_proto::peer::{PeerHello, PeerMessage, PeerProcess, StreamPurpose};
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term};
+use folkmoot_replication::driver::ConsensusInput;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;

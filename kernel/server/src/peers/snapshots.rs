@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use folkmoot_core::driver::ConsensusInput;
 use folkmoot_proto::peer::{SnapshotFrame, StreamPurpose};
 use folkmoot_proto::{ServerId, frame};
+use folkmoot_replication::driver::ConsensusInput;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::peers::{LocalServer, PeerEvent};

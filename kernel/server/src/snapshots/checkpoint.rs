@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select, Sender};
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_core::state::{Delta, State};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_storage::{LogGrowth, LogSpace, Reserve};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 

@@ -5,9 +5,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore, FullWriter};
 use folkmoot_core::state::{RestoreError, State};
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_replication::checkpoint::{CheckpointError, CheckpointStore, FullWriter};
 
 /// Maximum number of chunks that wait for the thread that builds the state.
 const CHUNKS_AHEAD: usize = 4;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_proto::entry::Entry;
+use folkmoot_replication::consensus::ConsensusEvent;
 use tokio::sync::{Notify, mpsc, watch};
 
 /// Maximum bytes of entries that wait for a writer. Beyond it, entries are left out: the archive then

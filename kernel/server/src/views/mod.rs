@@ -15,7 +15,7 @@ pub(crate) use self::execution::ExecutionView;
 pub(crate) use self::keys::ServerKeys;
 pub(crate) use self::watchdog::Watchdog;
 use crate::lock::lock;
-pub(crate) use folkmoot_core::health::{Fault, Service};
+pub(crate) use folkmoot_replication::health::{Fault, Service};
 
 /// The state of the other servers, as the network stage has published it. Cheap to clone.
 #[derive(Clone, Debug, Default)]

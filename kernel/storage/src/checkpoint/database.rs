@@ -10,9 +10,9 @@ use bytes::Bytes;
 use fjall::compaction::filter::Factory;
 use fjall::config::{CompressionPolicy, FilterPolicy};
 use fjall::{AnyTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
-use folkmoot_core::checkpoint::CheckpointError;
-use folkmoot_core::log::{decode_state_meta, encode_state_meta};
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_replication::checkpoint::CheckpointError;
+use folkmoot_replication::log::{decode_state_meta, encode_state_meta};
 
 use rustix::fs::{Advice, fadvise};
 

@@ -6,8 +6,8 @@ use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
 use crossbeam_channel::Sender;
-use folkmoot_core::checkpoint::{CheckpointError, FullWriter};
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_replication::checkpoint::{CheckpointError, FullWriter};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::database::StateDatabase;

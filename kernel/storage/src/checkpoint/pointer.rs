@@ -5,9 +5,9 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::CheckpointError;
-use folkmoot_core::log::{decode_state_meta, encode_state_meta};
 use folkmoot_proto::record::StateMeta;
+use folkmoot_replication::checkpoint::CheckpointError;
+use folkmoot_replication::log::{decode_state_meta, encode_state_meta};
 
 use super::io_error;
 use crate::disk::sync_directory;

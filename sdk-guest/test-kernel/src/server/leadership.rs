@@ -1,10 +1,10 @@
 //! The inputs of a leader by which sessions live and expire: heartbeats, quorum rounds and
 //! elections.
 
-use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_core::state::View;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::{ServerId, SessionId, Tick};
+use folkmoot_replication::consensus::ConsensusEvent;
 
 use super::{SERVER, Server};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use folkmoot_client_core::Heartbeats;
 use folkmoot_core::execution::ConnectionId;
-use folkmoot_core::health::Service;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::{ServerId, Tick};
+use folkmoot_replication::health::Service;
 
 use super::Reach;
 use crate::ctx::Ctx;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use folkmoot_core::consensus::PersistId;
-use folkmoot_core::log::LogRecord;
 use folkmoot_proto::entry::Entry;
 use folkmoot_proto::{LogIndex, ServerId, Term};
+use folkmoot_replication::consensus::PersistId;
+use folkmoot_replication::log::LogRecord;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The fingerprint of an entry: equal entries have equal prints.

@@ -52,9 +52,7 @@ mod written;
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_client_core::FullMap;
-use folkmoot_core::consensus::PersistId;
 use folkmoot_core::execution::StreamId;
-use folkmoot_core::log::LogRecord;
 use folkmoot_proto::client::{
     Change, Query, ReadOutcome, ReadRefusal, Request, ServerFrame, SnapshotNode,
 };
@@ -66,6 +64,8 @@ use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
     LogIndex, LogTime, RequestId, ServerId, SessionId, Term, Ticket, WatchId, Zxid,
 };
+use folkmoot_replication::consensus::PersistId;
+use folkmoot_replication::log::LogRecord;
 
 use crate::client::watcher::Watcher;
 use crate::client::worker::Worker;

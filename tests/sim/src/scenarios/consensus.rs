@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use folkmoot_core::consensus::{
+use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
+use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
+use folkmoot_replication::consensus::{
     Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposeRefused, ProposedBatch,
     RecoverError, RecoveredLog, bootstrap_entry,
 };
-use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
-use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
 
 use super::followers::{entry, heartbeat};
 use crate::world::bootstrap;

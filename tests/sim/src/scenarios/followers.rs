@@ -1,11 +1,11 @@
 //! Scenarios of a follower: what it acknowledges, applies and answers, and when it may vote.
 
 use bytes::Bytes;
-use folkmoot_core::consensus::{Action, ConsensusEvent, RecoveredLog};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, LogTime, ServerId, Term, Zxid};
+use folkmoot_replication::consensus::{Action, ConsensusEvent, RecoveredLog};
 
 use super::consensus::{Machine, recovered, restarted};
 use crate::server::CLUSTER;

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use folkmoot_core::consensus::{ProposeRefused, ProposedBatch};
 pub(super) use folkmoot_core::execution::testbed::Client;
 use folkmoot_core::execution::testbed::{self, Failure, Plugins, Proposals, Testbed};
 use folkmoot_core::execution::{
@@ -21,6 +20,7 @@ use folkmoot_proto::limits::Limits;
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::{Digest, Now, RequestId, ServerId, SessionSecret, Tick, WallTime, Zxid};
+use folkmoot_replication::consensus::{ProposeRefused, ProposedBatch};
 
 use crate::runtime::{Known, NativeRuntime, examine};
 use crate::server::gateway_thread::GATEWAY;

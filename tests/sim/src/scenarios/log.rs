@@ -1,13 +1,13 @@
 //! Scenarios of a server's log on a disk.
 
-use folkmoot_core::consensus::{PersistId, bootstrap_entry};
-use folkmoot_core::log::{
-    DiskError, DiskOpKind, Log, LogConfig, LogFile, LogOrigin, LogReader, LogRecord, RecoverError,
-    Recovered, SegmentNumber,
-};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term};
+use folkmoot_replication::consensus::{PersistId, bootstrap_entry};
+use folkmoot_replication::log::{
+    DiskError, DiskOpKind, Log, LogConfig, LogFile, LogOrigin, LogReader, LogRecord, RecoverError,
+    Recovered, SegmentNumber,
+};
 
 use super::followers::{entry, snapshot};
 use crate::disk::{CrashKind, SimDisk};

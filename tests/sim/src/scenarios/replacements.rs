@@ -3,13 +3,13 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use folkmoot_core::health::{Health, Symptoms};
 use folkmoot_core::plugin::MIGRATION_MILLIS_MAX;
 use folkmoot_core::state::{View as _, progress};
 use folkmoot_proto::client::{Operation, ServerFrame};
 use folkmoot_proto::peer::{ConsensusMessage, Fitness, Latencies, PeerMessage};
 use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
 use folkmoot_proto::{Digest, ErrorKind, ServerId};
+use folkmoot_replication::health::{Health, Symptoms};
 
 use super::consensus;
 use super::leader::{Client, Leader, SERVER, invoke};

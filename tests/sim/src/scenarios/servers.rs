@@ -1,7 +1,6 @@
 //! Scenarios of changes of the servers, with server 1 of a cluster that had three.
 
 use bytes::Bytes;
-use folkmoot_core::consensus::{Consensus, ConsensusConfig, ProposedBatch, RecoveredLog, Role};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::ConsensusMessage;
@@ -10,6 +9,9 @@ use folkmoot_proto::servers::{
     FIRST_FEATURE_LEVEL, ServerChange, ServerRecord, ServerRole, Servers,
 };
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
+use folkmoot_replication::consensus::{
+    Consensus, ConsensusConfig, ProposedBatch, RecoveredLog, Role,
+};
 
 use super::consensus::{Machine, START, leader, recovered, restarted};
 use super::followers::{append, snapshot};

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::driver::{ExecutionInput, execution_turn};
 use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionConfig, Progress};
 use folkmoot_core::state::{Delta, Span, State, View as _};
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{LogIndex, Now, ServerId, Tick, Zxid};
+use folkmoot_replication::checkpoint::CheckpointStore as _;
 
 use super::PendingCheckpoint;
 use super::gateway_thread::GATEWAY;

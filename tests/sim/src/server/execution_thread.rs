@@ -1,8 +1,7 @@
 //! The execution stage: it applies entries, serves clients, and makes at most one plugin call in a
 //! turn (rule R7).
 
-use folkmoot_core::checkpoint::CheckpointStore as _;
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
+use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ExecutionAction, Progress, Recipient};
 use folkmoot_core::state::View as _;
 use folkmoot_proto::batch::Batch;
@@ -10,6 +9,8 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{ServerId, Term};
+use folkmoot_replication::checkpoint::CheckpointStore as _;
+use folkmoot_replication::driver::ConsensusInput;
 
 use super::engine::Engine;
 use super::gateway_thread::{GATEWAY, ToGateway};

@@ -25,7 +25,7 @@ pub(crate) enum ToGateway {
     /// A frame of a client.
     Received(StreamId, Vec<u8>),
     Disconnected(StreamId),
-    Service(folkmoot_core::health::Service),
+    Service(folkmoot_replication::health::Service),
 }
 
 pub(super) fn new_gateway() -> Gateway {

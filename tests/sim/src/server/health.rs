@@ -1,9 +1,9 @@
 //! The judgement of a server's health, on its network stage (rule R69).
 
-use folkmoot_core::consensus::Action;
-use folkmoot_core::driver::drain;
-use folkmoot_core::health::{Health, Symptoms};
 use folkmoot_proto::handshake::Version;
+use folkmoot_replication::consensus::Action;
+use folkmoot_replication::driver::drain;
+use folkmoot_replication::health::{Health, Symptoms};
 
 use super::gateway_thread::ToGateway;
 use super::{Process, Server};

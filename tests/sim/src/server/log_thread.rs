@@ -1,11 +1,11 @@
 //! The log stage: one sync covers everything that waits, and consensus learns what is durable.
 
 use bytes::Bytes;
-use folkmoot_core::consensus::LogRead;
-use folkmoot_core::driver::ConsensusInput;
-use folkmoot_core::log::{DiskError, DiskOpKind, LogRecord};
 use folkmoot_proto::batch::Batch;
 use folkmoot_proto::limits::{BATCH_BYTES_TARGET, TXN_BYTES_MIN};
+use folkmoot_replication::consensus::LogRead;
+use folkmoot_replication::driver::ConsensusInput;
+use folkmoot_replication::log::{DiskError, DiskOpKind, LogRecord};
 
 use super::start::LogPort;
 use super::{Server, Thread, ToLog};

@@ -18,18 +18,19 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use folkmoot_core::checkpoint::CheckpointStore as _;
-use folkmoot_core::consensus::{Consensus, LogReadRequest, PersistId};
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
+use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::ExecutionConfig;
-use folkmoot_core::health::Health;
-use folkmoot_core::log::{DiskError, Log, LogOrigin, LogRecord, OpId};
 use folkmoot_core::state::Delta;
 use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::servers::FIRST_FEATURE_LEVEL;
 use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term, Tick};
+use folkmoot_replication::checkpoint::CheckpointStore as _;
+use folkmoot_replication::consensus::{Consensus, LogReadRequest, PersistId};
+use folkmoot_replication::driver::ConsensusInput;
+use folkmoot_replication::health::Health;
+use folkmoot_replication::log::{DiskError, Log, LogOrigin, LogRecord, OpId};
 
 use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};

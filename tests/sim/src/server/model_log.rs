@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use folkmoot_core::consensus::{LogReadRequest, PersistId, RecoveredLog};
-use folkmoot_core::log::LogRecord;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
+use folkmoot_replication::consensus::{LogReadRequest, PersistId, RecoveredLog};
+use folkmoot_replication::log::LogRecord;
 
 use crate::dice::Dice;
 

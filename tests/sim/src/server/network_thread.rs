@@ -1,13 +1,14 @@
 //! The network stage: it runs the turns of consensus, carries out the actions, and checks them.
 
-use folkmoot_core::checkpoint::CheckpointStore as _;
-use folkmoot_core::consensus::{Action, ConsensusEvent, PersistId, ProposeRefused, Role};
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
-use folkmoot_core::health::REVIEW_EVERY_MS;
-use folkmoot_core::log::LogRecord;
+use folkmoot_core::driver::ExecutionInput;
 use folkmoot_proto::entry::EntryKind;
 use folkmoot_proto::peer::{PeerMessage, ReadContext};
 use folkmoot_proto::{ServerId, Term};
+use folkmoot_replication::checkpoint::CheckpointStore as _;
+use folkmoot_replication::consensus::{Action, ConsensusEvent, PersistId, ProposeRefused, Role};
+use folkmoot_replication::driver::{ConsensusInput, consensus_turn};
+use folkmoot_replication::health::REVIEW_EVERY_MS;
+use folkmoot_replication::log::LogRecord;
 
 use super::{Server, Thread, ToExecution, ToLog};
 use crate::ambushes::Opening;
@@ -170,7 +171,7 @@ impl Server {
                     self.give_execution(ctx, ToExecution::Input(input));
                 }
             }
-            // `kernel/core/tests/consensus` checks that this is reported only after a loss.
+            // `kernel/replication/tests/consensus` checks that this is reported only after a loss.
             Action::AcknowledgedLost { .. } => {}
         }
         Ok(())

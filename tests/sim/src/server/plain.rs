@@ -2,13 +2,13 @@
 //! It makes clusters of consensus alone fast. Like the real execution, it follows rules R3 and R4.
 
 use bytes::{Buf, Bytes};
-use folkmoot_core::consensus::{ConsensusEvent, ProposedBatch};
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::ExecutionAction;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::{ClusterId, LogIndex, LogTime, ServerId, Term, Tick, Zxid};
+use folkmoot_replication::consensus::{ConsensusEvent, ProposedBatch};
 use std::collections::{BTreeMap, VecDeque};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

@@ -4,10 +4,10 @@
 
 use std::collections::VecDeque;
 
-use folkmoot_core::checkpoint::CheckpointStore as _;
-use folkmoot_core::consensus::{Consensus, ConsensusConfig, RecoveredLog};
-use folkmoot_core::log::{Log, LogConfig, LogOrigin, RecoverError, SnapshotStep};
 use folkmoot_proto::{Incarnation, LogIndex, Term};
+use folkmoot_replication::checkpoint::CheckpointStore as _;
+use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog};
+use folkmoot_replication::log::{Log, LogConfig, LogOrigin, RecoverError, SnapshotStep};
 
 use super::engine::{Engine, EngineOptions};
 use super::relay_thread::RelayThread;
@@ -66,7 +66,7 @@ impl Server {
         self.process = Some(Process {
             consensus: None,
             engine: None,
-            health: folkmoot_core::health::Health::new(self.id, self.clock.tick(ctx.now)),
+            health: folkmoot_replication::health::Health::new(self.id, self.clock.tick(ctx.now)),
             log,
             starting: Some(starting),
             to_network: VecDeque::new(),

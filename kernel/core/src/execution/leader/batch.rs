@@ -7,8 +7,8 @@ use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::limits::{BATCH_BYTES_TARGET, BATCH_TXNS_MAX};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{LogTime, Term, Tick, WallTime, Zxid};
+use folkmoot_replication::consensus::ProposedBatch;
 
-use crate::consensus::ProposedBatch;
 use crate::execution::context::Context;
 use crate::mutation::planted::{self, Site};
 use crate::mutation::{self, Mutation};

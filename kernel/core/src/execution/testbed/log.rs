@@ -4,9 +4,9 @@ use bytes::Bytes;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{LogIndex, ServerId, Term, Zxid};
+use folkmoot_replication::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch};
 
 use super::{Plugins, Testbed};
-use crate::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch};
 use crate::mutation::{self, Mutation};
 use crate::state::FEATURE_LEVEL;
 

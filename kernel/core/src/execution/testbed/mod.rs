@@ -20,6 +20,7 @@ use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::{ClusterId, Digest, Now, ServerId, Term, Tick, WallTime, Zxid};
+use folkmoot_replication::consensus::{ConsensusEvent, ProposedBatch};
 
 pub use self::calls::{Failure, upload_chunks};
 pub use self::clients::Client;
@@ -28,7 +29,6 @@ use super::{
     ConnectionId, Execution, ExecutionAction, ExecutionConfig, ListenerId, Progress, Recipient,
     StreamId,
 };
-use crate::consensus::{ConsensusEvent, ProposedBatch};
 use crate::plugin::PluginRuntime;
 use crate::state::State;
 

@@ -13,12 +13,12 @@ use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::reply::{Outcome, Refusal, TreeOutcome};
 use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Ticket, frame};
+use folkmoot_replication::consensus::ConsensusEvent;
 
 use super::clients::{
     Client, completed, create, invoke, invoke_with, map_write, mount, replies, upload_chunk,
 };
 use super::cluster::{Cluster, Proposals, server};
-use crate::consensus::ConsensusEvent;
 use crate::execution::ExecutionAction;
 use crate::state::View;
 

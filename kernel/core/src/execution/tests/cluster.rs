@@ -4,10 +4,10 @@ use folkmoot_proto::client::{Operation, Request};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::{Digest, Now, RequestId, ServerId, WallTime};
+use folkmoot_replication::consensus::ConsensusEvent;
 
 use super::clients::Client;
 use super::plugins::TestPlugins;
-use crate::consensus::ConsensusEvent;
 use crate::execution::Execution;
 pub(super) use crate::execution::testbed::Proposals;
 use crate::execution::testbed::{self, Plugins, Server, Testbed};

@@ -238,7 +238,7 @@ fn a_mount_does_not_inherit_the_health_of_a_discarded_one() {
     cluster.proposed.clear();
     // The batches behind it are refused as well.
     for _ in 0..8 {
-        cluster.refuse(crate::consensus::ProposeRefused::Full);
+        cluster.refuse(folkmoot_replication::consensus::ProposeRefused::Full);
     }
     cluster.run();
     cluster.proposals = Proposals::Commit;

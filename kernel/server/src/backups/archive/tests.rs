@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_core::state::State;
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{ClusterId, LogIndex, LogTime, Term, WallTime, Zxid};
+use folkmoot_replication::consensus::ConsensusEvent;
 use tokio::sync::watch;
 
 use super::files::{BackupName, LogName, decode_log, encode_entries, log_file};

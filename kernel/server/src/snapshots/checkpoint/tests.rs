@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-use folkmoot_core::checkpoint::{FullWriter, Records};
+use folkmoot_replication::checkpoint::{FullWriter, Records};
 use folkmoot_storage::FjallStore;
 
 use super::*;

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{Digest, RequestId, zookeeper};
+use folkmoot_replication::log::{decode_state_meta, encode_state_meta};
 
 use super::super::clients::upload_chunk;
 use super::*;
 use crate::execution::tests::clients::{create, create_ephemeral, invoke};
-use crate::log::{decode_state_meta, encode_state_meta};
 use crate::state::{Span, State, View as _};
 
 /// The tags of the records at each feature level, from the table in `state/key.rs`.

@@ -4,6 +4,7 @@ use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::limits::UPLOADS_MAX;
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation};
 use folkmoot_proto::reply::{Refusal, Reply};
+use folkmoot_replication::consensus::ConsensusEvent;
 use serde_json::json;
 
 use super::super::clients::{
@@ -11,7 +12,6 @@ use super::super::clients::{
 };
 use super::super::cluster::{Proposals, server};
 use super::{Teams, said};
-use crate::consensus::ConsensusEvent;
 use crate::state::{View, usage};
 
 fn delete(path: &str) -> Operation {
