@@ -53,6 +53,8 @@ mod cache;
 mod client;
 mod config;
 mod error;
+#[doc(hidden)]
+pub mod failure;
 mod groups;
 mod origins;
 mod partitions;

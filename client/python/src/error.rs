@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use folkmoot_admin::errors::exit::UNKNOWN;
-use folkmoot_admin::{Code, Failure};
+use folkmoot_client::failure::exit::UNKNOWN;
+use folkmoot_client::failure::{Code, Failure};
 use folkmoot_client::{
     CallError, ConfigError, ConnectError, GrantError, MapError, NoResponse, ReadError, Refusal,
     WatchError, WriteError,

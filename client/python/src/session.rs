@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use folkmoot_admin::Code;
 use folkmoot_client as client;
+use folkmoot_client::failure::Code;
 use folkmoot_client::{
     Call, CallError, CancelOutcome, ChangeKind, Client, ClientConfig, Context, ContextChoice,
     Guard, Multi, MultiResult, NoResponse, NodeKind, SessionState, TreeOutcome, Watch,

@@ -76,8 +76,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::Failure;
-    use crate::errors::exit::{JOB_MEANINGS, MEANINGS};
+    use crate::failure::Failure;
+    use crate::failure::exit::{JOB_MEANINGS, MEANINGS};
 
     #[test]
     fn a_released_match_covers_all_variants_of_code() {

@@ -1,13 +1,12 @@
 //! The codes of the client library's errors.
 
-use folkmoot_client::access::AccessError;
-use folkmoot_client::{
+use super::exit::NO_CLUSTER;
+use super::{Code, Failure};
+use crate::access::AccessError;
+use crate::{
     BackupError, CallError, ChangeError, ConfigError, ConnectError, ErrorKind, InstallError,
     MapError, NoResponse, ReadError, Refusal, Session, WatchError, WriteError,
 };
-
-use super::exit::NO_CLUSTER;
-use super::{Code, Failure};
 
 /// Returns the failure for an error of a session's request, unless the cluster has refused a write.
 fn failure(kind: ErrorKind, error: impl std::fmt::Display) -> Failure {
@@ -158,7 +157,7 @@ impl From<InstallError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::errors::exit::UNKNOWN;
+    use crate::failure::exit::UNKNOWN;
 
     #[test]
     fn refusals_and_unknown_outcomes_have_different_exit_codes() {
