@@ -134,7 +134,7 @@ fn selections(guests: &[&str]) -> Vec<Vec<String>> {
 }
 
 /// Returns cargo's target directory for guests. They have their own, because the cargo that runs
-/// the build script of `folkmoot` holds the lock of `target`.
+/// the build script of `folkmoot-standard` holds the lock of `target`.
 fn build_directory(root: &Path, target: &Path) -> PathBuf {
     let directory = target.join("guest-build");
     if target.starts_with(root) {

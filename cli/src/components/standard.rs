@@ -1,4 +1,4 @@
-//! The standard plugins, which `build.rs` packs into this program. A command installs one when it
+//! The standard plugins, which this program contains. A command installs one when it
 //! first needs it (`docs/internals/design-interfaces.md`).
 
 use std::time::Duration;
@@ -7,14 +7,13 @@ use folkmoot_client::{
     Digest, ErrorKind, Guard, NoResponse, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid,
 };
 use folkmoot_proto::reply::{INSTALLING, STANDARD_MOUNTS};
+use folkmoot_standard::COMPONENTS;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::connect::retry_transient;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
-
-include!(concat!(env!("OUT_DIR"), "/standard.rs"));
 
 /// The time limit for the wait for another command. The cluster ends an installation after 300 s.
 const TURN_WITHIN: Duration = Duration::from_secs(360);
