@@ -1,5 +1,6 @@
-//! The server process around the state machines of `folkmoot-core`, which do no I/O themselves. It
-//! passes them input from sockets, disk and clocks, and carries out their actions.
+//! The server process around the state machines of `folkmoot-replication` and `folkmoot-core`, which
+//! do no I/O themselves. It passes them input from sockets, disk and clocks, and carries out their
+//! actions.
 //!
 //! There are four main threads (rule R7). *Network* runs consensus and the connections between
 //! servers, *clients* runs those of clients, *execution* runs execution and plugins, and *log* writes
