@@ -7,7 +7,7 @@ use folkmoot_proto::partition::{
     Declined, MapRecord, MemberIndex, PartitionId, Replica, declined_path,
 };
 
-use super::fallback::Counts;
+use super::counts::Counts;
 use crate::mutation::{self, Mutation};
 use crate::partitions::roster::MemberView;
 use crate::state::View;

@@ -2,13 +2,12 @@
 //! that lack an owner or a replica, and those of draining members, to the members with the fewest.
 //! A pinned partition moves to its pin. Nothing else moves (rule R37).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
-use folkmoot_proto::partition::{
-    MapRecord, MemberIndex, PartitionId, PartitionRecord, PartitionSpec,
-};
+use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, PartitionRecord};
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
+use super::counts::Counts;
 use super::{Plan, Planned, Target};
 use crate::partitions::VISITS_PER_TURN;
 use crate::partitions::assignment::{holders, replica_on};
@@ -178,83 +177,6 @@ fn target(
         class,
         stalled: standing.stalled,
     })
-}
-
-/// The replicas on each member that accepts partitions.
-#[derive(Debug, Default)]
-pub(in crate::partitions) struct Counts {
-    /// Fewest replicas first.
-    by_count: BTreeSet<(usize, MemberIndex)>,
-    by_member: BTreeMap<MemberIndex, usize>,
-    /// The capacity that is left in each dimension, for members that have limits.
-    room: BTreeMap<MemberIndex, Vec<u64>>,
-    zones: BTreeSet<String>,
-}
-
-impl Counts {
-    fn empty(facts: &BTreeMap<MemberIndex, MemberView>) -> Self {
-        let mut counts = Self::default();
-        for (member, taker) in facts.iter().filter(|(_, it)| it.accepts_partitions()) {
-            counts.by_count.insert((0, *member));
-            counts.by_member.insert(*member, 0);
-            counts.zones.insert(taker.zone().to_owned());
-            if !taker.capacity.is_empty() {
-                counts.room.insert(*member, taker.capacity.clone());
-            }
-        }
-        counts
-    }
-
-    /// Finds the room of each member, but not its number of replicas. Without capacities, it reads no partition.
-    pub(super) fn room_only(
-        view: &impl View,
-        map: MapId,
-        facts: &BTreeMap<MemberIndex, MemberView>,
-    ) -> Self {
-        let mut counts = Self::empty(facts);
-        if !counts.room.is_empty() {
-            for (_, stored) in view.partition_records(map) {
-                for member in holders(&stored.assignment) {
-                    counts.carry(member, &stored.spec);
-                }
-            }
-        }
-        counts
-    }
-
-    pub(in crate::partitions) fn has_room(
-        &self,
-        member: MemberIndex,
-        spec: &PartitionSpec,
-    ) -> bool {
-        let mut both = self
-            .room
-            .get(&member)
-            .into_iter()
-            .flatten()
-            .zip(&spec.weights);
-        self.by_member.contains_key(&member) && both.all(|(room, weight)| weight <= room)
-    }
-
-    pub(super) fn carry(&mut self, member: MemberIndex, spec: &PartitionSpec) {
-        for (room, weight) in self
-            .room
-            .get_mut(&member)
-            .into_iter()
-            .flatten()
-            .zip(&spec.weights)
-        {
-            *room = room.saturating_sub(*weight);
-        }
-    }
-
-    fn add(&mut self, member: MemberIndex) {
-        if let Some(count) = self.by_member.get_mut(&member) {
-            self.by_count.remove(&(*count, member));
-            *count += 1;
-            self.by_count.insert((*count, member));
-        }
-    }
 }
 
 /// Returns the member with the fewest replicas that can have the partition, in a zone without a
