@@ -97,7 +97,7 @@ impl MemberCache {
         for (member, facts) in &mut roster.facts {
             facts.presence.cordoned |= roster.late.contains(member);
         }
-        roster.decliners = decliners::for_plan(view, (map, record), &roster.facts);
+        roster.decliners = decliners::for_plan(view, map, record, &roster.facts);
         roster
     }
 

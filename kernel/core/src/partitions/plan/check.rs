@@ -1,4 +1,18 @@
-//! Reads a rebalancer's answer (`docs/internals/policy-tables.md`), and finds out what it changes.
+//! Checks the plan in a policy's answer against the present state of the map, and finds out what it changes
+//! (rule R37). The policy is not trusted: a wrong answer is an error, and never a panic.
+//!
+//! The policy gets a *question*, which shows the map as tables (`docs/internals/policy-tables.md`). Its answer
+//! has the table `assign`, with one *row* for each partition to move. A row names its partition and members by
+//! their row numbers in the question. The check has three outcomes for a row:
+//!
+//! - It becomes a move of the plan, or is ignored because it changes nothing.
+//! - It is *left out*, because the state has changed since the question. That is not the policy's fault, and
+//!   the policy is asked again later.
+//! - It is malformed or breaks an invariant. The whole plan is then refused, because its other rows can
+//!   depend on this one.
+//!
+//! A member can declare a *capacity* in several dimensions, of which each replica uses its partition's
+//! *weights*. For a large map, the check takes several of the leader's turns (rule R68).
 
 mod row;
 mod tables;
@@ -8,14 +22,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionRecord};
 use folkmoot_proto::{LogTime, MapId};
 
-use self::row::InState;
+use self::row::Row;
 use self::tables::read_assign;
 pub(in crate::partitions) use self::tables::{reason_text, u32s, unplaced};
-use super::input::{Rows, refusing};
+use super::input::{Rows, not_accepting};
 use super::{Plan, Planned};
 use crate::partitions::VISITS_PER_TURN;
 use crate::partitions::assignment::holders;
-use crate::partitions::invariants::{Invariants, MemberFacts};
+use crate::partitions::invariants::{Invariants, MemberFacts, Placement};
 use crate::partitions::moves::urgency::Members;
 use crate::partitions::ranges::proposals::{Proposals, subtract};
 use crate::partitions::roster::MemberView;
@@ -23,7 +37,7 @@ use crate::partitions::walks::Walk;
 use crate::policy::Table;
 use crate::state::View;
 
-/// The result of reading a rebalancer's answer.
+/// The part of a valid answer that the kernel can carry out, and how it differs from the answer.
 #[derive(Debug, Default)]
 pub(in crate::partitions) struct CheckedPlan {
     /// The plan, without rows that change nothing.
@@ -31,197 +45,230 @@ pub(in crate::partitions) struct CheckedPlan {
     /// Whether rows were left out that may be possible later, because the state has changed since
     /// the question, or the partition is moving to other members.
     pub(super) left_out: bool,
-    /// Whether only the urgent part of a row was taken.
+    /// Whether a row combines a repair or a drain with a move for balance, and only the urgent part was taken.
     pub(super) is_partial: bool,
-    /// Whether a row cannot come true, so that the policy may plan differently after its other moves.
+    /// Whether the kernel does not do what a row asks for, even later. The policy may then plan differently
+    /// after its other moves, which must not count as moving partitions forever.
     pub(in crate::partitions) is_overruled: bool,
     /// The capacities that members with limits have left, with their present and their planned replicas.
-    pub(in crate::partitions) room: BTreeMap<MemberIndex, Vec<u64>>,
-    /// Empty until [`proposals::read`](crate::partitions::ranges::proposals::read) adds them.
+    /// The answer's splits and merges must fit into them.
+    pub(in crate::partitions) free_capacity: BTreeMap<MemberIndex, Vec<u64>>,
+    /// The answer's splits and merges. Empty until
+    /// [`proposals::read`](crate::partitions::ranges::proposals::read) adds them.
     pub(in crate::partitions) proposals: Proposals,
 }
 
-/// Reads and checks the plan in a rebalancer's answer. An error names the broken invariant or the
-/// malformed table; then no part of the plan is used.
-pub(in crate::partitions) fn read(
+/// Checks a whole answer in one turn, for a preview or a comparison. `rows` are those of its question. An error
+/// names the broken invariant or the malformed table.
+pub(super) fn read(
     answer: &[Table],
     rows: &Rows,
     map: MapId,
-    Members {
-        view,
-        record,
-        roster,
-    }: Members<'_, impl View>,
+    members: &mut Members<'_, impl View>,
     now: LogTime,
 ) -> Result<CheckedPlan, String> {
-    let mut check = PlanCheck::new(roster.known(), now);
+    let mut check = PlanCheck::new(members.roster.known(), now);
     loop {
-        if let Some(checked) = check.advance(
-            (answer, rows),
-            map,
-            Members {
-                view,
-                record,
-                roster,
-            },
-        ) {
+        if let Some(checked) = check.advance(answer, rows, map, members) {
             return checked;
         }
     }
 }
 
-/// The same over several turns. It first checks the rows, and then counts the weights on each member.
+/// The check of one answer, between its turns. It first checks the rows, and then adds up the weights of all
+/// partitions on each member.
 #[derive(Debug)]
-pub(in crate::partitions) struct PlanCheck {
+pub(super) struct PlanCheck {
     now: LogTime,
-    refusing: Vec<MemberIndex>,
-    /// The partitions of the rows so far.
+    /// The members that accepted no partitions when the check began.
+    not_accepting: Vec<MemberIndex>,
+    /// The partitions of the rows so far. Each row adds one, so their number is that of the next row.
     seen: BTreeSet<PartitionId>,
-    counting: Walk,
+    /// The position of the sum of weights among the map's partitions.
+    weighing: Walk,
     invariants: Invariants,
     checked: CheckedPlan,
-    /// The first problem. The count continues, because splits and merges may still need it.
+    /// The first problem in a row. The weights are still added up: if the problem is excused, the answer's
+    /// splits and merges need the free capacities.
     problem: Option<String>,
 }
 
 impl PlanCheck {
-    pub(in crate::partitions) fn new(
-        members: &BTreeMap<MemberIndex, MemberView>,
-        now: LogTime,
-    ) -> Self {
+    /// Begins a check, with all members of the map as they are at `now`.
+    pub(super) fn new(members: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Self {
         let limited = members.iter().filter(|(_, it)| !it.capacity.is_empty());
-        let room = BTreeMap::from_iter(limited.map(|(at, it)| (*at, it.capacity.clone())));
+        let free_capacity =
+            BTreeMap::from_iter(limited.map(|(member, it)| (*member, it.capacity.clone())));
         Self {
             now,
-            refusing: refusing(members),
+            not_accepting: not_accepting(members),
             seen: BTreeSet::new(),
-            counting: if room.is_empty() {
-                Walk::END
-            } else {
-                Walk::START
+            // Without capacities, no sum can be too large, so a small plan need not visit the whole map.
+            weighing: match free_capacity.is_empty() {
+                true => Walk::END,
+                false => Walk::START,
             },
             invariants: Invariants::new(members.values().map(MemberFacts::from)),
             checked: CheckedPlan {
-                room,
+                free_capacity,
                 ..CheckedPlan::default()
             },
             problem: None,
         }
     }
 
-    /// Does the work of one turn, and returns the result after the last one.
-    pub(in crate::partitions) fn advance(
-        &mut self,
-        (answer, rows): (&[Table], &Rows),
-        map: MapId,
-        Members {
-            view,
-            record,
-            roster,
-        }: Members<'_, impl View>,
-    ) -> Option<Result<CheckedPlan, String>> {
-        let state = &mut InState {
-            view,
-            map,
-            record,
-            roster,
-        };
-        if self.problem.is_none() {
-            match self.read_rows(answer, rows, state) {
-                Ok(VISITS_PER_TURN) => return None,
-                read => self.problem = read.err(),
-            }
-        }
-        for (partition, stored) in self.counting.advance(view, map, VISITS_PER_TURN) {
-            self.take_room(holders(&stored.assignment).iter(), stored);
-            // A policy answers only for the replicas in its question. Moves wait for the room of the others.
-            if !stored.assignment.is_dropping() {
-                self.invariants
-                    .holds(partition, &stored.spec, &rows.shown_on(partition));
-            }
-        }
-        if !self.counting.has_ended() {
-            return None;
-        }
-        let exceeded = self.invariants.check_capacities(state).err();
-        let checked = core::mem::take(&mut self.checked);
-        Some(
-            match self.problem.take().or(exceeded.map(|it| it.to_string())) {
-                None => Ok(checked),
-                // The policy could not know that a member would be cordoned, or be tried again.
-                Some(_) if self.refusing != rows.refusing => Ok(CheckedPlan {
-                    left_out: true,
-                    room: checked.room,
-                    ..CheckedPlan::default()
-                }),
-                Some(problem) => Err(problem),
-            },
-        )
-    }
-
-    fn take_room<'a>(
-        &mut self,
-        members: impl Iterator<Item = &'a MemberIndex>,
-        partition: &PartitionRecord,
-    ) {
-        for member in members {
-            if let Some(room) = self.checked.room.get_mut(member) {
-                subtract(room, &partition.spec.weights);
-            }
-        }
-    }
-
-    /// Checks the next rows of `assign`, and returns their number.
-    fn read_rows(
+    /// Does the work of one turn. Returns none if it needs another one, with the same `answer` and the same
+    /// `rows` of the question. The last turn returns the plan, or the reason for refusing it.
+    pub(super) fn advance(
         &mut self,
         answer: &[Table],
         rows: &Rows,
-        state: &mut InState<'_, impl View>,
+        map: MapId,
+        members: &mut Members<'_, impl View>,
+    ) -> Option<Result<CheckedPlan, String>> {
+        if self.problem.is_none() {
+            match self.check_rows(answer, rows, map, members) {
+                // The turn is used up, and further rows can follow. They must all come before the sum of
+                // weights, or a planned partition would count on its present and on its planned members.
+                Ok(VISITS_PER_TURN) => return None,
+                Ok(_) => {}
+                Err(problem) => self.problem = Some(problem),
+            }
+        }
+        self.weigh_partitions(members.view, map, rows);
+        let has_ended = self.weighing.has_ended();
+        has_ended.then(|| self.finish(rows, members))
+    }
+
+    /// Checks as many further rows of `assign` as one turn allows, and adds their moves to the plan. Returns
+    /// their number, which is 0 once all are checked.
+    fn check_rows(
+        &mut self,
+        answer: &[Table],
+        rows: &Rows,
+        map: MapId,
+        members: &mut Members<'_, impl View>,
     ) -> Result<usize, String> {
         let Some(assign) = answer.iter().find(|table| table.name == "assign") else {
+            // A policy that moves nothing may omit the table.
             return Ok(0);
         };
-        let assigned = read_assign(assign, answer, self.seen.len())?;
+        let first = self.seen.len();
+        let assigned = read_assign(assign, answer, first)?;
         let count = assigned.len();
-        for row in assigned {
-            let Some((partition, owner)) = rows.partitions.get(row.partition as usize).copied()
+        for raw in assigned {
+            let Some(&(partition, shown_owner)) = rows.partitions.get(raw.partition as usize)
             else {
                 return Err(format!(
                     "assign refers to a missing row {} of partitions",
-                    row.partition
+                    raw.partition
                 ));
             };
             if !self.seen.insert(partition) {
                 return Err(format!("assign has partition {partition} twice"));
             }
-            let member = |at: &u32| {
-                let member = rows.members.get(*at as usize).copied();
-                member.ok_or_else(|| format!("assign refers to a missing row {at} of members"))
+            let member = |number: &u32| {
+                let member = rows.members.get(*number as usize).copied();
+                member.ok_or_else(|| format!("assign refers to a missing row {number} of members"))
             };
-            let members = row
-                .members
-                .iter()
-                .map(member)
-                .collect::<Result<Vec<_>, _>>()?;
-            if let Some(target) = self.target(state, partition, owner, members)? {
+            let row = Row {
+                partition,
+                shown_owner,
+                members: raw.members.iter().map(member).collect::<Result<_, _>>()?,
+            };
+            if let Some(target) = self.check_row(map, members, &row)? {
                 self.checked.plan.push(Planned {
                     partition,
                     target,
-                    priority: row.priority,
-                    explanation: row.explanation,
+                    priority: raw.priority,
+                    explanation: raw.explanation,
                 });
             }
         }
+        assert_eq!(
+            self.seen.len(),
+            first + count,
+            "the check of a plan for map {map} would repeat or skip rows"
+        );
         Ok(count)
+    }
+
+    /// Adds the weights of the next partitions, if any are left, to two sums for each member.
+    fn weigh_partitions(&mut self, view: &impl View, map: MapId, rows: &Rows) {
+        for (partition, stored) in self.weighing.advance(view, map, VISITS_PER_TURN) {
+            // The free capacity is the actual one, in which a moving partition uses its source and its target.
+            self.use_capacity(holders(&stored.assignment).iter(), stored);
+            // The policy is judged only by what its question showed: no partition that is being dropped, and
+            // a moving one only at its target. By the actual sum, a correct policy that is asked during moves
+            // would be refused and stopped. Each move still waits for the actual capacity before it begins.
+            if !stored.assignment.is_dropping() {
+                self.invariants
+                    .holds(partition, &stored.spec, &rows.shown_on(partition));
+            }
+        }
+    }
+
+    /// Subtracts a partition's weights from the free capacity of each of these members that has limits.
+    fn use_capacity<'a>(
+        &mut self,
+        members: impl Iterator<Item = &'a MemberIndex>,
+        partition: &PartitionRecord,
+    ) {
+        for member in members {
+            if let Some(free) = self.checked.free_capacity.get_mut(member) {
+                subtract(free, &partition.spec.weights);
+            }
+        }
+    }
+
+    /// Checks the capacities, which need the sums of all weights, and returns the result of the whole check.
+    fn finish(
+        &mut self,
+        rows: &Rows,
+        members: &mut Members<'_, impl View>,
+    ) -> Result<CheckedPlan, String> {
+        let exceeded = self.invariants.check_capacities(members).err();
+        let checked = core::mem::take(&mut self.checked);
+        assert!(
+            checked.plan.len() <= self.seen.len(),
+            "{} rows have become {} moves",
+            self.seen.len(),
+            checked.plan.len()
+        );
+        let Some(problem) = self.problem.take().or(exceeded.map(|it| it.to_string())) else {
+            return Ok(checked);
+        };
+        if self.not_accepting == rows.not_accepting {
+            return Err(problem);
+        }
+        // Since the question, a member has stopped accepting partitions, or has begun again. That can make a
+        // correct plan invalid, and must not count as a fault. All rows are left out instead.
+        Ok(CheckedPlan {
+            left_out: true,
+            free_capacity: checked.free_capacity,
+            ..CheckedPlan::default()
+        })
     }
 }
 
-/// Returns whether both have the same members, and the same one first.
+/// Gives the invariants the facts of a real map. The unit tests of policies give them invented ones.
+impl<V: View> Placement for Members<'_, V> {
+    fn replicas(&self) -> usize {
+        self.record.config.replicas as usize
+    }
+
+    fn member(&mut self, member: MemberIndex) -> MemberFacts<'_> {
+        self.facts(member).into()
+    }
+}
+
+/// Returns whether two lists of members describe the same placement of a partition. The first member is the
+/// owner, so it must be equal. The order of the followers means nothing.
 pub(in crate::partitions) fn same_members(a: &[MemberIndex], b: &[MemberIndex]) -> bool {
-    let rest = |members: &[MemberIndex]| {
-        let mut rest: Vec<MemberIndex> = members.iter().skip(1).copied().collect();
-        rest.sort_unstable();
-        rest
+    let followers = |members: &[MemberIndex]| {
+        let mut followers: Vec<MemberIndex> = members.iter().skip(1).copied().collect();
+        followers.sort_unstable();
+        followers
     };
-    a.first() == b.first() && rest(a) == rest(b)
+    a.first() == b.first() && followers(a) == followers(b)
 }

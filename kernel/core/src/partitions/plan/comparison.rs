@@ -1,7 +1,12 @@
-//! The comparison of two plans for the same question (`folkmoot plugin shadow`).
+//! Compares the plans of two policies for one map, for `folkmoot plugin shadow`. Neither plan is carried out.
 //!
-//! When the answers arrive, moves of the live plan may have begun. So both are checked on a copy of
-//! the map as it was when the question was asked.
+//! The *active* policy is the one that plans for the map, and the *candidate* is the one that an operator tries.
+//! Each time that the map is planned, both get the same *question*, which is a policy's input. Its *trigger* is
+//! the word that names the reason for the plan. If the map has no policy, or that is stopped, the kernel's own
+//! plan stands for the active one.
+//!
+//! When the answers arrive, moves of the live plan may have begun, and the check would leave their rows out. So
+//! both answers are checked on a copy of the map as it was when the question was asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,10 +36,13 @@ const LISTED_MAX: usize = 50;
 pub(crate) struct PlanQuestion {
     map: MapId,
     trigger: &'static str,
+    /// The members and partitions that the row numbers in the answers stand for.
     rows: Rows,
+    /// The copy of the map's record and its partitions.
     state: State,
+    /// The limits of the number of ranges, and the merges that wait.
     notes: RangeNotes,
-    /// All members of the map.
+    /// All members of the map, which `state` does not have.
     roster: MemberCache,
     now: LogTime,
 }
@@ -42,20 +50,23 @@ pub(crate) struct PlanQuestion {
 /// A plan that the kernel would accept.
 struct Accepted {
     plan: BTreeMap<PartitionId, Planned>,
-    /// The splits and merges in words, with their reasons.
+    /// The split or merge of each range in words, and the policy's reason for it.
     changes: BTreeMap<PartitionId, (String, String)>,
+    /// The number of partitions that the policy reports as having too few replicas.
     unplaced: u32,
     scores: Vec<Value>,
 }
 
 impl Maps {
-    /// Returns why a group's map was last planned, unless that was returned before.
+    /// Returns the trigger of the last plan for a group's map, but only once. The shadow polls this, and so
+    /// makes at most one comparison for each live plan.
     pub(crate) fn take_trigger(&mut self, group: &str, view: &impl View) -> Option<&'static str> {
         let (map, _) = view.map_of(group)?;
-        self.controllers.get_mut(&map)?.planner.take_trigger()
+        self.controllers.get_mut(&map)?.planner.last_trigger.take()
     }
 
-    /// Returns the question that a group's policy gets at the moment, with its input tables.
+    /// Begins a comparison. Returns a copy of a group's map, and the tables that both policies get. Returns none
+    /// if the group has no map.
     pub(crate) fn question(
         &self,
         turn: &impl Turn,
@@ -79,20 +90,21 @@ impl Maps {
 }
 
 impl PlanQuestion {
-    /// Returns the active policy, or none if the kernel plans for the map.
+    /// Returns the active policy, or none if the kernel plans for the map: it has no policy, or an open breaker
+    /// has stopped the policy.
     pub(crate) fn active(&self) -> Option<&PolicyConfig> {
         let record = self.record();
         let policy = record.config.policy.as_ref();
         policy.filter(|_| record.breaker.is_none())
     }
 
-    /// Returns the number of partitions of the map.
+    /// Returns the number of partitions in the question.
     pub(crate) fn len(&self) -> usize {
         self.rows.partitions.len()
     }
 
-    /// Describes how the plans differ, or returns none if both put every partition in the same
-    /// place. Without an answer of the active policy, the kernel's own plan takes its place.
+    /// Describes how the plans differ once the answers have arrived, or returns none if they agree. `active` is
+    /// none if the kernel plans for the map.
     pub(crate) fn compare(
         mut self,
         active: Option<PolicyAnswer>,
@@ -100,7 +112,7 @@ impl PlanQuestion {
     ) -> Option<Value> {
         let active = match active {
             Some(answer) => self.check(answer),
-            None => self.kernel_plan(),
+            None => Ok(self.kernel_plan()),
         };
         let candidate = self.check(candidate);
         let mut difference = json!({
@@ -110,10 +122,13 @@ impl PlanQuestion {
         });
         let (active, candidate) = match (&active, &candidate) {
             (Ok(active), Ok(candidate)) => (active, candidate),
+            // Policies that fail in the same way agree.
             (Err(active), Err(candidate)) if active == candidate => return None,
+            // Without two plans, no partitions can be compared, and the summaries show the problem.
             _ => return Some(difference),
         };
-        let elsewhere = self.elsewhere(active, candidate);
+        let elsewhere = self.placed_differently(active, candidate);
+        // Scores and explanations can differ between plans that do the same, and do not count.
         if elsewhere.is_empty() {
             return None;
         }
@@ -126,6 +141,7 @@ impl PlanQuestion {
         Some(difference)
     }
 
+    /// Returns the map's record in the copy. A question is built only for a map that exists, so it has one.
     fn record(&self) -> &MapRecord {
         let Some(record) = self.state.map(self.map) else {
             panic!("the copy of map {} has no record", self.map);
@@ -133,70 +149,66 @@ impl PlanQuestion {
         record
     }
 
-    /// Reads an answer, as the controller of the map does.
+    /// Checks an answer on the copy, as the controller of the map would. An error is the policy's own failure, or
+    /// the reason for which the kernel would refuse the plan.
     fn check(&mut self, answer: PolicyAnswer) -> Result<Accepted, String> {
         let answer = answer.map_err(|failure| failure.to_string())?;
         let record = self.record().clone();
-        let members = Members {
+        let mut members = Members {
             view: &self.state,
             record: &record,
             roster: &mut self.roster,
         };
-        let read = check::read(&answer, &self.rows, self.map, members, self.now);
-        let members = Members {
-            view: &self.state,
-            record: &record,
-            roster: &mut self.roster,
-        };
-        let read = read.and_then(|it| {
+        let checked = check::read(&answer, &self.rows, self.map, &mut members, self.now);
+        let checked = checked.and_then(|it| {
             proposals::read(it, (&answer, &self.rows), (self.map, &self.notes), members)
         });
-        let read = read.map_err(|reason| format!("the kernel refuses the plan: {reason}"))?;
+        let checked = checked.map_err(|reason| format!("the kernel refuses the plan: {reason}"))?;
         Ok(Accepted {
-            changes: read.proposals.changes(),
-            ..Accepted::new(read.plan, &answer)
+            changes: checked.proposals.changes(),
+            ..Accepted::new(checked.plan, &answer)
         })
     }
 
-    fn kernel_plan(&mut self) -> Result<Accepted, String> {
+    /// Returns the kernel's own plan for the copy, in place of an answer of the active policy.
+    fn kernel_plan(&mut self) -> Accepted {
         let record = self.record().clone();
-        let (map, roster) = ((self.map, &record), &mut self.roster);
-        let plan = fallback::plan(&self.state, map, roster, self.now);
-        Ok(Accepted::new(plan, &[]))
+        let plan = fallback::plan(&self.state, self.map, &record, &mut self.roster, self.now);
+        Accepted::new(plan, &[])
     }
 
-    /// Returns the partitions that have another owner, other members or another range after one of the plans.
-    fn elsewhere(&self, active: &Accepted, candidate: &Accepted) -> Vec<PartitionId> {
+    /// Returns the partitions for which the plans choose another owner, other members, or another split or merge.
+    fn placed_differently(&self, active: &Accepted, candidate: &Accepted) -> Vec<PartitionId> {
+        // A partition that neither plan names stays where it is in both.
         let planned = [active, candidate]
             .into_iter()
             .flat_map(|it| it.plan.keys().chain(it.changes.keys()));
         let planned: BTreeSet<PartitionId> = planned.copied().collect();
         let differs = |partition: &PartitionId| {
-            let (one, other) = (
-                self.members(*partition, active),
-                self.members(*partition, candidate),
-            );
-            let [first, second] =
-                [active, candidate].map(|it| it.changes.get(partition).map(|(change, _)| change));
-            !same_members(&one, &other) || first != second
+            let by_active = self.members_after(*partition, active);
+            let by_candidate = self.members_after(*partition, candidate);
+            !same_members(&by_active, &by_candidate)
+                || active.change(*partition) != candidate.change(*partition)
         };
         planned.into_iter().filter(differs).collect()
     }
 
-    /// Returns the members of a partition after a plan, the owner first.
-    fn members(&self, partition: PartitionId, after: &Accepted) -> Vec<MemberIndex> {
+    /// Returns the members of a partition after a plan, the owner first. A plan lists only moves, so any other
+    /// partition keeps its members.
+    fn members_after(&self, partition: PartitionId, after: &Accepted) -> Vec<MemberIndex> {
         match after.plan.get(&partition) {
             Some(it) => it.target.members.clone(),
-            None => self.present(partition),
+            None => self.members_before(partition),
         }
     }
 
-    /// Returns the present members of a partition, the owner first.
-    fn present(&self, partition: PartitionId) -> Vec<MemberIndex> {
+    /// Returns the members that a partition had at the time of the question, the owner first.
+    fn members_before(&self, partition: PartitionId) -> Vec<MemberIndex> {
         let record = self.state.partition(self.map, partition);
         record.map_or_else(Vec::new, |record| owner_first(&record.assignment))
     }
 
+    /// Describes one partition on which the plans differ: its members before, and what each plan does and why.
     fn describe(&self, partition: PartitionId, active: &Accepted, candidate: &Accepted) -> Value {
         let record = self.record();
         let names = |members: Vec<MemberIndex>| -> Vec<&str> {
@@ -206,19 +218,20 @@ impl PlanQuestion {
             names.map(String::as_str).collect()
         };
         let after = |accepted: &Accepted| {
+            // A range that is split or merged is shown with that change, in place of a move.
             if let Some((change, says)) = accepted.changes.get(&partition) {
-                let members = names(self.present(partition));
+                let members = names(self.members_before(partition));
                 return json!({ "members": members, "change": change, "says": says });
             }
             let says = accepted
                 .plan
                 .get(&partition)
                 .map_or("", |it| &it.explanation);
-            json!({ "members": names(self.members(partition, accepted)), "says": says })
+            json!({ "members": names(self.members_after(partition, accepted)), "says": says })
         };
         json!({
             "partition": partition,
-            "now": names(self.present(partition)),
+            "now": names(self.members_before(partition)),
             "active": after(active),
             "candidate": after(candidate),
         })
@@ -226,6 +239,8 @@ impl PlanQuestion {
 }
 
 impl Accepted {
+    /// Indexes a checked plan by its partitions, without splits and merges. `answer` has the figures that the
+    /// policy reports about it, and is empty for the kernel's own plan.
     fn new(plan: Plan, answer: &[Table]) -> Self {
         let unplaced = answer.iter().find(|table| table.name == "unplaced");
         Self {
@@ -235,8 +250,16 @@ impl Accepted {
             scores: scores(answer),
         }
     }
+
+    /// Returns the split or merge of a range in words, if the plan has one. The policy's reason is not part of
+    /// it, because two policies can explain the same change differently.
+    fn change(&self, partition: PartitionId) -> Option<&str> {
+        let (change, _reason) = self.changes.get(&partition)?;
+        Some(change)
+    }
 }
 
+/// Describes one side of a comparison: the figures of its plan, or the reason why it has none.
 fn summary(plan: &Result<Accepted, String>) -> Value {
     match plan {
         Ok(accepted) => json!({

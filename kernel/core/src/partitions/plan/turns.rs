@@ -1,125 +1,152 @@
-//! The check of an answer, and the kernel's own plan. For a large map, both take several turns, in
-//! which they see the members as they were in the first one (rule R68).
+//! Spreads two long tasks of a map's controller over several of the leader's turns, so that a large map does
+//! not delay other work (rule R68): the check of a policy's answer, and the *fallback*, which is the kernel's
+//! own plan.
+//!
+//! Each task keeps a *roster*, a cache of the members' states from its first turn. It thus treats all
+//! partitions alike, even if a member changes meanwhile.
+//!
+//! A finished plan becomes the controller's *targets*, the moves that wait to begin. A *follow-up* is one more
+//! plan after those moves have ended.
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::partition::MapRecord;
 
-use super::super::Controller;
-use super::super::roster::MemberCache;
 use super::check::{CheckedPlan, PlanCheck};
-use super::fallback::OwnPlan;
+use super::fallback::{FallbackPlan, Scope};
 use super::input::Rows;
-use super::{FinalReplan, held_back};
+use super::planner::FollowUp;
+use super::without_frozen_moves;
+use crate::partitions::Controller;
 use crate::partitions::moves::urgency::{Class, Members};
+use crate::partitions::roster::MemberCache;
 use crate::policy::Table;
 use crate::state::View;
 use crate::turn::Turn;
 
+/// The check of an answer, between two of its turns.
 #[derive(Debug)]
-pub(super) struct Checking {
+pub(super) struct CheckInProgress {
     check: PlanCheck,
     roster: MemberCache,
 }
 
+/// The fallback, between two of its turns.
 #[derive(Debug)]
-pub(super) struct FallingBack {
-    own: OwnPlan,
+pub(super) struct FallbackInProgress {
+    fallback: FallbackPlan,
     roster: MemberCache,
+    /// The planner's generation in the first turn. It has risen if the map or a member has changed since.
     generation: u64,
 }
 
 impl Controller {
-    /// Returns whether a plan is being made, checked or sorted. No planned move begins meanwhile.
+    /// Returns whether a plan is being made, checked, or sorted into the targets. No planned move begins
+    /// meanwhile, because it could take capacity that the coming plan has counted as free.
     pub(in crate::partitions) fn is_planning(&self) -> bool {
         self.planner.checking.is_some()
-            || self.planner.falling_back.is_some()
+            || self.planner.fallback.is_some()
             || !self.targets.is_sorted()
     }
 
-    /// Begins or continues the check of an answer. Its last turn returns the result, and the present members.
+    /// Begins or continues the check of a policy's answer to the question with these `rows`. Returns none if
+    /// it needs another turn. The last turn returns the plan or the reason for refusing it, and a roster of
+    /// the present members.
     pub(super) fn check_answer(
         &mut self,
         turn: &impl Turn,
-        (map, record): (MapId, &MapRecord),
-        answer: (&[Table], &Rows),
+        map: MapId,
+        record: &MapRecord,
+        answer: &[Table],
+        rows: &Rows,
     ) -> Option<(Result<CheckedPlan, String>, MemberCache)> {
-        let (view, now) = (turn.view(), turn.log_time());
-        let present = || MemberCache::for_plan(view, (map, record), now);
-        let is_first = self.planner.checking.is_none();
-        let Checking { check, roster } = self.planner.checking.get_or_insert_with(|| {
-            let roster = present();
-            let check = PlanCheck::new(roster.known(), now);
-            Checking { check, roster }
-        });
-        let checked = check.advance(
-            answer,
-            map,
-            Members {
-                view,
-                record,
-                roster,
-            },
-        )?;
-        let ended = self.planner.checking.take().filter(|_| is_first);
-        Some((checked, ended.map_or_else(present, |it| it.roster)))
-    }
-
-    /// Begins the kernel's own plan, for everything that it covers or only for partitions without an
-    /// owner.
-    pub(super) fn fall_back(
-        &mut self,
-        turn: &impl Turn,
-        map: (MapId, &MapRecord),
-        unowned_only: bool,
-    ) {
-        let (view, now) = (turn.view(), turn.log_time());
-        let roster = MemberCache::for_plan(view, map, now);
-        self.planner.falling_back = Some(FallingBack {
-            own: OwnPlan::new(roster.known(), (view.zxid(), now), unowned_only),
-            roster,
-            generation: self.planner.generation,
-        });
-        self.continue_own_plan(turn, map);
-    }
-
-    /// Continues that plan, and uses it once it is complete. Returns false if it needs another turn.
-    pub(super) fn continue_own_plan(
-        &mut self,
-        turn: &impl Turn,
-        (map, record): (MapId, &MapRecord),
-    ) -> bool {
+        assert!(
+            self.planner.fallback.is_none(),
+            "an answer for map {map} is checked while the fallback plans"
+        );
         let view = turn.view();
-        let completes = |FallingBack { own, roster, .. }: &mut FallingBack| {
-            own.advance(
-                map,
-                Members {
-                    view,
-                    record,
-                    roster,
-                },
-            )
+        let now = turn.log_time();
+        let present_roster = || MemberCache::for_plan(view, (map, record), now);
+        let is_first_turn = self.planner.checking.is_none();
+        let CheckInProgress { check, roster } = self.planner.checking.get_or_insert_with(|| {
+            let roster = present_roster();
+            let check = PlanCheck::new(roster.known(), now);
+            CheckInProgress { check, roster }
+        });
+        let mut members = Members {
+            view,
+            record,
+            roster,
         };
-        let Some(FallingBack {
-            own, generation, ..
-        }) = self.planner.falling_back.take_if(completes)
+        let checked = check.advance(answer, rows, map, &mut members)?;
+        // The caller carries out the answer's splits and merges in this turn. Unlike moves, they get no
+        // second check, so they must not rely on the roster of an earlier turn.
+        let roster = match self.planner.checking.take() {
+            Some(ended) if is_first_turn => ended.roster,
+            _ => present_roster(),
+        };
+        Some((checked, roster))
+    }
+
+    /// Begins the fallback for the partitions in `scope`, and does its first turn. For a small map, that
+    /// completes it.
+    pub(super) fn begin_fallback(
+        &mut self,
+        turn: &impl Turn,
+        map: MapId,
+        record: &MapRecord,
+        scope: Scope,
+    ) {
+        assert!(
+            self.planner.fallback.is_none() && self.planner.checking.is_none(),
+            "the fallback for map {map} begins while another plan is made or checked"
+        );
+        let view = turn.view();
+        let now = turn.log_time();
+        let roster = MemberCache::for_plan(view, (map, record), now);
+        self.planner.fallback = Some(FallbackInProgress {
+            fallback: FallbackPlan::new(roster.known(), view.zxid(), now, scope),
+            roster,
+            generation: self.planner.generation(),
+        });
+        self.continue_fallback(turn, map, record);
+    }
+
+    /// Does one turn of the fallback, if one is in progress. Once its plan is complete, the moves become
+    /// targets, and the planner has no fallback any more.
+    pub(super) fn continue_fallback(&mut self, turn: &impl Turn, map: MapId, record: &MapRecord) {
+        let completes = |running: &mut FallbackInProgress| {
+            let mut members = Members {
+                view: turn.view(),
+                record,
+                roster: &mut running.roster,
+            };
+            running.fallback.advance(map, &mut members)
+        };
+        let Some(FallbackInProgress {
+            fallback,
+            generation,
+            ..
+        }) = self.planner.fallback.take_if(completes)
         else {
-            return self.planner.falling_back.is_none();
+            return;
         };
-        let plan = held_back(record, own.plan);
-        if own.unowned_only {
-            self.add(plan);
-        } else {
-            // A repair can be the first part of a move.
-            let mut classes = plan.iter().map(|it| it.target.class);
-            let has_rest =
-                own.left_out || classes.any(|it| matches!(it, Class::Repair | Class::Drain));
-            self.planner.final_replan = has_rest.then_some(FinalReplan {
-                generation,
-                is_whole: false,
-            });
-            self.adopt(plan);
+        let plan = without_frozen_moves(record, fallback.plan);
+        match fallback.scope {
+            // The policy is still in charge, so the targets of its last plan must stay.
+            Scope::Unowned => self.add_targets(record, plan),
+            Scope::All => {
+                // A repair or a drain can be only the urgent part of a move, such as one to a pinned
+                // member. Without a follow-up, nothing would plan the rest, or the omitted partitions.
+                let is_partial = plan
+                    .iter()
+                    .any(|it| matches!(it.target.class, Class::Repair | Class::Drain));
+                self.planner.follow_up = (fallback.left_out || is_partial).then_some(FollowUp {
+                    generation,
+                    verifies: false,
+                });
+                self.replace_targets(record, plan);
+            }
         }
         self.waits_changed(turn);
-        true
     }
 }

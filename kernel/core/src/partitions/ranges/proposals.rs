@@ -99,7 +99,7 @@ pub(in crate::partitions) fn read(
         rows,
         notes,
         members,
-        room: core::mem::take(&mut checked.room),
+        room: core::mem::take(&mut checked.free_capacity),
         dropped: proposed.dropped,
     };
     checked.proposals = Proposals {

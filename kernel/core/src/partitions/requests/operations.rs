@@ -399,7 +399,7 @@ fn preview(
         // Planning a partition and describing the plan cost more than reading it.
         builder.charge(4 * record.partitions as usize);
         let now = builder.stamp().log_time;
-        let plan = preview::kernel_plan(builder.view(), (map, record), now);
+        let plan = preview::kernel_plan(builder.view(), map, record, now);
         return Ok(Outcome::Planned(plan));
     };
     check_policy(builder, &choice)?;

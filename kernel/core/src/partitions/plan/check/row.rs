@@ -1,152 +1,221 @@
-//! Checks one row of a rebalancer's plan.
+//! Checks one *row* of a policy's plan, which names the members that a partition should have, and turns it into
+//! the *target* of a move (rules R37, R38, R41).
+//!
+//! The policy has planned for the state in its *question*, which can have changed since. So a row that cannot
+//! be carried out is an error only if it breaks an invariant. Otherwise, the check records why the kernel
+//! departs from it:
+//!
+//! - A row is *left out* if it can be possible later, and *partial* if only its urgent part may begin. In both
+//!   cases, the policy is asked again after the other moves.
+//! - A row is *overruled* if the kernel does something else. A policy is normally stopped if it still balances
+//!   after its moves have ended. This flag prevents that, because the map is then not as the policy has planned.
+//!
+//! A member gets a new *incarnation* each time that it joins. A *cordoned* member keeps its partitions, but
+//! gets no new ones. The *census* of a partition sorts its replicas by the states of their members.
 
 use std::borrow::Cow;
 
-use folkmoot_proto::partition::{MapRecord, MemberIndex, Owner, PartitionId, PartitionRecord};
+use folkmoot_proto::partition::{
+    Assignment, MemberIndex, Owner, PartitionId, PartitionRecord, PartitionSpec,
+};
 use folkmoot_proto::{MapId, Zxid};
 
 use super::{PlanCheck, same_members};
 use crate::mutation::{self, Mutation};
-use crate::partitions::invariants::{MemberFacts, PartitionFacts, Placement};
-use crate::partitions::moves::urgency::{Class, Members};
+use crate::partitions::invariants::PartitionFacts;
+use crate::partitions::moves::urgency::{Class, Members, ReplicaCensus};
 use crate::partitions::plan::Target;
-use crate::partitions::roster::{MemberCache, MemberView};
+use crate::partitions::roster::MemberCache;
 use crate::state::View;
 
-/// The present placement of a map.
-pub(super) struct InState<'a, V: View> {
-    pub(super) view: &'a V,
-    pub(super) map: MapId,
-    pub(super) record: &'a MapRecord,
-    pub(super) roster: &'a mut MemberCache,
+/// A row of a plan, with the state that the question showed.
+pub(super) struct Row {
+    pub(super) partition: PartitionId,
+    /// The partition's owner in the question.
+    pub(super) shown_owner: Option<Owner>,
+    /// The planned members, the next owner first. Each has its incarnation in the question, unless it was absent.
+    pub(super) members: Vec<(MemberIndex, Option<Zxid>)>,
 }
 
-impl<V: View> Placement for InState<'_, V> {
-    fn replicas(&self) -> usize {
-        self.record.config.replicas as usize
-    }
-
-    fn member(&mut self, member: MemberIndex) -> MemberFacts<'_> {
-        self.facts(member).into()
+impl Row {
+    /// Returns whether the partition's owner and the planned members are still as the question showed them.
+    fn is_current(&self, assignment: &Assignment, members: &mut Members<'_, impl View>) -> bool {
+        let are_members_current = self.members.iter().all(|(member, shown_incarnation)| {
+            let facts = members.facts(*member);
+            // An absent member can have been removed from the map since. It has no incarnation before or
+            // after that, so only its empty name shows the change.
+            facts.incarnation == *shown_incarnation && !facts.name.is_empty()
+        });
+        are_members_current && assignment.owner == self.shown_owner
     }
 }
 
-impl<'a, V: View> InState<'a, V> {
-    /// Returns a partition that exists, and is not being dropped.
-    fn planned(&self, partition: PartitionId) -> Option<&'a PartitionRecord> {
-        let record = self.view.partition(self.map, partition);
-        record.filter(|record| !record.assignment.is_dropping())
-    }
-
-    fn facts(&mut self, member: MemberIndex) -> &MemberView {
-        self.roster.member(self.view, self.record, member)
-    }
-
-    fn owns(&mut self, owner: Option<Owner>) -> bool {
-        owner.is_some_and(|owner| self.facts(owner.member).incarnation == Some(owner.incarnation))
-    }
+/// A row that keeps the invariants, with the present state of its partition.
+struct ValidRow<'a> {
+    partition: PartitionId,
+    stored: &'a PartitionRecord,
+    /// The planned members, the next owner first.
+    planned: &'a [MemberIndex],
+    /// The members that have a replica at present.
+    present: &'a [MemberIndex],
+    /// Whether the partition is frozen, but may move because it needs a repair or a drain.
+    is_thawed: bool,
 }
 
 impl PlanCheck {
-    /// Returns the target that a row describes. `owner` is the partition's owner at the time of the
-    /// question. Returns none if the row changes nothing, or if the state has changed since the
-    /// question, which is not a fault of the policy.
-    pub(super) fn target(
+    /// Checks a row, and returns the target of its move. Returns none if the row leads to no move at present.
+    /// An error names the broken invariant, and refuses the whole plan.
+    pub(super) fn check_row(
         &mut self,
-        state: &mut InState<'_, impl View>,
-        partition: PartitionId,
-        owner: Option<Owner>,
-        seen: Vec<(MemberIndex, Option<Zxid>)>,
+        map: MapId,
+        members: &mut Members<'_, impl View>,
+        row: &Row,
     ) -> Result<Option<Target>, String> {
-        let Some(record) = state.planned(partition) else {
+        let partition = row.partition;
+        let stored = members.view.partition(map, partition);
+        let Some(stored) = stored.filter(|it| !it.assignment.is_dropping()) else {
+            // The partition was dropped, split or merged since the question.
             return Ok(None);
         };
-        let assignment = &record.assignment;
-        let mut as_seen = seen.iter();
-        let as_seen = as_seen.all(|(member, seen)| {
-            let facts = state.facts(*member);
-            // An offline member can have been removed since.
-            facts.incarnation == *seen && !facts.name.is_empty()
-        });
-        let members: Vec<MemberIndex> = seen.into_iter().map(|(member, _)| member).collect();
-        if (!as_seen || assignment.owner != owner) && !mutation::is_on(Mutation::StalePlan) {
-            // Other rows can count on the room that this one would have made.
-            self.invariants.plans(partition, &record.spec, &members);
+        let assignment = &stored.assignment;
+        let planned = Vec::from_iter(row.members.iter().map(|(member, _)| *member));
+        // If a planned member has crashed while the policy computed, the move would give the partition to a
+        // dead process. If the owner has changed, the move could undo a failover or an operator's move.
+        if !row.is_current(assignment, members) && !mutation::is_on(Mutation::StalePlan) {
+            // Other rows can count on the capacity that this one frees. If the partition counted on its
+            // present members, those rows would seem to exceed a capacity, and the plan would be refused.
+            self.invariants.plans(partition, &stored.spec, &planned);
             self.checked.left_out = true;
             return Ok(None);
         }
-        let owner = assignment.owner.map(|owner| owner.member);
-        let owns = state.owns(assignment.owner);
-        let kept: Vec<MemberIndex> = assignment
-            .replicas
-            .iter()
-            .map(|replica| replica.member)
-            .collect();
-        let mut spec = Cow::Borrowed(&record.spec);
-        let replicas = state.record.config.replicas;
-        let is_thawed = spec.frozen
-            && !state
-                .roster
-                .is_frozen((partition, record), replicas, self.now);
-        if is_thawed {
-            spec.to_mut().frozen = false;
-        }
-        if spec.allowed.is_empty() && !state.roster.decliners(partition).is_empty() {
-            // The policy has seen a list of allowed members, which frees it from the rule for zones.
-            spec.to_mut().allowed = state.roster.known().keys().copied().collect();
-        }
+        // An owner whose member has restarted or is gone no longer counts (rule R33).
+        let owner = members.owner(assignment);
+        let present = Vec::from_iter(assignment.replicas.iter().map(|replica| replica.member));
+        // A frozen partition would otherwise stay with a draining or failing owner.
+        let configured = members.record.config.replicas;
+        let roster = &*members.roster;
+        let is_thawed =
+            stored.spec.frozen && !roster.is_frozen((partition, stored), configured, self.now);
         let facts = PartitionFacts {
             partition,
-            spec: &spec,
-            members: &kept,
-            owner: owner.filter(|_| owns),
+            spec: &spec_as_shown(roster, partition, &stored.spec, is_thawed),
+            members: &present,
+            owner,
         };
-        let checked = self.invariants.check(state, facts, &members);
-        checked.map_err(|broken| broken.to_string())?;
-        // Offline members that may return get nothing new.
-        let mut lives = members.clone();
-        lives.retain(|member| state.facts(*member).lives());
-        let mut all = Members {
-            view: state.view,
-            record: state.record,
-            roster: &mut *state.roster,
+        let verdict = self.invariants.check(members, facts, &planned);
+        verdict.map_err(|broken| broken.to_string())?;
+        let row = ValidRow {
+            partition,
+            stored,
+            planned: &planned,
+            present: &present,
+            is_thawed,
         };
-        let standing = all.standing((partition, assignment), self.now);
-        if let Some(movement) = assignment
-            .movement
-            .as_ref()
-            .filter(|_| standing.stalled.is_none() && all.is_moving(assignment))
-        {
-            self.checked.left_out |= !same_members(&movement.target, &lives);
-            return Ok(None);
+        Ok(self.target(members, &row))
+    }
+
+    /// Returns the move that may begin for a valid row, if there is one, and counts its new replicas.
+    fn target(
+        &mut self,
+        members: &mut Members<'_, impl View>,
+        row: &ValidRow<'_>,
+    ) -> Option<Target> {
+        let partition = row.partition;
+        let assignment = &row.stored.assignment;
+        // A row may keep an absent member that is expected to return. That member cannot prepare, so a move
+        // that included it would wait until its timeout.
+        let mut live = row.planned.to_vec();
+        live.retain(|member| members.facts(*member).lives());
+        let census = members.standing((partition, assignment), self.now);
+        // A partition has only one move at a time. The exception is a stalled move, which waits for members
+        // that do not get ready while the partition has no owner: a plan can give it other members.
+        let is_busy = census.stalled.is_none() && members.is_moving(assignment);
+        if is_busy && let Some(movement) = &assignment.movement {
+            // If the row only repeats the move in progress, nothing remains to be asked for.
+            self.checked.left_out |= !same_members(&movement.target, &live);
+            return None;
         }
-        let mut now = kept.clone();
-        now.sort_by_key(|member| Some(*member) != owner);
-        let is_same = owns && same_members(&now, &members);
-        let admitted = all
-            .admit(&standing, (&lives, &record.spec.allowed))
-            .filter(|_| !is_same);
-        let is_held = is_thawed && matches!(admitted, Some((Class::Balance, _)));
-        let next = lives.first().filter(|it| Some(**it) != owner);
-        self.checked.is_overruled |= is_held || next.is_some_and(|it| all.facts(*it).cordoned);
-        self.checked.is_overruled |= standing.waits || !standing.lagging.is_empty();
-        let Some((class, admitted)) = admitted.filter(|_| !is_held) else {
-            return Ok(None);
-        };
-        self.checked.is_overruled |= admitted.len() > lives.len();
-        self.checked.is_partial |= class != Class::Balance && !same_members(&admitted, &lives);
-        for member in members.iter().filter(|member| !kept.contains(member)) {
+        let (class, admitted) = self.admit(members, row, &census, &live)?;
+        assert!(
+            !census.waits,
+            "a policy moves partition {partition}, which waits for the member with its data"
+        );
+        // The kernel keeps a replica that the row removes without a replacement.
+        self.checked.is_overruled |= admitted.len() > live.len();
+        // A move for balance must not use the limits of a repair or a drain, so it waits for the next plan.
+        self.checked.is_partial |= class != Class::Balance && !same_members(&admitted, &live);
+        // Only the capacities of members that gain a replica are checked. Otherwise, one member that is
+        // already too full would make every plan invalid.
+        let is_new = |member: &&MemberIndex| !row.present.contains(member);
+        for member in row.planned.iter().filter(is_new) {
             self.invariants.gets_partitions(*member);
         }
-        self.take_room(admitted.iter().filter(|it| !kept.contains(it)), record);
-        let incarnations = admitted.iter().filter_map(|it| all.facts(*it).incarnation);
-        Ok(Some(Target {
-            incarnations: incarnations.collect(),
+        self.use_capacity(admitted.iter().filter(is_new), row.stored);
+        let incarnation = |member: &MemberIndex| members.facts(*member).incarnation;
+        let incarnations = Vec::from_iter(admitted.iter().filter_map(incarnation));
+        assert_eq!(
+            incarnations.len(),
+            admitted.len(),
+            "the target {admitted:?} of partition {partition} has a member that is not alive"
+        );
+        Some(Target {
             members: admitted,
+            incarnations,
             owner: assignment.owner,
             class,
-            stalled: standing.stalled,
-            replicas: members.len(),
-        }))
+            stalled: census.stalled,
+            replicas: row.planned.len(),
+        })
     }
+
+    /// Returns the class and the members of the move towards a row's `live` members, or none if the row changes
+    /// nothing or the partition must not move. Records whether that overrules the row.
+    fn admit(
+        &mut self,
+        members: &mut Members<'_, impl View>,
+        row: &ValidRow<'_>,
+        census: &ReplicaCensus,
+        live: &[MemberIndex],
+    ) -> Option<(Class, Vec<MemberIndex>)> {
+        let owner = row.stored.assignment.owner.map(|owner| owner.member);
+        let mut owner_first = row.present.to_vec();
+        owner_first.sort_by_key(|member| Some(*member) != owner);
+        // Without a valid owner, even the same members need a move, which promotes one of them.
+        let changes_nothing = census.owner.is_some() && same_members(&owner_first, row.planned);
+        // The same rule admits the moves of the kernel's own plan.
+        let admitted = members.admit(census, (live, &row.stored.spec.allowed));
+        let admitted = admitted.filter(|_| !changes_nothing);
+
+        // The policy saw a thawed partition as not frozen, and can use that for a move for balance.
+        let breaks_freeze = row.is_thawed && matches!(admitted, Some((Class::Balance, _)));
+        // The invariants let a cordoned member keep its replica, but the kernel does not promote it.
+        let new_owner = live.first().filter(|it| Some(**it) != owner);
+        let promotes_cordoned = new_owner.is_some_and(|it| members.facts(*it).cordoned);
+        // The question shows neither that a partition waits for the member with its data, nor the outdated
+        // replicas that are still catching up. Both can keep the move from beginning.
+        let has_hidden_obstacle = census.waits || !census.lagging.is_empty();
+        self.checked.is_overruled |= breaks_freeze || promotes_cordoned || has_hidden_obstacle;
+        admitted.filter(|_| !breaks_freeze)
+    }
+}
+
+/// Returns the settings of a partition by which its row is judged. The question shows two of them differently
+/// from the stored `spec`, and a policy that obeys its question must not be refused.
+fn spec_as_shown<'a>(
+    roster: &MemberCache,
+    partition: PartitionId,
+    spec: &'a PartitionSpec,
+    is_thawed: bool,
+) -> Cow<'a, PartitionSpec> {
+    let mut spec = Cow::Borrowed(spec);
+    if is_thawed {
+        spec.to_mut().frozen = false;
+    }
+    if spec.allowed.is_empty() && !roster.decliners(partition).is_empty() {
+        // The question hides members that have declined the partition by a list of allowed members, and such
+        // a list frees a policy from spreading replicas over zones. This list has all members, because a row
+        // that names a decliner is no fault: it only does not move the partition.
+        spec.to_mut().allowed = roster.known().keys().copied().collect();
+    }
+    spec
 }

@@ -1,70 +1,72 @@
-//! Reads the tables of a rebalancer's answer.
+//! Reads the tables of a policy's answer (`docs/internals/policy-tables.md`).
+//!
+//! A table is a set of named columns. `assign` has one row for each partition to move, `unplaced` one for each
+//! partition with too few replicas, and `reasons` has texts that rows of the others name by number.
+//!
+//! The policy is not trusted, so any column can be missing, or have a wrong type or length. In `assign`, that is
+//! an error. The other two only inform operators, so their defects do not refuse a plan.
 
 use std::collections::BTreeMap;
 
 use crate::partitions::VISITS_PER_TURN;
 use crate::policy::{Cells, Table};
 
+/// Number of different reasons for unplaced partitions that operators see.
 const UNPLACED_REASONS_MAX: usize = 8;
+/// Maximum length of a reason, in characters. Reasons are logged, so a policy must not choose their size.
+const REASON_CHARS_MAX: usize = 200;
 
-/// A row of `assign`.
-pub(super) struct Assigned {
+/// A row of `assign`. Its partition and members are row numbers in the policy's input, and not checked yet.
+pub(super) struct AssignRow {
     pub(super) partition: u32,
+    /// The planned members, the next owner first.
     pub(super) members: Vec<u32>,
     pub(super) priority: u32,
     pub(super) explanation: String,
 }
 
-/// Returns as many rows from `first` on as one turn checks.
+/// Returns the rows of the table `assign` from the row `first` on, as many as the leader checks in one turn.
+/// `answer` has all tables, for the reasons. An error describes a malformed column.
 pub(super) fn read_assign(
-    table: &Table,
+    assign: &Table,
     answer: &[Table],
     first: usize,
-) -> Result<Vec<Assigned>, String> {
-    let rows = table.rows as usize;
-    let partition = u32s(table, "partition")?.ok_or("assign has no column partition")?;
-    let members = u32s(table, "members")?.ok_or("assign has no column members")?;
-    let offsets = u32s(table, "members.offsets")?.ok_or("assign has no column members.offsets")?;
-    let priority = u32s(table, "priority")?;
-    let reason = u32s(table, "reason")?;
-    let per_row = [Some(partition), priority, reason];
-    if per_row
+) -> Result<Vec<AssignRow>, String> {
+    let rows = assign.rows as usize;
+    let partitions = u32s(assign, "partition")?.ok_or("assign has no column partition")?;
+    // The lists of all rows follow each other in `members`. That of row n lies between the offsets n and n + 1.
+    let members = u32s(assign, "members")?.ok_or("assign has no column members")?;
+    let offsets = u32s(assign, "members.offsets")?.ok_or("assign has no column members.offsets")?;
+    let priorities = u32s(assign, "priority")?;
+    let reasons = u32s(assign, "reason")?;
+    // With a short column, the loop below would end early, and a part of the plan would pass for the whole.
+    let mut per_row = [Some(partitions), priorities, reasons]
         .into_iter()
-        .flatten()
-        .any(|cells| cells.len() != rows)
-        || offsets.len() != rows + 1
-    {
+        .flatten();
+    if per_row.any(|cells| cells.len() != rows) || offsets.len() != rows + 1 {
         return Err("the columns of assign differ in length".to_owned());
     }
+    let ends = offsets.iter().skip(1);
+    let lists = offsets.iter().zip(ends);
+    let all = partitions.iter().zip(lists).enumerate();
     let mut assigned = Vec::new();
-    for (row, (partition, ends)) in partition
-        .iter()
-        .zip(offsets.windows(2))
-        .enumerate()
-        .skip(first)
-        .take(VISITS_PER_TURN)
-    {
-        let range = match *ends {
-            [from, to] => from as usize..to as usize,
-            _ => 0..0,
-        };
+    for (row, (partition, (start, end))) in all.skip(first).take(VISITS_PER_TURN) {
         let members = members
-            .get(range)
+            .get(*start as usize..*end as usize)
             .ok_or("assign.members.offsets are out of range")?;
-        let reason = reason.and_then(|cells| cells.get(row)).copied();
-        assigned.push(Assigned {
+        let optional = |column: Option<&[u32]>| column?.get(row).copied();
+        assigned.push(AssignRow {
             partition: *partition,
             members: members.to_vec(),
-            priority: priority
-                .and_then(|cells| cells.get(row))
-                .copied()
-                .unwrap_or_default(),
-            explanation: reason_text(answer, reason),
+            priority: optional(priorities).unwrap_or_default(),
+            explanation: reason_text(answer, optional(reasons)),
         });
     }
     Ok(assigned)
 }
 
+/// Returns the column `name` of a table, or none if it is missing, which an optional column may be. A column of
+/// another type is an error.
 pub(in crate::partitions) fn u32s<'a>(
     table: &'a Table,
     name: &str,
@@ -76,7 +78,8 @@ pub(in crate::partitions) fn u32s<'a>(
     }
 }
 
-/// Returns the number of partitions that the policy has not placed, for its most frequent reasons.
+/// Returns the policy's most frequent reasons for not placing a partition, each with its number of partitions.
+/// Operators see them with the map, and in previews. Rows without a reason count under an empty text.
 pub(in crate::partitions) fn unplaced(answer: &[Table]) -> Vec<(String, u64)> {
     let Some(table) = answer.iter().find(|table| table.name == "unplaced") else {
         return Vec::new();
@@ -90,17 +93,18 @@ pub(in crate::partitions) fn unplaced(answer: &[Table]) -> Vec<(String, u64)> {
     counts.sort_by_key(|(_, count)| core::cmp::Reverse(*count));
     let counts = counts.into_iter().take(UNPLACED_REASONS_MAX);
     counts
-        .map(|(row, count)| (reason_text(answer, row), count))
+        .map(|(reason, count)| (reason_text(answer, reason), count))
         .collect()
 }
 
-/// Returns the beginning of a row of `reasons`.
+/// Returns the text in a row of `reasons`, cut to its maximum length. It is empty if the policy has named no
+/// row, or one that does not exist.
 pub(in crate::partitions) fn reason_text(answer: &[Table], row: Option<u32>) -> String {
     let reasons = answer.iter().find(|table| table.name == "reasons");
     let text = match (reasons.and_then(|table| table.column("text")), row) {
         (Some(Cells::Strings(texts)), Some(row)) => texts.get(row as usize),
         _ => None,
     };
-    text.map(|text| text.chars().take(200).collect())
+    text.map(|text| text.chars().take(REASON_CHARS_MAX).collect())
         .unwrap_or_default()
 }

@@ -1,4 +1,8 @@
-//! The tables of a rebalancer's input that describe members.
+//! The tables of a policy's input that describe members: `members` and `meta`. The leader builds them once for
+//! each call to the policy, and `docs/internals/policy-tables.md` defines their columns.
+//!
+//! Both get all members of the map, including absent ones. A member's position among them is its *row*, by which
+//! the other tables and the policy's answer name it.
 
 use std::collections::BTreeMap;
 
@@ -11,74 +15,96 @@ use crate::partitions::roster::MemberView;
 use crate::policy::{Cells, Table};
 use crate::state::View;
 
+/// The column of each dimension of a member's capacity.
 const CAPACITIES: [&str; DIMENSIONS] = ["capacity", "capacity-2", "capacity-3", "capacity-4"];
+/// The capacity of a member that has declared none in a dimension.
+const UNLIMITED: u64 = u64::MAX;
 
-pub(super) fn member_table(facts: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Table {
-    let all = || facts.values();
+/// The values of the column `live`.
+enum Liveness {
+    /// The member has left, or its time to return has ended.
+    Gone = 0,
+    Live = 1,
+    /// The member is absent, but keeps its replicas until its offline delay ends (rule R38).
+    Awaited = 2,
+}
+
+/// The values of the column `intent`.
+enum Intent {
+    Serving = 0,
+    /// The member keeps its partitions, but gets no new ones.
+    Cordoned = 1,
+    /// The member's partitions must move away.
+    Draining = 2,
+}
+
+/// Returns the table `members`, with one row for each member as it is at `now`.
+pub(super) fn member_table(members: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Table {
+    let all = || members.values();
     let live = |it: &MemberView| match (it.lives(), it.is_within_offline_delay(now)) {
-        (true, _) => 1,
-        (false, true) => 2,
-        (false, false) => 0,
+        (true, _) => Liveness::Live as u32,
+        (false, true) => Liveness::Awaited as u32,
+        (false, false) => Liveness::Gone as u32,
     };
+    // A draining member can also be cordoned. If it were shown as that, its partitions would stay.
     let intent = |it: &MemberView| match (it.draining, it.cordoned) {
-        (true, _) => 2,
-        (false, true) => 1,
-        (false, false) => 0,
+        (true, _) => Intent::Draining as u32,
+        (false, true) => Intent::Cordoned as u32,
+        (false, false) => Intent::Serving as u32,
     };
+    // The time when the member last joined or left, or 0 if none is recorded.
     let since = |it: &MemberView| it.conduct.changed.unwrap_or_default().0;
     let failures = |it: &MemberView| it.conduct.recent_failures(now);
+    // The record keeps a failure after it has stopped counting. The policy must not see a time without a count.
     let failed_at = |it: &MemberView| {
         let recent = it.conduct.failed.filter(|_| failures(it) > 0);
         recent.map_or(0, |failed| failed.at.0)
     };
     let key = |it: &MemberView| key_hash(it.name.as_bytes());
-    let mut table = Table::new("members", facts.len())
-        .with(
-            "name",
-            Cells::Strings(all().map(|it| it.name.clone()).collect()),
-        )
+    let names = all().map(|it| it.name.clone());
+    let zones = all().map(|it| it.zone.clone());
+    let mut table = Table::new("members", members.len())
+        .with("name", Cells::Strings(names.collect()))
         .with("key", Cells::U64s(all().map(key).collect()))
         .with("live", Cells::U32s(all().map(live).collect()))
-        .with(
-            "topology",
-            Cells::Strings(all().map(|it| it.zone.clone()).collect()),
-        )
+        .with("topology", Cells::Strings(zones.collect()))
         .with("since", Cells::U64s(all().map(since).collect()))
         .with("failures", Cells::U32s(all().map(failures).collect()))
         .with("failed-at", Cells::U64s(all().map(failed_at).collect()))
         .with("intent", Cells::U32s(all().map(intent).collect()));
     for (dimension, name) in CAPACITIES.iter().enumerate() {
-        let capacities: Vec<u64> = all().map(|it| capacity(it, dimension)).collect();
-        if capacities.iter().any(|capacity| *capacity != u64::MAX) {
-            table = table.with(name, Cells::U64s(capacities));
+        let capacity = |it: &MemberView| it.capacity.get(dimension).copied().unwrap_or(UNLIMITED);
+        let capacities: Vec<u64> = all().map(capacity).collect();
+        // A missing column means that no member has a limit, and every column costs the policy fuel.
+        if capacities.iter().any(|capacity| *capacity != UNLIMITED) {
+            table.add(name, Cells::U64s(capacities));
         }
     }
     table
 }
 
-/// Returns the metadata of the live members.
+/// Returns the table `meta`, with one row for each entry of the metadata with which a live member has joined.
 pub(super) fn meta_table(
     view: &impl View,
     group: &str,
     members: &BTreeMap<MemberIndex, MemberView>,
 ) -> Table {
-    let (mut rows, mut names, mut values) = (Vec::new(), Vec::new(), Vec::new());
+    let mut member_rows = Vec::new();
+    let mut names = Vec::new();
+    let mut values = Vec::new();
     for (row, member) in (0..).zip(members.values()) {
+        // The metadata is in the member's ephemeral node, so an absent member has none. It is only a hint,
+        // so a node that cannot be decoded does not prevent the plan.
         let live = view.node(&format!("{}/{}", live_path(group), member.name));
         let spec = live.and_then(|node| serde_json::from_slice::<MemberSpec>(node.data).ok());
         for (name, value) in spec.into_iter().flat_map(|spec| spec.meta) {
-            rows.push(row);
+            member_rows.push(row);
             names.push(name);
             values.push(value);
         }
     }
-    Table::new("meta", rows.len())
-        .with("member", Cells::U32s(rows))
+    Table::new("meta", member_rows.len())
+        .with("member", Cells::U32s(member_rows))
         .with("name", Cells::Strings(names))
         .with("value", Cells::Strings(values))
-}
-
-/// Returns a member's capacity in a dimension.
-fn capacity(member: &MemberView, dimension: usize) -> u64 {
-    member.capacity.get(dimension).copied().unwrap_or(u64::MAX)
 }
