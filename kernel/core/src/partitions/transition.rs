@@ -19,8 +19,12 @@
 //!
 //! All of it happens in one transaction, so an owner goes and its successor comes at the same time.
 
+mod catch_up;
 mod events;
+mod movement;
+mod promotion;
 mod situation;
+mod trim;
 
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
 use folkmoot_proto::partition::{
@@ -258,81 +262,6 @@ impl Change<'_> {
         }
     }
 
-    /// Promotes the best ready replica, if there is one. This ends a revoke.
-    fn promote(&mut self) {
-        let (former, movement) = (self.after.owner, self.after.movement.clone());
-        let is_revoked = revoking(&self.after).is_some();
-        let is_former = |member| former.is_some_and(|it| it.member == member);
-        let can_own = |member: &MemberIndex| {
-            self.is_ready(*member)
-                || (mutation::is_on(Mutation::PromoteUnready) && self.at.member(*member).lives())
-        };
-        let members = self.after.replicas.iter().map(|it| it.member);
-        let best = members.filter(can_own).min_by_key(|member| {
-            let place = self.target().iter().position(|it| it == member);
-            (
-                !is_revoked && self.is_cordoned(*member),
-                place.unwrap_or(usize::MAX),
-                !is_former(*member),
-                self.is_cordoned(*member),
-                self.at.member(*member).draining,
-            )
-        });
-        let best = best.and_then(|it| Some((it, self.at.member(it).incarnation?)));
-        let Some((member, incarnation)) = best else {
-            if is_revoked {
-                self.clear_target();
-            }
-            return;
-        };
-        let (is_first, is_planned) = (
-            self.target().first() == Some(&member),
-            self.target().contains(&member),
-        );
-        for replica in &mut self.after.replicas {
-            match replica.state {
-                _ if replica.member == member => replica.state = Ready,
-                Kept => replica.state = Behind,
-                _ => {}
-            }
-        }
-        let token = match former {
-            Some(former) if mutation::is_on(Mutation::KeepToken) => former.token,
-            _ => self.at.zxid,
-        };
-        self.after.owner = Some(Owner {
-            member,
-            incarnation,
-            token,
-        });
-        (self.after.since, self.after.vacancy, self.has_released) = (self.at.now, None, false);
-        self.after.why = match &movement {
-            Some(movement) if is_first || (is_planned && is_revoked) => movement.reason,
-            _ if is_former(member) || is_revoked => MoveReason::Rejoin,
-            _ => MoveReason::Recovery,
-        };
-        let is_reached = is_first && self.target().iter().all(|it| self.is_ready(*it));
-        let is_recovery = movement.is_some_and(|it| it.reason == MoveReason::Recovery);
-        if (is_revoked && !is_reached) || (is_recovery && !is_planned) {
-            self.clear_target();
-        } else if is_recovery {
-            // Members that began before the new owner were too slow.
-            let overtaken = self.after.replicas.iter().filter(|it| it.state == Empty);
-            let overtaken = overtaken
-                .map(|it| it.member)
-                .filter(|it| !self.target().contains(it));
-            self.blame(overtaken.collect());
-        }
-        // Replicas that prepare have not copied from this owner, and would miss its writes.
-        if !mutation::is_on(Mutation::PreparationOutlivesOwner) {
-            self.round = None;
-        }
-        self.catch_up = None;
-        if let Some(movement) = self.after.movement.take() {
-            self.after.movement = Some(self.preparation(movement.target, movement.reason));
-        }
-    }
-
     fn is_cordoned(&self, member: MemberIndex) -> bool {
         self.at.member(member).cordoned && !mutation::is_on(Mutation::PromoteSuspect)
     }
@@ -352,155 +281,6 @@ impl Change<'_> {
         members.retain(|it| self.at.member(*it).lives() && !self.is_ready(*it));
         let failures = members.into_iter().map(|it| (it, Failure::NotReady));
         self.step.failures.extend(failures);
-    }
-
-    /// Continues a move: it waits, fails, revokes the partition, or is complete.
-    fn move_on(&mut self, least: ReplicaState) {
-        let Some(movement) = self.after.movement.clone() else {
-            return;
-        };
-        let Some(&first) = movement.target.first() else {
-            panic!("a move has no target: {movement:?}");
-        };
-        let is_lost = |it: &MemberIndex| !self.at.member(*it).lives() || self.state(*it).is_none();
-        if movement.phase == MovePhase::Revoking {
-            self.examine_at(Some(movement.deadline));
-        } else if !movement.target.iter().all(|it| self.is_ready(*it)) {
-            if movement.deadline <= self.at.now {
-                self.blame(movement.target);
-                self.clear_target();
-            } else if movement.target.iter().any(is_lost) {
-                self.clear_target();
-            } else {
-                self.examine_at(Some(movement.deadline));
-                match overdue_from(&self.after, self.at.config)
-                    .filter(|_| least == Empty && !self.is_owned())
-                {
-                    Some(from) if from <= self.at.now => self.step.need = Some(Need::FasterOwner),
-                    later => self.examine_at(later),
-                }
-            }
-        } else if self.after.owner.is_some_and(|it| it.member == first) {
-            (self.after.movement, self.ended) = (None, Some(movement.target));
-        } else if movement.reason != MoveReason::Request && self.is_cordoned(first) {
-            // The owner is better than a member that has fallen ill since the plan.
-            self.clear_target();
-        } else {
-            let (phase, deadline) = (MovePhase::Revoking, self.deadline(MovePhase::Revoking));
-            self.after.movement = Some(Move {
-                phase,
-                deadline,
-                ..movement
-            });
-            self.examine_at(Some(deadline));
-        }
-    }
-
-    /// Removes empty replicas for which no move waits. Beside an owner at rest, it also removes the copies
-    /// that are replaced, or that their members have given up.
-    fn trim(&mut self) {
-        let (at, is_moving) = (self.at, self.after.movement.is_some());
-        if self.ended.is_none()
-            && self
-                .after
-                .replicas
-                .iter()
-                .all(|it| self.is_ready(it.member))
-        {
-            return;
-        }
-        // Without an owner, the first member that is ready wins.
-        let races = |member| is_moving && !self.is_owned() && at.member(member).lives();
-        let mut replicas = self.after.replicas.clone();
-        replicas.retain(|it| {
-            it.state != Empty || self.target().contains(&it.member) || races(it.member)
-        });
-        if is_moving || !(self.is_owned() || mutation::is_on(Mutation::TrimWithoutOwner)) {
-            self.after.replicas = replicas;
-            return;
-        }
-        let reached = self.ended.as_deref().unwrap_or_default();
-        replicas.sort_by_key(|it| {
-            let place = reached.iter().position(|member| *member == it.member);
-            (
-                self.after
-                    .owner
-                    .is_none_or(|owner| owner.member != it.member),
-                place.unwrap_or(usize::MAX),
-                !self.is_ready(it.member),
-                !at.has_place(&self.after, it),
-                !at.member(it.member).lives(),
-            )
-        });
-        let (mut kept, mut spare) = (Vec::new(), None);
-        let outlasts_permits =
-            |it: &Replica| self.is_ready(it.member) && !at.member(it.member).may_stop;
-        for replica in replicas {
-            let (member, has_room) = (
-                at.member(replica.member),
-                kept.len() < at.config.replicas as usize,
-            );
-            let is_given_up = member.has_left
-                || member.draining
-                || !at.config.readiness
-                || mutation::is_on(Mutation::DropBeforeReplacement);
-            let stays = match self.is_ready(replica.member) {
-                true if !reached.is_empty() => reached.contains(&replica.member),
-                // After `replicas` was lowered, a plan chooses among the ready ones.
-                true => has_room || self.ended.is_none(),
-                false => has_room && (at.has_place(&self.after, &replica) || !is_given_up),
-            };
-            if stays {
-                kept.push(replica);
-            } else if outlasts_permits(&replica) && !mutation::is_on(Mutation::TrimIgnoresPermits) {
-                spare.get_or_insert(replica);
-            }
-        }
-        if !kept.iter().any(outlasts_permits) {
-            kept.extend(spare);
-        }
-        match self.ended {
-            Some(_) => self.after.replicas = kept,
-            None => self.after.replicas.retain(|it| kept.contains(it)),
-        }
-    }
-
-    /// Lets the live replicas prepare whose state is at least `least`. Members see this as a move, and late
-    /// ones continue until they are replaced. Returns whether the partition waits for one that is not late.
-    fn ask_to_catch_up(&mut self, least: ReplicaState) -> bool {
-        let mut target = owner_first(&self.after);
-        target.retain(|it| self.at.member(*it).lives() && self.state(*it) >= Some(least));
-        if target.iter().all(|it| self.is_ready(*it)) {
-            if self.catch_up.is_some() {
-                // As after any move, the owner comes first.
-                let place = |it: &Replica| {
-                    target
-                        .iter()
-                        .take_while(|member| **member != it.member)
-                        .count()
-                };
-                self.after.replicas.sort_by_key(place);
-            }
-            return false;
-        }
-        let mut awaited = target.clone();
-        awaited.retain(|it| !self.is_ready(*it) && !self.at.member(*it).is_avoided);
-        let waits = !awaited.is_empty();
-        let mut movement = self.preparation(target, MoveReason::Rejoin);
-        if let Some(mut former) = self.catch_up.take() {
-            former.target.retain(|it| movement.target.contains(it));
-            awaited.retain(|it| former.target.contains(it));
-            if !waits {
-                movement.deadline = former.deadline;
-            } else if former.deadline <= self.at.now {
-                self.blame(awaited);
-            } else if !awaited.is_empty() {
-                movement = former;
-            }
-        }
-        self.examine_at(waits.then_some(movement.deadline));
-        self.after.movement = Some(movement);
-        waits
     }
 
     fn find_need(&mut self) {
