@@ -1,19 +1,24 @@
-//! Questions about the assignment of a partition, which steps and plans share.
+//! Questions about the assignment of a partition, which transitions and plans share.
+//!
+//! An *assignment* records the owner, the replicas, and the move in progress. These functions read only
+//! that record. They do not check whether a member is alive, so the owner can be one that has failed.
 
 use folkmoot_proto::partition::{Assignment, MapConfig, MemberIndex, Move, MovePhase, Replica};
 
-/// Returns the replica on a member.
+/// Returns the replica on a member, in any state. A member has at most one.
 pub(super) fn replica_on(assignment: &Assignment, member: MemberIndex) -> Option<&Replica> {
     assignment.replicas.iter().find(|it| it.member == member)
 }
 
-/// Returns the move that is revoking the partition from its owner.
+/// Returns the move, if it has asked the owner to release the partition. Such a move can no longer be
+/// cancelled (rule R36). A drop is one too.
 pub(super) fn revoking(assignment: &Assignment) -> Option<&Move> {
     let movement = assignment.movement.as_ref();
     movement.filter(|movement| movement.phase == MovePhase::Revoking)
 }
 
-/// Returns the owner, and then the other members with a replica.
+/// Returns the owner, and then the other members with a replica. The first member of a move's target
+/// becomes the owner, so this is the target that changes nothing.
 pub(super) fn owner_first(assignment: &Assignment) -> Vec<MemberIndex> {
     let owner = assignment.owner.map(|owner| owner.member);
     let replicas = assignment.replicas.iter().map(|replica| replica.member);
@@ -21,7 +26,8 @@ pub(super) fn owner_first(assignment: &Assignment) -> Vec<MemberIndex> {
     owner.into_iter().chain(others).collect()
 }
 
-/// Returns the time that a phase of a move can take.
+/// Returns the time that a phase of a move can take: for new replicas to get ready, or for the owner
+/// to release the partition.
 pub(super) fn timeout_ms(config: &MapConfig, phase: MovePhase) -> u64 {
     match phase {
         MovePhase::Preparing => config.prepare_timeout_ms,
@@ -29,7 +35,8 @@ pub(super) fn timeout_ms(config: &MapConfig, phase: MovePhase) -> u64 {
     }
 }
 
-/// Returns the members that have a partition, or are a move's target for it, each once.
+/// Returns all members that the assignment names, each once: the replicas, the owner, and the target
+/// of the move. A member whose replica has failed can still be in the target.
 pub(super) fn holders(assignment: &Assignment) -> Vec<MemberIndex> {
     let replicas = assignment.replicas.iter().map(|it| it.member);
     let mut members = Vec::from_iter(replicas.chain(assignment.owner.map(|it| it.member)));

@@ -1,5 +1,9 @@
 //! The one function that changes the assignment of a partition (rules R35, R36, R38, R40, R42, R59).
 //!
+//! An *assignment* records a partition's owner, its replicas, and its move in progress. Each replica
+//! has one of four states, which are ordered from the worst data to the best: `Empty` (never ready),
+//! `Behind` (may have missed writes), `Kept` (the last owner's data, which is not open), and `Ready`.
+//!
 //! ```text
 //!  a move adds it              its member stops as the owner
 //!        │                    ┌─────────────────────────────┐
@@ -10,56 +14,78 @@
 //!                            │ ▼ or withdraws               │ is promoted
 //!                           Behind ◄────────────────────────┘
 //!
-//!  ¹ It has copied from the present owner. Without one, this is the loss: see `Situation::wait`.
+//!  ¹ It has copied from the present owner. Without one, this is the loss: see `wait`.
 //! ```
 //!
-//! An [`Event`] changes only these states and the target of the move. Then the same steps always follow:
-//! promote, move on, trim, and ask outdated replicas to catch up. Only `trim` removes data, and only beside
-//! a valid owner. The exceptions are explicit: a member reports a failure, or the partition is dropped.
+//! An [`Event`] changes only these states and the target of the move. Then the same steps always follow,
+//! each in its own file: `promotion`, `movement`, `trim` and `catch_up`. Only `trim` removes data, and only
+//! beside a valid owner. The exceptions are explicit: a member reports a failure, or the partition is dropped.
 //!
 //! All of it happens in one transaction, so an owner goes and its successor comes at the same time.
+//!
+//! # Terms
+//!
+//! - An *incarnation* is one run of a member. An owner is *valid* while the incarnation that was
+//!   promoted is alive. After that, the record still names it, because it has the newest data.
+//! - A *move* takes the partition to a *target*, a list of members whose first is to own it. First
+//!   they *prepare*: they copy the data, and report that they are ready. Then the move *revokes* the
+//!   partition: the owner is asked to release it. A *drop* is a revoke with an empty target.
+//! - A *catch-up* asks outdated replicas to prepare again, and moves nothing. It is stored as a move,
+//!   because members prepare only while the record has one.
+//! - A *fence* is the time for which an owner may still serve after another process has taken over
+//!   its id, and has closed its session.
+//! - A *vacancy* is the record of the wait for the newest data, from the loss of an owner to the next
+//!   promotion.
+//! - In a map without *readiness*, members have their data elsewhere, and each live replica is ready.
 
 mod catch_up;
 mod events;
 mod movement;
+mod postconditions;
 mod promotion;
 mod situation;
 mod trim;
+mod wait;
 
-use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
+use folkmoot_proto::partition::ReplicaState::{Empty, Kept, Ready};
 use folkmoot_proto::partition::{
-    Assignment, MemberIndex, Move, MovePhase, MoveReason, Owner, Replica, ReplicaState,
+    Assignment, MemberIndex, Move, MovePhase, MoveReason, Replica, ReplicaState,
 };
 use folkmoot_proto::{LogTime, Zxid};
 
 pub use self::events::Event;
 pub use self::situation::{Presence, Situation};
-use super::assignment::{owner_first, replica_on, revoking, timeout_ms};
-use super::moves::stalls::overdue_from;
-use crate::mutation::{self, Mutation};
+use self::wait::DataWait;
+use super::assignment::{replica_on, revoking, timeout_ms};
 use crate::state::{LEVEL_OF_GROUP_CHANGES, LEVEL_OF_REPLICA_STATES};
 use crate::transaction::failures::Failure;
 
 /// The result of a [`transition`].
 #[derive(Debug, Default)]
 pub struct Step {
-    /// `None` if the partition was dropped, and its owner has lost it.
+    /// The new assignment. `None` if the partition was dropped, and its owner has lost it.
     pub after: Option<Assignment>,
     /// Whether the event had an effect. Otherwise, it was outdated or came too early.
     pub is_taken: bool,
+    /// Set if the partition cannot be repaired until a plan chooses members for it.
     pub need: Option<Need>,
+    /// Set if this step gives up the newest data. The transaction logs that.
     pub loss: Option<Loss>,
     /// The time at which the partition must be examined again.
     pub due: Option<LogTime>,
+    /// The members that have missed a deadline or reported a failure. They get no partitions for a
+    /// while (rule R41).
     pub(super) failures: Vec<(MemberIndex, Failure)>,
 }
 
 /// The reason why a partition needs a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
+    /// It has no owner and no move, and does not wait for a member that has its data.
     Owner,
     /// It has no owner, and its move is overdue.
     FasterOwner,
+    /// It has an owner, but fewer replicas than the map's setting.
     Replicas,
 }
 
@@ -73,202 +99,145 @@ pub struct Loss {
 }
 
 /// Applies an event to a partition, and takes all steps that are then possible.
+///
+/// The leader calls this for each report, request and examination, and writes the result in the same
+/// transaction.
+///
+/// # Panics
+///
+/// If the result would break a rule that protects the partition's data or its single owner. That is
+/// a bug in this module.
 #[must_use]
 pub fn transition(before: &Assignment, event: &Event, situation: &Situation<'_>) -> Step {
-    let mut after = before.clone();
-    let mut change = Change {
-        at: situation,
-        round: after.movement.as_ref().map(|it| it.id),
-        catch_up: after.movement.take_if(|it| it.is_catch_up()),
-        after,
-        has_released: false,
-        ended: None,
-        step: Step::default(),
-    };
-    let fence = situation.fence(before);
-    if fence.is_none() {
-        change.refresh();
-    }
-    change.step.is_taken = change.apply(before, event);
-    match fence {
-        Some(until) => {
-            change.step.due = Some(until);
-            let catch_up = change.catch_up.take().filter(|it| !it.target.is_empty());
-            change.after.movement = change.after.movement.or(catch_up);
-        }
-        None if !change.after.is_dropping() => change.advance(),
-        None if change.is_owned() => {
-            change.step.due = revoking(&change.after).map(|it| it.deadline)
-        }
-        None => return change.step,
-    }
-    if situation.feature_level < LEVEL_OF_REPLICA_STATES {
-        change.after.forget_states();
-    }
-    // `Event::Drop` leaves nothing of a partition on which no owner can rely.
-    let is_removed = *event == Event::Drop && !change.after.is_dropping();
-    change.step.after = (!is_removed).then_some(change.after);
-    change.step
+    let step = Change::new(before, situation).run(before, event);
+    postconditions::assert_all(before, event, situation, &step);
+    step
 }
 
 /// An assignment during a transition.
 struct Change<'a> {
-    at: &'a Situation<'a>,
-    /// Its movement is a real move until the last step, so that no timeout or cancel can hit a catch-up.
+    situation: &'a Situation<'a>,
+    /// The assignment so far. Its `movement` is never a catch-up until the last step.
     after: Assignment,
+    /// The catch-up in progress. It is kept apart, so that the timeout or the cancellation of a move
+    /// cannot stop replicas that are opening their data.
     catch_up: Option<Move>,
-    /// The id under which replicas prepare. Members begin again when it changes.
-    round: Option<Zxid>,
-    /// Whether a live owner has just lost the partition.
+    /// The id under which replicas prepare, which their reports must name. With `None`, the next move
+    /// or catch-up gets a new id, and its members begin again.
+    preparation_id: Option<Zxid>,
+    /// Whether a live owner has lost the partition in this transition. `after` names it until the
+    /// promotion of its successor.
     has_released: bool,
-    /// If a move has ended: the target that it has reached, or no members.
-    ended: Option<Vec<MemberIndex>>,
+    /// Set if a move has ended in this transition. That decides which replicas `trim` keeps.
+    move_end: Option<MoveEnd>,
     step: Step,
 }
 
-impl Change<'_> {
+/// The way in which a move has ended.
+#[derive(Debug, PartialEq, Eq)]
+enum MoveEnd {
+    /// All members of this target are ready, and the first one owns the partition.
+    Reached(Vec<MemberIndex>),
+    /// It was cancelled, has timed out, or cannot continue.
+    Abandoned,
+}
+
+impl<'a> Change<'a> {
+    fn new(before: &Assignment, situation: &'a Situation<'a>) -> Self {
+        let mut after = before.clone();
+        let preparation_id = after.movement.as_ref().map(|movement| movement.id);
+        let catch_up = after.movement.take_if(|movement| movement.is_catch_up());
+        Self {
+            situation,
+            after,
+            catch_up,
+            preparation_id,
+            has_released: false,
+            move_end: None,
+            step: Step::default(),
+        }
+    }
+
+    /// Does the work of [`transition`].
+    fn run(mut self, before: &Assignment, event: &Event) -> Step {
+        let fenced_until = self.situation.fenced_until(before);
+        // During a fence, the process that has taken over the owner's id does not get its replica
+        // yet: the former process may still write to that data.
+        if fenced_until.is_none() {
+            self.refresh();
+        }
+        self.step.is_taken = self.apply(before, event);
+
+        if let Some(until) = fenced_until {
+            self.wait_for_fence(until);
+        } else if !self.after.is_dropping() {
+            self.advance();
+        } else if self.is_owned() {
+            // The owner of a dropped partition still has a lease. If the partition were removed, its
+            // name could be added again, and get a second owner (rule R59).
+            self.step.due = revoking(&self.after).map(|revoke| revoke.deadline);
+        } else {
+            // The drop is complete. A step without an assignment removes the partition.
+            return self.step;
+        }
+
+        // During an upgrade, servers of an earlier release read the record, and it can only hold
+        // whether a replica is ready.
+        if self.situation.feature_level < LEVEL_OF_REPLICA_STATES {
+            self.after.forget_states();
+        }
+        // If no owner can rely on the partition, `Event::Drop` needs no revoke, and removes it.
+        let is_removed = *event == Event::Drop && !self.after.is_dropping();
+        self.step.after = (!is_removed).then_some(self.after);
+        self.step
+    }
+
+    /// Takes no step before `until`. The former owner's process may serve until then, so a promotion
+    /// would give the partition two owners (rule R34).
+    fn wait_for_fence(&mut self, until: LogTime) {
+        self.step.due = Some(until);
+        // The last step, which stores the catch-up again, does not run. If the event has taken the
+        // last member out of the catch-up, it is left out: a move without a target reads as a drop.
+        let catch_up = self.catch_up.take().filter(|it| !it.target.is_empty());
+        self.after.movement = self.after.movement.take().or(catch_up);
+    }
+
+    /// Returns whether the partition has a valid owner that has not just released it.
     fn is_owned(&self) -> bool {
-        self.at.is_owned(&self.after) && !self.has_released
+        self.situation.is_owned(&self.after) && !self.has_released
     }
 
+    /// Returns the state of a member's replica, or `None` if it has no replica.
     fn state(&self, member: MemberIndex) -> Option<ReplicaState> {
-        replica_on(&self.after, member).map(|it| self.at.state(&self.after, it))
+        let replica = replica_on(&self.after, member)?;
+        Some(self.situation.state(&self.after, replica))
     }
 
+    /// Returns whether a member can be promoted: it is alive, and this incarnation has a ready replica.
     fn is_ready(&self, member: MemberIndex) -> bool {
         self.state(member) == Some(Ready)
     }
 
+    /// Returns the target of the move. It is empty without a move, and during a catch-up or a drop.
     fn target(&self) -> &[MemberIndex] {
         self.after.movement.as_ref().map_or(&[], |it| &it.target)
     }
 
+    /// Returns the deadline of a phase that begins in this transition.
     fn deadline(&self, phase: MovePhase) -> LogTime {
-        self.at.now.plus_millis(timeout_ms(self.at.config, phase))
+        let timeout_ms = timeout_ms(self.situation.config, phase);
+        self.situation.now.plus_millis(timeout_ms)
     }
 
-    fn examine_at(&mut self, time: Option<LogTime>) {
-        self.step.due = self.step.due.into_iter().chain(time).min();
-    }
-
-    fn clear_target(&mut self) {
-        if self.after.movement.take().is_some() {
-            self.ended = Some(Vec::new());
-        }
-    }
-
-    /// Records a state for the present incarnation of a live member.
-    fn set(&mut self, member: MemberIndex, state: ReplicaState) {
-        let Some(incarnation) = self.at.member(member).incarnation else {
-            panic!("a replica changes on a member that is not alive: {member:?}");
-        };
-        let state = if self.at.config.readiness {
-            state
-        } else {
-            Ready
-        };
-        let replica = Replica {
-            member,
-            incarnation,
-            state,
-        };
-        match self
-            .after
-            .replicas
-            .iter_mut()
-            .find(|it| it.member == member)
-        {
-            Some(former) => *former = replica,
-            None => self.after.replicas.push(replica),
-        }
-        match (&mut self.catch_up, &mut self.after.movement) {
-            // The deadline is that of the others.
-            (Some(catch_up), _) if state != Ready => catch_up.target.retain(|it| *it != member),
-            // The plan has left a place for it.
-            (_, Some(Move { target, .. }))
-                if state == Ready
-                    && target.len() < self.at.config.replicas as usize
-                    && !target.contains(&member)
-                    && !self.at.member(member).draining =>
-            {
-                target.push(member);
-            }
-            _ => {}
-        }
-    }
-
-    /// Gives members that have returned their replicas, and follows changes of the configuration.
-    fn refresh(&mut self) {
-        let follows_config = self.at.feature_level >= LEVEL_OF_GROUP_CHANGES;
-        let movements = self.after.movement.iter_mut().chain(&mut self.catch_up);
-        for movement in movements.filter(|_| follows_config) {
-            let timeout_ms = timeout_ms(self.at.config, movement.phase);
-            movement.deadline = movement.deadline.min(self.at.now.plus_millis(timeout_ms));
-        }
-        if self.after.is_dropping() {
-            return;
-        }
-        for replica in self.after.replicas.clone() {
-            let (member, state) = (
-                self.at.member(replica.member),
-                self.at.state(&self.after, &replica),
-            );
-            let has_returned = member.incarnation != Some(replica.incarnation);
-            let needs_no_report = follows_config && !self.at.config.readiness && state != Ready;
-            if !member.lives() || !(has_returned || needs_no_report) {
-                continue;
-            }
-            self.set(replica.member, state);
-            if let Some(vacancy) = &mut self.after.vacancy
-                && state == Kept
-                && !member.flaps
-            {
-                vacancy.accepted = None;
-            }
-        }
-    }
-
-    fn advance(&mut self) {
-        if !self.is_owned() {
-            self.promote();
-        }
-        let (least, until) = self.at.wait(&self.after);
-        self.examine_at(until);
-        if least > Empty {
-            // A move continues if its owner returns in time. Its members are not at fault otherwise.
-            let can_continue = |it: &Move| {
-                least == Kept && it.reason != MoveReason::Recovery && it.deadline > self.at.now
-            };
-            if !self.after.movement.as_ref().is_some_and(can_continue) {
-                self.clear_target();
-            }
-            if self.at.config.readiness && self.after.owner.is_some() {
-                self.after.vacancy = Some(Box::new(self.at.vacancy(&self.after)));
-            }
-        }
-        if self.at.feature_level < LEVEL_OF_REPLICA_STATES && self.is_owned() {
-            // The former record can make an outdated copy look like a new, empty one while a move lasts.
-            let mut former = self.after.clone();
-            former.forget_states();
-            let mut both = self.after.replicas.iter().zip(&former.replicas);
-            if both.any(|(exact, former)| former.state < exact.state) {
-                self.clear_target();
-            }
-        }
-        self.move_on(least);
-        self.trim();
-        if self.after.movement.is_none() && !self.ask_to_catch_up(least) && least == Empty {
-            self.find_need();
-        }
-    }
-
-    fn is_cordoned(&self, member: MemberIndex) -> bool {
-        self.at.member(member).cordoned && !mutation::is_on(Mutation::PromoteSuspect)
-    }
-
+    /// Returns a move that prepares, with a whole prepare timeout.
     fn preparation(&self, target: Vec<MemberIndex>, reason: MoveReason) -> Move {
+        assert!(
+            !target.is_empty(),
+            "a move without a target would drop the partition: {:?}",
+            self.after
+        );
         Move {
-            id: self.round.unwrap_or(self.at.zxid),
+            id: self.preparation_id.unwrap_or(self.situation.zxid),
             phase: MovePhase::Preparing,
             target,
             reason,
@@ -276,21 +245,227 @@ impl Change<'_> {
         }
     }
 
-    /// Counts a failure for those of these members that are alive and not ready (rule R41).
-    fn blame(&mut self, mut members: Vec<MemberIndex>) {
-        members.retain(|it| self.at.member(*it).lives() && !self.is_ready(*it));
+    /// Asks for an examination at `time`, unless an earlier one is due. No event marks the end of a
+    /// wait, so each step that waits must call this.
+    fn examine_at(&mut self, time: Option<LogTime>) {
+        self.step.due = self.step.due.into_iter().chain(time).min();
+    }
+
+    /// Ends the move, if there is one, before it has reached its target. The replicas stay as they
+    /// are: only `trim` decides which of them can go (rule R38).
+    fn abandon_move(&mut self) {
+        if self.after.movement.take().is_some() {
+            self.move_end = Some(MoveEnd::Abandoned);
+        }
+    }
+
+    /// Counts a failure for those of these members that are alive and not ready, so that the next
+    /// plan does not choose them again (rule R41). Members that are gone cannot be chosen anyway.
+    fn blame_unready(&mut self, mut members: Vec<MemberIndex>) {
+        members.retain(|it| self.situation.member(*it).lives() && !self.is_ready(*it));
         let failures = members.into_iter().map(|it| (it, Failure::NotReady));
         self.step.failures.extend(failures);
     }
 
-    fn find_need(&mut self) {
-        let (at, after) = (self.at, &self.after);
-        let placed = || after.replicas.iter().filter(|it| at.has_place(after, it));
-        self.step.need = match self.is_owned() {
-            true => (placed().count() < at.config.replicas as usize).then_some(Need::Replicas),
-            false => Some(Need::Owner),
+    /// Records a state for the present incarnation of a live member, and adds its replica if it has none.
+    fn set_state(&mut self, member: MemberIndex, state: ReplicaState) {
+        let Some(incarnation) = self.situation.member(member).incarnation else {
+            panic!("a replica changes on a member that is not alive: {member:?}");
         };
-        let returns = placed().filter_map(|it| at.member(it.member).awaited_until(at.now));
-        self.examine_at(returns.min());
+        let has_data = replica_on(&self.after, member).is_some_and(|it| it.state != Empty);
+        assert!(
+            state != Empty || !has_data,
+            "the copy on {member:?} would be recorded as empty: {:?}",
+            self.after
+        );
+
+        // Without readiness, no report would ever come.
+        let needs_report = self.situation.config.readiness;
+        let state = if needs_report { state } else { Ready };
+        let replica = Replica {
+            member,
+            incarnation,
+            state,
+        };
+        let replicas = &mut self.after.replicas;
+        match replicas.iter_mut().find(|it| it.member == member) {
+            Some(former) => *former = replica,
+            None => replicas.push(replica),
+        }
+
+        if state == Ready {
+            self.join_target(member);
+        } else if let Some(catch_up) = &mut self.catch_up {
+            // The member has restarted or withdrawn during a catch-up, and begins to prepare only
+            // now. The deadline of the catch-up counts from an earlier time, and the members in its
+            // target are blamed when it passes. Outside the target, this member still prepares, and
+            // gets a whole timeout in the next catch-up.
+            catch_up.target.retain(|it| *it != member);
+        }
+    }
+
+    /// Adds a member that has become ready to the target of the move, if that is short of replicas.
+    ///
+    /// A plan names only live members, and leaves the target short for each absent one that may
+    /// return. If such a member gets ready during the move, it must be in the target. Otherwise, the
+    /// end of the move would remove a current copy, and a repair would have to make another one.
+    fn join_target(&mut self, member: MemberIndex) {
+        let Some(Move { target, .. }) = &mut self.after.movement else {
+            return;
+        };
+        let is_short = target.len() < self.situation.config.replicas as usize;
+        // A draining member is left out on purpose.
+        let may_stay = !self.situation.member(member).draining;
+        if is_short && may_stay && !target.contains(&member) {
+            target.push(member);
+        }
+    }
+
+    /// Updates the assignment for changes that write no assignments: a member has returned, or the
+    /// map has another configuration. It runs before the event.
+    fn refresh(&mut self) {
+        let situation = self.situation;
+        // Below this level, a changed setting applies only to later moves.
+        let follows_config = situation.feature_level >= LEVEL_OF_GROUP_CHANGES;
+        if follows_config {
+            self.shorten_deadlines();
+        }
+        // A dropped partition only waits for its owner to lose it. No member must prepare it again.
+        if self.after.is_dropping() {
+            return;
+        }
+        for replica in self.after.replicas.clone() {
+            let member = situation.member(replica.member);
+            if !member.lives() {
+                continue;
+            }
+            let state = situation.state(&self.after, &replica);
+            // A process sees, and reports on, only the replicas of its own incarnation.
+            let has_returned = member.incarnation != Some(replica.incarnation);
+            // Readiness was switched off while the replica prepared. It waits for no report any more.
+            let needs_no_report = follows_config && !situation.config.readiness && state != Ready;
+            if !has_returned && !needs_no_report {
+                continue;
+            }
+            self.set_state(replica.member, state);
+
+            // An operator has accepted the loss of the newest data, but its member is back before
+            // another one was promoted. The partition waits for that data again. A member that keeps
+            // restarting does not count, or each restart would undo the operator's command.
+            let has_data_again = state == Kept && !member.flaps;
+            if has_data_again && let Some(vacancy) = &mut self.after.vacancy {
+                vacancy.accepted = None;
+            }
+        }
+    }
+
+    /// Limits each deadline to one timeout from now. The request that lowers a timeout changes only
+    /// as many deadlines as fit into its transaction. The other moves would wait for the former timeout.
+    fn shorten_deadlines(&mut self) {
+        let situation = self.situation;
+        for movement in self.after.movement.iter_mut().chain(&mut self.catch_up) {
+            let timeout_ms = timeout_ms(situation.config, movement.phase);
+            movement.deadline = movement.deadline.min(situation.now.plus_millis(timeout_ms));
+        }
+    }
+
+    /// Takes the steps that follow each event, unless the partition is fenced or being dropped.
+    fn advance(&mut self) {
+        assert!(
+            !self.after.is_dropping(),
+            "a dropped partition would get an owner: {:?}",
+            self.after
+        );
+        if !self.is_owned() {
+            self.promote();
+        }
+
+        let wait = self.situation.data_wait(&self.after);
+        self.examine_at(wait.until);
+        if wait.is_waiting() {
+            self.wait_for_data(wait);
+        }
+        if self.would_record_copy_as_empty() {
+            self.abandon_move();
+        }
+        self.continue_move(wait);
+        self.trim();
+
+        // A partition has one move at a time. Outdated replicas prepare during any move.
+        if self.after.movement.is_some() {
+            return;
+        }
+        let awaits_catch_up = self.ask_to_catch_up(wait);
+        // While a replica with data may still get ready, a plan would replace it by an empty one.
+        if !awaits_catch_up && !wait.is_waiting() {
+            self.find_need();
+        }
+    }
+
+    /// Handles a partition that has no owner, and waits for a member that has its data (rule R38).
+    fn wait_for_data(&mut self, wait: DataWait) {
+        assert!(
+            !self.is_owned(),
+            "a partition with an owner waits for its data: {:?}",
+            self.after
+        );
+        // The new members of a move have no owner to copy from. If the last owner returns before the
+        // deadline, they can continue, so a short restart does not undo the move. Otherwise, the move
+        // ends here, because `continue_move` would blame them for a timeout that is not their fault.
+        // A recovery always ends: it looks for another owner, which this wait forbids.
+        let awaits_last_owner = wait.min_state == Kept;
+        let can_continue = self.after.movement.as_ref().is_some_and(|movement| {
+            let has_time = movement.deadline > self.situation.now;
+            awaits_last_owner && has_time && movement.reason != MoveReason::Recovery
+        });
+        if !can_continue {
+            self.abandon_move();
+        }
+
+        // The record keeps the start of the wait, so that no restart or election begins it again.
+        // If the record names no owner, it never had one, or that one's failure has stored the vacancy.
+        if self.situation.config.readiness && self.after.owner.is_some() {
+            let vacancy = self.situation.vacancy(&self.after);
+            self.after.vacancy = Some(Box::new(vacancy));
+        }
+    }
+
+    /// Returns whether the move must end, because the record of an earlier feature level would
+    /// misstate a replica.
+    ///
+    /// That record has no states. It reads an unready member of a move's target as a new, empty one,
+    /// even if it is a follower that lags. If the move were cancelled later, `trim` would remove
+    /// that follower's copy. Without the move, the same record reads as `Behind`.
+    fn would_record_copy_as_empty(&self) -> bool {
+        if self.situation.feature_level >= LEVEL_OF_REPLICA_STATES || !self.is_owned() {
+            return false;
+        }
+        let mut recorded = self.after.clone();
+        recorded.forget_states();
+        let mut both = self.after.replicas.iter().zip(&recorded.replicas);
+        both.any(|(exact, recorded)| recorded.state < exact.state)
+    }
+
+    /// Reports whether the partition needs a plan. It is called if the partition waits for no move,
+    /// catch-up or data.
+    fn find_need(&mut self) {
+        let situation = self.situation;
+        let after = &self.after;
+        // An absent member counts during its offline delay, so that a restart causes no copying.
+        let counted = || {
+            let replicas = after.replicas.iter();
+            replicas.filter(|replica| situation.has_place(after, replica))
+        };
+        self.step.need = if !self.is_owned() {
+            Some(Need::Owner)
+        } else if counted().count() < situation.config.replicas as usize {
+            Some(Need::Replicas)
+        } else {
+            None
+        };
+        // When the first of those delays ends, a replica is missing.
+        let ends_of_delays =
+            counted().filter_map(|it| situation.member(it.member).awaited_until(situation.now));
+        self.examine_at(ends_of_delays.min());
     }
 }

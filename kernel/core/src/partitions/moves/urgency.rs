@@ -3,9 +3,7 @@
 
 mod admission;
 
-use folkmoot_proto::partition::{
-    Assignment, MapRecord, MemberIndex, MoveReason, PartitionId, ReplicaState,
-};
+use folkmoot_proto::partition::{Assignment, MapRecord, MemberIndex, MoveReason, PartitionId};
 use folkmoot_proto::{LogTime, Zxid};
 
 use crate::mutation::{self, Mutation};
@@ -163,7 +161,7 @@ impl<V: View> Members<'_, V> {
         if valid.is_none() {
             let (map, time) = ((self.view, self.record), (self.view.zxid(), now));
             let situation = self.roster.situation(map, (assignment, &[]), time);
-            standing.waits = situation.wait(assignment).0 > ReplicaState::Empty;
+            standing.waits = situation.data_wait(assignment).is_waiting();
         }
         if standing.stalled.is_some() {
             standing.late = owner_first(assignment);

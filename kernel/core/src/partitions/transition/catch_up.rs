@@ -1,43 +1,97 @@
-//! The catch-up of outdated replicas.
+//! The catch-up, in which replicas that have data prepare again (rules R38, R40, R41).
+//!
+//! A replica stops being ready if its member restarts, or reports that it lags. Members *prepare*, that
+//! is, open or copy their data, only while the record has a move. So a catch-up is stored as a move with
+//! the reason `Rejoin`, whose target is the present replicas. It changes no owner.
+//!
+//! A transition takes the catch-up out of the assignment at its start. Its last step, in this file,
+//! derives it again if the partition has no real move.
+//!
+//! A member that misses the deadline is *blamed*. It is then *avoided*, if a healthy member exists:
+//! it continues to prepare, but the partition no longer waits for it, and a plan can replace it.
 
-use super::*;
+use folkmoot_proto::partition::{MemberIndex, Move, MoveReason, Replica};
+
+use super::super::assignment::owner_first;
+use super::Change;
+use super::wait::DataWait;
 
 impl Change<'_> {
-    /// Lets the live replicas prepare whose state is at least `least`. Members see this as a move, and late
-    /// ones continue until they are replaced. Returns whether the partition waits for one that is not late.
-    pub(super) fn ask_to_catch_up(&mut self, least: ReplicaState) -> bool {
+    /// Stores a catch-up if a live replica is not ready, and `wait` allows it to get ready. Returns
+    /// whether the partition waits for such a replica, and so needs no plan yet.
+    pub(super) fn ask_to_catch_up(&mut self, wait: DataWait) -> bool {
+        assert!(
+            self.after.movement.is_none(),
+            "a catch-up would replace a move: {:?}",
+            self.after
+        );
+        // While the partition waits for better data, a worse replica has no owner to copy from. Its
+        // report would not count, and it would be blamed at the deadline.
+        let may_get_ready = |it: &MemberIndex| {
+            self.situation.member(*it).lives() && self.state(*it) >= Some(wait.min_state)
+        };
         let mut target = owner_first(&self.after);
-        target.retain(|it| self.at.member(*it).lives() && self.state(*it) >= Some(least));
+        target.retain(may_get_ready);
         if target.iter().all(|it| self.is_ready(*it)) {
             if self.catch_up.is_some() {
-                // As after any move, the owner comes first.
-                let place = |it: &Replica| {
-                    target
-                        .iter()
-                        .take_while(|member| **member != it.member)
-                        .count()
-                };
-                self.after.replicas.sort_by_key(place);
+                self.finish_catch_up(&target);
             }
             return false;
         }
+
         let mut awaited = target.clone();
-        awaited.retain(|it| !self.is_ready(*it) && !self.at.member(*it).is_avoided);
-        let waits = !awaited.is_empty();
-        let mut movement = self.preparation(target, MoveReason::Rejoin);
-        if let Some(mut former) = self.catch_up.take() {
-            former.target.retain(|it| movement.target.contains(it));
-            awaited.retain(|it| former.target.contains(it));
-            if !waits {
-                movement.deadline = former.deadline;
-            } else if former.deadline <= self.at.now {
-                self.blame(awaited);
-            } else if !awaited.is_empty() {
-                movement = former;
-            }
+        awaited.retain(|it| !self.is_ready(*it) && !self.situation.member(*it).is_avoided);
+        let is_waiting = !awaited.is_empty();
+        let fresh = self.preparation(target, MoveReason::Rejoin);
+        let catch_up = match self.catch_up.take() {
+            Some(former) => self.continue_catch_up(former, fresh, awaited),
+            None => fresh,
+        };
+        // The deadline only serves to blame members, and the avoided ones were blamed already.
+        self.examine_at(is_waiting.then_some(catch_up.deadline));
+        self.after.movement = Some(catch_up);
+        is_waiting
+    }
+
+    /// Puts the replicas into the order of a completed catch-up's target. As after any move, the
+    /// record then lists the owner first, as it does in earlier releases.
+    fn finish_catch_up(&mut self, target: &[MemberIndex]) {
+        let position = |replica: &Replica| {
+            let position = target.iter().position(|it| *it == replica.member);
+            position.unwrap_or(target.len())
+        };
+        self.after.replicas.sort_by_key(position);
+    }
+
+    /// Returns the catch-up that follows the stored one, `former`. `fresh` is the catch-up that would
+    /// begin now, with a whole timeout. `awaited` are its members that are neither ready nor avoided.
+    fn continue_catch_up(
+        &mut self,
+        mut former: Move,
+        fresh: Move,
+        mut awaited: Vec<MemberIndex>,
+    ) -> Move {
+        if awaited.is_empty() {
+            // Only avoided members prepare. With a new deadline, each examination would write the
+            // assignment, and each write would cause another examination.
+            return Move {
+                deadline: former.deadline,
+                ..fresh
+            };
         }
-        self.examine_at(waits.then_some(movement.deadline));
-        self.after.movement = Some(movement);
-        waits
+        // The stored deadline applies only to the members that have prepared since it was set.
+        former.target.retain(|it| fresh.target.contains(it));
+        awaited.retain(|it| former.target.contains(it));
+        if former.deadline <= self.situation.now {
+            // They keep their copies and continue, because no better replica may exist.
+            self.blame_unready(awaited);
+            fresh
+        } else if awaited.is_empty() {
+            // Only members that have returned since are left. Their timeout begins now.
+            fresh
+        } else {
+            // A member that returns meanwhile must not extend the time of one that hangs.
+            former
+        }
     }
 }

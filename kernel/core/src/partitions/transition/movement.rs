@@ -1,47 +1,100 @@
-//! The progress of a move.
+//! The progress of a move, from preparing to its end (rules R36, R41).
+//!
+//! A move takes a partition to a *target*, a list of members whose first is to own it. It has two phases:
+//!
+//! 1. *Preparing*: the members of the target copy the data, and report that they are ready.
+//! 2. *Revoking*: the owner is asked to release the partition. A move that keeps the owner skips this.
+//!
+//! This step follows each event, after the promotion of a new owner. A move that is *abandoned* only
+//! loses its target, and the next step decides which replicas stay. A *blamed* member gets no new
+//! partitions for a while. Neither does a *cordoned* one, for example because it is suspect.
 
-use super::*;
+use folkmoot_proto::partition::{MemberIndex, Move, MovePhase, MoveReason};
+
+use super::super::moves::stalls::overdue_from;
+use super::wait::DataWait;
+use super::{Change, MoveEnd, Need};
 
 impl Change<'_> {
-    /// Continues a move: it waits, fails, revokes the partition, or is complete.
-    pub(super) fn move_on(&mut self, least: ReplicaState) {
+    /// Continues the move, if there is one: it waits, fails, revokes the partition, or is complete.
+    pub(super) fn continue_move(&mut self, wait: DataWait) {
         let Some(movement) = self.after.movement.clone() else {
             return;
         };
-        let Some(&first) = movement.target.first() else {
+        let Some(&next_owner) = movement.target.first() else {
             panic!("a move has no target: {movement:?}");
         };
-        let is_lost = |it: &MemberIndex| !self.at.member(*it).lives() || self.state(*it).is_none();
+        // The owner may have stopped serving already, so a revoke continues even if its target is
+        // lost. Only the release ends it, or the examination that takes the partition by force.
         if movement.phase == MovePhase::Revoking {
-            self.examine_at(Some(movement.deadline));
-        } else if !movement.target.iter().all(|it| self.is_ready(*it)) {
-            if movement.deadline <= self.at.now {
-                self.blame(movement.target);
-                self.clear_target();
-            } else if movement.target.iter().any(is_lost) {
-                self.clear_target();
-            } else {
-                self.examine_at(Some(movement.deadline));
-                match overdue_from(&self.after, self.at.config)
-                    .filter(|_| least == Empty && !self.is_owned())
-                {
-                    Some(from) if from <= self.at.now => self.step.need = Some(Need::FasterOwner),
-                    later => self.examine_at(later),
-                }
-            }
-        } else if self.after.owner.is_some_and(|it| it.member == first) {
-            (self.after.movement, self.ended) = (None, Some(movement.target));
-        } else if movement.reason != MoveReason::Request && self.is_cordoned(first) {
-            // The owner is better than a member that has fallen ill since the plan.
-            self.clear_target();
-        } else {
-            let (phase, deadline) = (MovePhase::Revoking, self.deadline(MovePhase::Revoking));
-            self.after.movement = Some(Move {
-                phase,
-                deadline,
-                ..movement
-            });
-            self.examine_at(Some(deadline));
+            return self.examine_at(Some(movement.deadline));
         }
+        if !movement.target.iter().all(|it| self.is_ready(*it)) {
+            return self.wait_for_target(movement, wait);
+        }
+
+        assert!(
+            self.is_owned(),
+            "a target is ready, but no replica was promoted: {:?}",
+            self.after
+        );
+        // An operator's request counts even if its member is cordoned.
+        let is_planned = movement.reason != MoveReason::Request;
+        if self.is_recorded_owner(next_owner) {
+            self.after.movement = None;
+            self.move_end = Some(MoveEnd::Reached(movement.target));
+        } else if is_planned && self.is_cordoned(next_owner) {
+            // The next owner was cordoned while it prepared. This is the last moment at which the
+            // move can end, and leave the partition with an owner that works (rule R41).
+            self.abandon_move();
+        } else {
+            self.begin_revoke(movement);
+        }
+    }
+
+    /// Handles a move that prepares, and has a member that is not ready.
+    fn wait_for_target(&mut self, movement: Move, wait: DataWait) {
+        let situation = self.situation;
+        if movement.deadline <= situation.now {
+            // A member that never gets ready must not block all other moves of the partition.
+            self.blame_unready(movement.target);
+            return self.abandon_move();
+        }
+        // A member has gone, or has reported a failure and lost its replica. A new plan can replace
+        // it long before the deadline.
+        let is_lost =
+            |it: &MemberIndex| !situation.member(*it).lives() || self.state(*it).is_none();
+        if movement.target.iter().any(is_lost) {
+            return self.abandon_move();
+        }
+        self.examine_at(Some(movement.deadline));
+
+        // The deadline can be hours away. If the partition is unavailable until this move finds an
+        // owner, it asks for further members much earlier. They would not help while it waits for a
+        // member that has its data.
+        if self.is_owned() || wait.is_waiting() {
+            return;
+        }
+        match overdue_from(&self.after, situation.config) {
+            Some(from) if from <= situation.now => self.step.need = Some(Need::FasterOwner),
+            later => self.examine_at(later),
+        }
+    }
+
+    /// Asks the owner to release the partition, because the whole target is ready. From here on, the
+    /// move cannot be cancelled.
+    fn begin_revoke(&mut self, movement: Move) {
+        assert_eq!(
+            movement.phase,
+            MovePhase::Preparing,
+            "a revoke would get a later deadline"
+        );
+        let deadline = self.deadline(MovePhase::Revoking);
+        self.after.movement = Some(Move {
+            phase: MovePhase::Revoking,
+            deadline,
+            ..movement
+        });
+        self.examine_at(Some(deadline));
     }
 }

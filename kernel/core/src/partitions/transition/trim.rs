@@ -1,74 +1,146 @@
-//! The removal of replicas.
+//! The removal of replicas, after which their members delete the data (rules R38, R42).
+//!
+//! This step follows each event, after the move has continued or ended. It gives data up as late as
+//! possible: only while the partition has a valid owner and no move.
+//!
+//! - A *copy* is a replica that has data: it is ready, or was ready once. An `Empty` replica never was.
+//! - The *target* of a move lists the members that are to have the partition.
+//! - A replica *has a place* if it counts towards the map's setting `replicas`. It loses the place if
+//!   its member stays away beyond its offline delay, or has failed to catch up. Plans then replace it.
+//! - A *permit* allows an operator to stop a member at any moment.
 
-use super::*;
+use folkmoot_proto::partition::ReplicaState::Empty;
+use folkmoot_proto::partition::{MemberIndex, Replica};
+
+use super::{Change, MoveEnd};
+use crate::mutation::{self, Mutation};
+
+/// The order in which replicas are kept if there are too many. The lowest rank comes first, so `false`
+/// is better, and each field counts only if those above it are equal.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_follower: bool,
+    /// The position in the target that a move has just reached. Other members come last.
+    position_in_target: usize,
+    is_unready: bool,
+    lacks_place: bool,
+    is_absent: bool,
+}
 
 impl Change<'_> {
-    /// Removes empty replicas for which no move waits. Beside an owner at rest, it also removes the copies
-    /// that are replaced, or that their members have given up.
+    /// Removes empty replicas for which no move waits. Beside an owner and without a move, it also
+    /// removes the copies that are replaced, or that their members have given up.
     pub(super) fn trim(&mut self) {
-        let (at, is_moving) = (self.at, self.after.movement.is_some());
-        if self.ended.is_none()
-            && self
-                .after
-                .replicas
-                .iter()
-                .all(|it| self.is_ready(it.member))
-        {
+        // This is the common case. Ready replicas go only at the end of a move.
+        let are_all_ready = self
+            .after
+            .replicas
+            .iter()
+            .all(|it| self.is_ready(it.member));
+        if self.move_end.is_none() && are_all_ready {
             return;
         }
-        // Without an owner, the first member that is ready wins.
-        let races = |member| is_moving && !self.is_owned() && at.member(member).lives();
+
         let mut replicas = self.after.replicas.clone();
-        replicas.retain(|it| {
-            it.state != Empty || self.target().contains(&it.member) || races(it.member)
-        });
-        if is_moving || !(self.is_owned() || mutation::is_on(Mutation::TrimWithoutOwner)) {
+        replicas.retain(|replica| replica.state != Empty || self.is_wanted(replica.member));
+        // Without an owner, any copy can be the best one that is left. During a move, the copies that
+        // it replaces are needed if it fails.
+        let has_owner = self.is_owned() || mutation::is_on(Mutation::TrimWithoutOwner);
+        if !has_owner || self.after.movement.is_some() {
             self.after.replicas = replicas;
             return;
         }
-        let reached = self.ended.as_deref().unwrap_or_default();
-        replicas.sort_by_key(|it| {
-            let place = reached.iter().position(|member| *member == it.member);
-            (
-                self.after
-                    .owner
-                    .is_none_or(|owner| owner.member != it.member),
-                place.unwrap_or(usize::MAX),
-                !self.is_ready(it.member),
-                !at.has_place(&self.after, it),
-                !at.member(it.member).lives(),
-            )
-        });
-        let (mut kept, mut spare) = (Vec::new(), None);
+
+        replicas.sort_by_key(|replica| self.rank(replica));
+        let kept = self.choose_copies(replicas);
+        let is_serving =
+            |it: &Replica| self.is_recorded_owner(it.member) && self.is_ready(it.member);
+        assert!(
+            kept.iter().any(is_serving) || !self.after.replicas.iter().any(is_serving),
+            "the owner's replica would be removed, and leave {kept:?} of {:?}",
+            self.after
+        );
+        if self.move_end.is_some() {
+            // After a move, the record lists the owner first, and then the rest of the target.
+            self.after.replicas = kept;
+        } else {
+            // Another order alone would write the assignment, although nothing has changed.
+            self.after.replicas.retain(|it| kept.contains(it));
+        }
+    }
+
+    /// Returns whether a member with an empty replica is to continue preparing it.
+    fn is_wanted(&self, member: MemberIndex) -> bool {
+        // A move that is to find an owner gets another target if it stalls. The members of its former
+        // target continue, because the first one that is ready ends the outage (rule R41).
+        let seeks_owner = self.after.movement.is_some() && !self.is_owned();
+        self.target().contains(&member) || (seeks_owner && self.situation.member(member).lives())
+    }
+
+    /// Returns the target that a move has reached in this transition.
+    fn reached_target(&self) -> Option<&[MemberIndex]> {
+        match &self.move_end {
+            Some(MoveEnd::Reached(target)) => Some(target),
+            Some(MoveEnd::Abandoned) | None => None,
+        }
+    }
+
+    fn rank(&self, replica: &Replica) -> Rank {
+        let reached = self.reached_target().unwrap_or_default();
+        let position = reached.iter().position(|it| *it == replica.member);
+        Rank {
+            is_follower: !self.is_recorded_owner(replica.member),
+            position_in_target: position.unwrap_or(usize::MAX),
+            is_unready: !self.is_ready(replica.member),
+            lacks_place: !self.situation.has_place(&self.after, replica),
+            is_absent: !self.situation.member(replica.member).lives(),
+        }
+    }
+
+    /// Returns the copies that stay, from a list in which the best one comes first.
+    fn choose_copies(&self, ranked: Vec<Replica>) -> Vec<Replica> {
         let outlasts_permits =
-            |it: &Replica| self.is_ready(it.member) && !at.member(it.member).may_stop;
-        for replica in replicas {
-            let (member, has_room) = (
-                at.member(replica.member),
-                kept.len() < at.config.replicas as usize,
-            );
-            let is_given_up = member.has_left
-                || member.draining
-                || !at.config.readiness
-                || mutation::is_on(Mutation::DropBeforeReplacement);
-            let stays = match self.is_ready(replica.member) {
-                true if !reached.is_empty() => reached.contains(&replica.member),
-                // After `replicas` was lowered, a plan chooses among the ready ones.
-                true => has_room || self.ended.is_none(),
-                false => has_room && (at.has_place(&self.after, &replica) || !is_given_up),
-            };
-            if stays {
+            |it: &Replica| self.is_ready(it.member) && !self.situation.member(it.member).may_stop;
+        let mut kept = Vec::new();
+        let mut spare = None;
+        for replica in ranked {
+            let is_short = kept.len() < self.situation.config.replicas as usize;
+            if self.stays(&replica, is_short) {
                 kept.push(replica);
             } else if outlasts_permits(&replica) && !mutation::is_on(Mutation::TrimIgnoresPermits) {
                 spare.get_or_insert(replica);
             }
         }
+        // A permit was granted because a ready replica on another member would remain. If all that
+        // stay may be stopped, one such replica stays too, even beyond the map's setting (rule R42).
         if !kept.iter().any(outlasts_permits) {
             kept.extend(spare);
         }
-        match self.ended {
-            Some(_) => self.after.replicas = kept,
-            None => self.after.replicas.retain(|it| kept.contains(it)),
+        kept
+    }
+
+    /// Returns whether a copy stays. `is_short` means that the better copies are fewer than the map's
+    /// setting, so that nothing has replaced this one.
+    fn stays(&self, replica: &Replica, is_short: bool) -> bool {
+        if self.is_ready(replica.member) {
+            return match &self.move_end {
+                // The target replaces all other ready replicas, even if it has fewer members.
+                Some(MoveEnd::Reached(target)) => target.contains(&replica.member),
+                // The failed move may have made copies beyond the setting. One of them stays if a
+                // former replica was lost meanwhile.
+                Some(MoveEnd::Abandoned) => is_short,
+                // If an operator has lowered the setting, a plan chooses among the ready replicas.
+                None => true,
+            };
         }
+        // An outdated copy is better than none if the owner fails next. So it stays until it is
+        // replaced, even without a place, unless its member will not use it again. In a map without
+        // readiness, the members have their data elsewhere.
+        let member = self.situation.member(replica.member);
+        let is_given_up = member.has_left
+            || member.draining
+            || !self.situation.config.readiness
+            || mutation::is_on(Mutation::DropBeforeReplacement);
+        is_short && (self.situation.has_place(&self.after, replica) || !is_given_up)
     }
 }
