@@ -22,6 +22,11 @@
 //!
 //! All of it is in the memory of one leader, and only determines when something is done.
 //! Assignments, moves, budgets and permits are replicated.
+//!
+//! This file has the controllers' state, and passes the applied transactions on to it. The leader gives
+//! the controllers a *turn* between its other work. In it, a controller *examines* the partitions that may
+//! need a *step*, such as a promotion, and begins its *targets*, the planned moves. Its *planner* asks the
+//! policy for the next plan. A *note* is a JSON node in which the kernel keeps facts about a group.
 
 mod assignment;
 pub mod invariants;
@@ -39,23 +44,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::group::{GROUPS, member_of_live_path, member_of_record_path};
 use folkmoot_proto::partition::{
-    Assignment, Declined, MapRecord, MemberIndex, OnLoss, PartitionId, declined_path,
+    Declined, MapRecord, MemberIndex, OnLoss, PartitionId, declined_path,
 };
 use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 
 use self::loads::Loads;
+use self::moves::agenda::Agenda;
 use self::moves::capacity::Capacities;
-use self::moves::outcomes::{FailedMoves, UnderWay};
+use self::moves::outcomes::Outcomes;
+use self::moves::revokes::Revokes;
+use self::moves::run::UnappliedSteps;
 use self::moves::targets::Targets;
+use self::plan::Planner;
 pub(crate) use self::plan::comparison::PlanQuestion;
 pub(crate) use self::plan::preview::Preview;
-use self::plan::{Planner, Target};
 use self::ranges::births::Births;
 pub use self::ranges::{merged_weight, weight_of_part};
 pub(crate) use self::requests::operations::{execute, remove_group};
 pub(crate) use self::retention::Retention;
 use self::roster::avoided_until;
-use self::walks::Unlisted;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
 use crate::transaction::maps::read_note;
@@ -74,164 +81,130 @@ const POLL_INTERVAL_MS: u64 = 50;
 #[derive(Debug, Default)]
 pub(crate) struct Maps {
     controllers: BTreeMap<MapId, Controller>,
+    /// The map that had the last turn.
     last: MapId,
 }
 
-/// The leader's data on one map.
+/// The leader's data on one map. A new leader derives it from the replicated state.
 #[derive(Debug)]
 struct Controller {
-    /// The map's record when all its partitions were last examined.
+    // Copies of replicated state, which follow the applied transactions.
     record: MapRecord,
     on_loss: OnLoss,
-    /// Whether the record has changed since.
-    changed: bool,
-    /// Partitions that may need a step now.
-    examine: BTreeSet<PartitionId>,
-    unlisted: Unlisted,
-    /// The last transaction of steps, and the number of steps since all were last applied.
-    unapplied: (Zxid, usize),
-    /// Partitions that may need a step later.
-    later: BTreeSet<(LogTime, PartitionId)>,
-    /// Those that still had a deadline at their last examination.
-    timed: BTreeSet<PartitionId>,
-    /// The move that revokes each partition from its owner, and when this leader applied the
-    /// revoke, on its active clock (rule R35).
-    revoked: BTreeMap<PartitionId, (Zxid, Tick)>,
-    targets: Targets,
-    room: Capacities,
-    /// When to note what the targets wait for.
-    note_at: Option<Tick>,
-    /// The moves in progress, until their ends have been examined.
-    under_way: BTreeMap<PartitionId, UnderWay>,
-    /// The partitions in which only late replicas catch up.
-    lagging: BTreeSet<PartitionId>,
-    failed_moves: FailedMoves,
-    /// A copy of the group's note.
+    /// Whether the map has changed since those two were copied.
+    is_record_outdated: bool,
+    /// The partitions that members have reported as failed or given back, from the group's note.
     declined: Vec<Declined>,
-    /// The members that are avoided, by the ends of their pauses.
+    /// The members that get no partitions after a failure, by the ends of their pauses (rule R41).
     pauses: BTreeSet<(LogTime, String)>,
-    /// Partitions that a plan gave fewer replicas than configured: the planner's generation when
-    /// their move began, and the members that it chose.
-    short: BTreeMap<PartitionId, (u64, Vec<MemberIndex>)>,
-    /// Whether there are new targets.
-    planned: bool,
+
+    // The state of `moves::run`, which executes the steps.
+    agenda: Agenda,
+    revokes: Revokes,
+    capacities: Capacities,
+    unapplied: UnappliedSteps,
     /// When to check again what waits for the budget or for a lease.
     poll_at: Option<Tick>,
+    /// When to note what the targets wait for.
+    note_at: Option<Tick>,
     /// The planner's generation when the waiting merges were last examined.
     merges_examined: Option<u64>,
+
+    // The state that passes between them: `plan` adds targets, and `moves::run` reports their outcomes.
+    targets: Targets,
+    /// Whether there are targets to try in the next turn, without waiting for `poll_at`.
+    planned: bool,
+    outcomes: Outcomes,
+
+    // The state of `plan`, which asks the policy.
     planner: Planner,
     loads: Loads,
     births: Births,
 }
 
 impl Controller {
-    /// Creates a controller that still has to examine all partitions.
+    /// Creates a controller that still has to examine all partitions, and to ask for a first plan.
     fn new(view: &impl View, record: MapRecord) -> Self {
         let pause = |name: &String| Some((avoided_until(view, &record.group, name)?, name.clone()));
+        // The number of a removed member has an empty name.
         let names = record.members.iter().filter(|name| !name.is_empty());
         Self {
             pauses: names.filter_map(pause).collect(),
             declined: read_note(view, &declined_path(&record.group)),
             on_loss: requests::loss::setting(view, &record.group),
-            room: Capacities::default(),
-            note_at: None,
-            lagging: BTreeSet::new(),
-            under_way: BTreeMap::new(),
-            failed_moves: FailedMoves::new(),
             record,
-            changed: false,
-            examine: BTreeSet::new(),
-            unlisted: Unlisted::all(),
-            unapplied: (Zxid::ZERO, 0),
-            later: BTreeSet::new(),
-            timed: BTreeSet::new(),
-            revoked: BTreeMap::new(),
-            targets: Targets::default(),
-            short: BTreeMap::new(),
-            planned: false,
+            is_record_outdated: false,
+            agenda: Agenda::with_all_partitions(),
+            revokes: Revokes::default(),
+            capacities: Capacities::default(),
+            unapplied: UnappliedSteps::default(),
             poll_at: None,
+            note_at: None,
             merges_examined: None,
+            targets: Targets::default(),
+            planned: false,
+            outcomes: Outcomes::default(),
             planner: Planner::starting(view.zxid()),
             loads: Loads::default(),
             births: Births::default(),
         }
     }
 
-    /// Examines new partitions, and all if the record has changed in a way that affects their steps.
-    /// Freezing a map, for example, does not.
-    fn examine_changed(&mut self, view: &impl View, map: MapId) {
-        let Some(record) = view.map(map).filter(|_| core::mem::take(&mut self.changed)) else {
+    /// Copies the map's record again if it has changed, and marks the partitions for examination that
+    /// the change affects. Each turn begins with this.
+    fn follow_record(&mut self, view: &impl View, map: MapId) {
+        let Some(record) = view.map(map) else {
             return;
         };
-        let before = core::mem::replace(&mut self.record, record.clone());
-        let new = before.next_partition.0..record.next_partition.0;
-        self.examine.extend(new.map(PartitionId));
-        let on_loss = core::mem::replace(
-            &mut self.on_loss,
-            requests::loss::setting(view, &record.group),
-        );
-        if on_loss == self.on_loss
-            && before.config == record.config
-            && before.members == record.members
-        {
+        if !core::mem::take(&mut self.is_record_outdated) {
             return;
         }
-        // The number of a removed member is used again.
+        let before = core::mem::replace(&mut self.record, record.clone());
+        // Ids are given out in order, so these are the partitions that were added, split off or merged.
+        let new = before.next_partition.0..record.next_partition.0;
+        self.agenda.due.extend(new.map(PartitionId));
+
+        let on_loss = requests::loss::setting(view, &record.group);
+        let former_on_loss = core::mem::replace(&mut self.on_loss, on_loss);
+        // Examining a large map takes many turns. Other changes, such as freezing it, cause no step.
+        let affects_steps = on_loss != former_on_loss
+            || before.config != record.config
+            || before.members != record.members;
+        if !affects_steps {
+            return;
+        }
+        // The number of a removed member is used again. The policy would see that member's failed moves
+        // as those of the new one.
         let is_same = |member: &MemberIndex| {
             before.members.get(member.0 as usize) == record.members.get(member.0 as usize)
         };
-        self.failed_moves
-            .retain(|_, (it, _)| it.target.iter().chain(&it.from).all(is_same));
-        self.unlisted.add_all();
+        let failed_moves = &mut self.outcomes.failed_moves;
+        failed_moves.retain(|_, (it, _)| it.target.iter().chain(&it.from).all(is_same));
+        self.agenda.unlisted.add_all();
     }
 
+    /// Forgets a partition that was dropped, split or merged. No examination visits it again, so its
+    /// weights and its move would count forever.
     fn forget_partition(&mut self, partition: PartitionId) {
         self.loads.forget(partition);
-        self.room.forget(partition);
-        self.timed.remove(&partition);
-        self.lagging.remove(&partition);
-        self.short.remove(&partition);
-        self.under_way.remove(&partition);
-        self.failed_moves.remove(&partition);
+        self.capacities.forget(partition);
+        self.agenda.forget(partition);
+        self.outcomes.forget(partition);
     }
 
-    fn has_unexamined(&self) -> bool {
-        !self.examine.is_empty() || !self.unlisted.is_empty()
-    }
-
-    /// Returns whether further steps wait until the former ones are applied. Otherwise, they would fill
-    /// all batches in front of other writes.
-    fn awaits_log(&self) -> bool {
-        self.unapplied.1 >= STEPS_PER_TXN
-    }
-
-    /// Records that a planned move has begun, and has led to this assignment.
-    fn began(&mut self, (partition, after): (PartitionId, &Assignment), target: Target) {
-        let moving = UnderWay {
-            target: target.members.clone(),
-            is_redirected: target.stalled.is_some(),
-            ..UnderWay::new(after).unwrap_or_default()
-        };
-        self.under_way.insert(partition, moving);
-        if target.replicas < self.record.config.replicas as usize {
-            let generation = self.planner.generation();
-            self.short.insert(partition, (generation, target.members));
-        } else {
-            self.short.remove(&partition);
+    /// Returns whether the controller needs a turn now.
+    fn has_work(&self) -> bool {
+        // It could do nothing before its steps are applied, and the leader would spin until then.
+        if self.unapplied.are_at_limit() {
+            return false;
         }
+        let has_steps = self.agenda.has_work() || self.is_record_outdated || self.planned;
+        has_steps || self.is_planning() || self.planner.gathers()
     }
 
-    /// Marks the partitions that are due for examination.
-    fn wake(&mut self, view: &impl View, map: MapId, now: LogTime) {
-        if self.examine.len() < STEPS_PER_TXN {
-            self.examine
-                .extend(self.unlisted.take(view, map, VISITS_PER_TURN));
-        }
-        while self.examine.len() < VISITS_PER_TURN
-            && let Some((_, partition)) = self.later.pop_first_if(|(due, _)| *due <= now)
-        {
-            self.examine.insert(partition);
-        }
+    /// Returns whether a partition, a pause or a decline waits for a time on the log clock.
+    fn has_deadline(&self) -> bool {
+        self.agenda.has_deadline() || !self.pauses.is_empty() || !self.declined.is_empty()
     }
 }
 
@@ -256,6 +229,7 @@ impl Maps {
     pub(crate) fn replan(&mut self, map: MapId) {
         if let Some(controller) = self.controllers.get_mut(&map) {
             controller.planner.changed("request");
+            // After an operator's request, the policy may merge the ranges that it has split (rule R66).
             controller.planner.unmeasured.clear();
         }
     }
@@ -266,6 +240,7 @@ impl Maps {
         if !turn.may_execute() {
             return;
         }
+        // Most clusters have no map, and should not pay for a search in each turn.
         if turn.view().counters().maps == 0 {
             return self.controllers.clear();
         }
@@ -274,6 +249,7 @@ impl Maps {
             if !turn.may_execute() {
                 return;
             }
+            // A panic from here on suspends only this map (rule R63).
             if let Some(controller) = self.controllers.get_mut(&map)
                 && turn.attempt(Work::Map { map })
             {
@@ -284,12 +260,14 @@ impl Maps {
         }
     }
 
-    /// Drops the controller of a map. The next turn creates a new one.
+    /// Drops the controller of a map after a panic in its turn, which may have left it inconsistent
+    /// (rule R63). A later turn creates a new one.
     pub(crate) fn forget(&mut self, map: MapId) {
         self.controllers.remove(&map);
     }
 
-    /// Creates controllers for new maps, and removes those of removed and suspended maps.
+    /// Creates controllers for new maps, and removes those of removed maps. A map is suspended after
+    /// a panic in its turn, and gets a new controller when it continues (rule R63).
     fn update_controllers(&mut self, turn: &impl Turn) {
         let view = turn.view();
         let mut maps = view.maps();
@@ -306,7 +284,8 @@ impl Maps {
         }
     }
 
-    /// Returns the maps, beginning after the one that had the last turn.
+    /// Returns the maps, beginning after the one that had the last turn. With a fixed order, one busy
+    /// map could fill every batch, and the later ones would never get a turn.
     fn in_turn(&self) -> Vec<MapId> {
         let mut maps: Vec<MapId> = self.controllers.keys().copied().collect();
         let first = maps.partition_point(|map| *map <= self.last);
@@ -314,7 +293,7 @@ impl Maps {
         maps
     }
 
-    /// Handles a policy's answer to a question of a map's controller.
+    /// Passes a policy's answer to the controller that has asked, unless its map was removed since.
     pub(crate) fn answered(&mut self, map: MapId, id: PolicyCallId, answer: PolicyAnswer) {
         if let Some(controller) = self.controllers.get_mut(&map) {
             controller.planner.answered(id, answer);
@@ -337,6 +316,7 @@ impl Maps {
         }
     }
 
+    /// Handles a change of a map or of its partitions, which the transaction `zxid` has made.
     fn map_changed(&mut self, zxid: Zxid, notice: &Notice) {
         let (Notice::Assigned { map, .. }
         | Notice::PartitionDescribed { map, .. }
@@ -345,17 +325,19 @@ impl Maps {
         else {
             return;
         };
+        // A controller that is created later examines all partitions anyway.
         let Some(controller) = self.controllers.get_mut(&map) else {
             return;
         };
         match *notice {
+            // A client has changed a partition's weights, its pin or another input of the policy.
             Notice::PartitionDescribed { partition, .. } => {
-                controller.examine.insert(partition);
+                controller.agenda.due.insert(partition);
                 controller.planner.changed_by(zxid, "request");
             }
             Notice::MapChanged { .. } => {
                 // The next turn compares the records, once for all changes.
-                controller.changed = true;
+                controller.is_record_outdated = true;
                 controller.planner.changed_by(zxid, "request");
             }
             Notice::PartitionsRemoved { ref partitions, .. } => {
@@ -363,13 +345,16 @@ impl Maps {
                     .iter()
                     .for_each(|it| controller.forget_partition(*it));
             }
+            // The examination finds the next deadline, and whether the partition needs a plan.
             Notice::Assigned { partition, .. } => {
-                controller.examine.insert(partition);
+                controller.agenda.due.insert(partition);
             }
             _ => {}
         }
     }
 
+    /// Copies the note of a group's declined partitions again, if `path` is that note. The next plan
+    /// must move those partitions away, or may give them to their members again.
     fn declines_changed(&mut self, view: &impl View, zxid: Zxid, path: &str) {
         let group = path
             .strip_prefix(GROUPS)
@@ -383,7 +368,8 @@ impl Maps {
         }
     }
 
-    /// Marks the partitions of a changed member for examination.
+    /// Handles a changed node, if it shows that a member has joined, gone or changed its state. Such a
+    /// change writes no assignments, so only the examination of its partitions can cause a failover.
     fn member_changed(&mut self, view: &impl View, zxid: Zxid, path: &str) {
         let Some((group, member)) = member_of_path(path) else {
             return;
@@ -397,10 +383,11 @@ impl Maps {
         let number = record.members.iter().position(|name| name == member);
         let number = number.and_then(|number| u32::try_from(number).ok());
         if let Some(number) = number {
-            controller.unlisted.add_held_by(MemberIndex(number));
+            controller.agenda.unlisted.add_held_by(MemberIndex(number));
         }
-        // A member is avoided only while another one is healthy.
-        controller.examine.extend(&controller.lagging);
+        // A member that has missed a deadline is avoided only while another one is healthy. So this
+        // change can decide whether partitions on other members wait for their late replicas.
+        controller.agenda.due.extend(&controller.outcomes.lagging);
         controller
             .loads
             .member_changed(member, view.incarnation(group, member));
@@ -411,11 +398,10 @@ impl Maps {
         controller.planner.changed_by(zxid, "member");
     }
 
-    /// Returns whether a map waits for a time on the log clock.
+    /// Returns whether a map waits for a time on the log clock. The leader then logs that clock from
+    /// time to time, so that an election does not prolong the wait.
     pub(crate) fn have_deadline(&self) -> bool {
-        let is_idle =
-            |it: &Controller| it.timed.is_empty() && it.pauses.is_empty() && it.declined.is_empty();
-        !self.controllers.values().all(is_idle)
+        self.controllers.values().any(Controller::has_deadline)
     }
 
     /// Returns when a controller has work if no input arrives before. `tick_of` converts log times.
@@ -425,7 +411,7 @@ impl Maps {
         tick_of: impl Fn(LogTime) -> Option<Tick>,
     ) -> Option<Tick> {
         let due = |controller: &Controller| {
-            let later = controller.later.first().and_then(|(due, _)| tick_of(*due));
+            let later = controller.agenda.next_time().and_then(&tick_of);
             let plan = controller.planner.due();
             let pause = controller.pauses.first().and_then(|(due, _)| tick_of(*due));
             let declined = controller.declined.iter().map(|it| it.until).min();
@@ -438,6 +424,8 @@ impl Maps {
                 plan,
                 controller.loads.due(),
             ];
+            // A time that has passed waits for something else, such as room in a batch. It must not
+            // hide a later one, or make the leader spin.
             times.into_iter().flatten().filter(|due| *due > now).min()
         };
         self.controllers.values().filter_map(due).min()
@@ -445,16 +433,7 @@ impl Maps {
 
     /// Returns whether a controller has work now.
     pub(crate) fn are_ready(&self) -> bool {
-        let is_ready = |controller: &Controller| {
-            controller.has_unexamined()
-                || controller.is_planning()
-                || controller.changed
-                || controller.planned
-                || controller.planner.gathers()
-        };
-        self.controllers
-            .values()
-            .any(|it| !it.awaits_log() && is_ready(it))
+        self.controllers.values().any(Controller::has_work)
     }
 }
 

@@ -136,7 +136,7 @@ impl Controller {
         let is_paused = now < self.planner.ask_after() && !self.planner.gathers();
         // The step of an unexamined partition can still change it, as a failover does. A plan that
         // came before that step would be outdated immediately.
-        !self.has_unexamined() && !self.is_planning() && !is_paused
+        !self.agenda.has_work() && !self.is_planning() && !is_paused
     }
 
     /// Begins a plan if there is a reason for one, or continues the question that is being gathered.
@@ -229,7 +229,7 @@ impl Controller {
         let has_begun_all = self.targets.is_empty() || needs_omitted_part;
         // A transaction in the overlay is executed, but not applied yet. It can be a change that will
         // request a plan, and the policy's moves because of that change would count as a fault.
-        let is_at_rest = self.under_way.is_empty() && view.overlay_txns() == 0;
+        let is_at_rest = self.outcomes.under_way.is_empty() && view.overlay_txns() == 0;
         (is_current && has_begun_all && is_at_rest).then_some(follow_up)
     }
 

@@ -24,7 +24,7 @@ use crate::transaction::groups::StoredMember;
 pub(super) struct MemberView {
     pub(super) name: String,
     presence: Presence,
-    pub(super) conduct: FailureHistory,
+    pub(super) failure_history: FailureHistory,
     /// Its zone, outermost part first.
     pub(super) zone: String,
     /// Its capacities; empty if it has no limit.
@@ -93,7 +93,7 @@ impl MemberCache {
         now: LogTime,
     ) -> Self {
         let mut roster = Self::default();
-        roster.late = stalls::late_members(view, (map, record), roster.all(view, record), now);
+        roster.late = stalls::late_members(view, map, record, roster.all(view, record), now);
         for (member, facts) in &mut roster.facts {
             facts.presence.cordoned |= roster.late.contains(member);
         }
@@ -144,9 +144,12 @@ impl MemberCache {
     /// Looks up the facts about a partition's members, and about `others`.
     pub(super) fn situation<'a>(
         &mut self,
-        (view, map): (&impl View, &'a MapRecord),
-        (assignment, others): (&Assignment, &[MemberIndex]),
-        (zxid, now): (Zxid, LogTime),
+        view: &impl View,
+        map: &'a MapRecord,
+        assignment: &Assignment,
+        others: &[MemberIndex],
+        zxid: Zxid,
+        now: LogTime,
     ) -> Situation<'a> {
         let members = holders(assignment)
             .into_iter()
@@ -182,8 +185,9 @@ impl MemberCache {
             let name = map.members.get(member.0 as usize);
             let name = name.filter(|name| !name.is_empty());
             let mut facts = name.map_or_else(MemberView::default, look_up);
-            let is_healthy =
-                |it: MemberView| it.accepts_partitions() && it.conduct.is_sound(view.log_time());
+            let is_healthy = |it: MemberView| {
+                it.accepts_partitions() && it.failure_history.is_sound(view.log_time())
+            };
             let has_healthy = || {
                 map.members
                     .iter()
@@ -195,7 +199,7 @@ impl MemberCache {
             if facts.has_failed && *self.has_healthy.get_or_insert_with(has_healthy) {
                 (facts.presence.cordoned, facts.presence.is_avoided) = (true, true);
                 facts.presence.flaps =
-                    facts.conduct.flaps() && !mutation::is_on(Mutation::AwaitFlapping);
+                    facts.failure_history.flaps() && !mutation::is_on(Mutation::AwaitFlapping);
             }
             facts
         })
@@ -240,7 +244,7 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
     else {
         return facts;
     };
-    facts.conduct = failure_history;
+    facts.failure_history = failure_history;
     facts.presence = Presence {
         changed: failure_history.changed.unwrap_or_default(),
         draining: record.draining,

@@ -143,6 +143,7 @@ enum MoveEnd {
 }
 
 impl<'a> Change<'a> {
+    /// Begins a transition, and takes a stored catch-up out of the assignment.
     fn new(before: &Assignment, situation: &'a Situation<'a>) -> Self {
         let mut after = before.clone();
         let preparation_id = after.movement.as_ref().map(|movement| movement.id);
@@ -158,7 +159,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Does the work of [`transition`].
+    /// Applies the event. The partition then waits for its fence, continues its drop, or takes the
+    /// usual steps.
     fn run(mut self, before: &Assignment, event: &Event) -> Step {
         let fenced_until = self.situation.fenced_until(before);
         // During a fence, the process that has taken over the owner's id does not get its replica

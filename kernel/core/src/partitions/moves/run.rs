@@ -1,44 +1,53 @@
-//! A transaction of steps, within the budget (rules R35–R38).
+//! A transaction of steps in one map (rules R35–R38).
+//!
+//! A *step* applies one event to one partition: it looks up the members, calls [`transition`], and writes
+//! the new assignment. A [`Run`] takes any number of steps in one transaction. It counts the moves in
+//! progress as they change, and collects the effects that the steps share, until [`Run::finish`].
+//!
+//! Requests of members and operators use a run through [`Run::change`], which obeys no limits. The
+//! controller uses one in each turn that has work:
+//!
+//! - `turn`: the order of a controller's work, and when it starts a run.
+//! - `examine`: the steps that are due because time has passed, or members have changed.
+//! - `begin` and `limits`: the planned moves that can begin.
+//! - `faults`: the members that have failed in these steps.
+//!
+//! The *ledger* is the map's replicated record of its budgets for moves, its last revoke, and its permits
+//! to stop members. A *revoke* asks an owner to release its partition. The *class* of a move is its urgency.
 
 mod begin;
 mod examine;
 mod faults;
+mod limits;
 mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_proto::MapId;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::partition::{
-    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, Replica, ReplicaState,
-    merging_path, waiting_path,
+    Assignment, MapLedger, MapRecord, MemberIndex, PartitionId, Replica, ReplicaState,
 };
 use folkmoot_proto::reply::Refusal;
-use folkmoot_proto::{MapId, Tick};
 
 use self::faults::Faults;
+pub(in crate::partitions) use self::turn::UnappliedSteps;
 use super::capacity::{self, Capacities};
-use super::outcomes::UnderWay;
 use super::slots::MoveSlots;
 use super::urgency::{Class, InFlight, Members};
-use crate::partitions::assignment::{replica_on, revoking};
-use crate::partitions::ranges::merges;
-use crate::partitions::requests::{declines, permits};
+use crate::partitions::assignment::revoking;
+use crate::partitions::requests::permits;
 use crate::partitions::roster::MemberCache;
-use crate::partitions::transition::{Event, Loss, Need, Step, transition};
-use crate::partitions::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN};
-use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_MOVE_REASONS, LEVEL_OF_REPLICA_STATES, View};
+use crate::partitions::transition::{Event, Loss, Step, transition};
+use crate::state::{LEVEL_OF_MOVE_REASONS, LEVEL_OF_REPLICA_STATES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::failures::Failure;
-use crate::transaction::groups::end_pause;
-use crate::transaction::maps::put_note;
-use crate::turn::Turn;
 
-/// The interval in which the leader notes what planned moves wait for, in milliseconds.
-const NOTE_MS: u64 = 1_000;
 /// The number of different reasons that a transaction logs. Each has at most 200 characters.
 const REASONS_PER_TXN: usize = 64;
 
-/// Whether something is waiting for the budget or for a lease.
+/// Whether something waits for the budget or for a lease. No event ends such a wait, so the controller
+/// must check again soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pending {
     No,
@@ -46,6 +55,7 @@ enum Pending {
 }
 
 impl Pending {
+    /// Returns `Yes` if either of the two is.
     fn or(self, other: Self) -> Self {
         if self == Self::Yes { self } else { other }
     }
@@ -56,12 +66,15 @@ pub(in crate::partitions) struct Run {
     map: MapId,
     record: MapRecord,
     roster: MemberCache,
-    before: MapLedger,
+    /// The ledger at the start of the run, and after its steps so far.
+    stored_ledger: MapLedger,
     ledger: MapLedger,
+    /// The moves in progress in this map, at each of its members, and in the other maps.
     in_flight: InFlight,
-    elsewhere: MoveSlots,
-    by_member: BTreeMap<MemberIndex, InFlight>,
+    in_flight_by_member: BTreeMap<MemberIndex, InFlight>,
+    slots: MoveSlots,
     faults: Faults,
+    /// The partitions that have given up their newest data.
     losses: BTreeMap<Loss, Vec<PartitionId>>,
     /// Dropped partitions. They are removed together, because each removal changes the layout.
     removed: BTreeSet<PartitionId>,
@@ -70,24 +83,25 @@ pub(in crate::partitions) struct Run {
 }
 
 impl Run {
-    /// Returns none if the map does not exist.
+    /// Starts a run, and counts the map's moves in progress. `slots` has those of the other maps, which
+    /// only limit planned moves. Returns none if the map does not exist.
     pub(in crate::partitions) fn new(
         builder: &TransactionBuilder,
         map: MapId,
-        elsewhere: MoveSlots,
+        slots: MoveSlots,
     ) -> Option<Self> {
         let view = builder.view();
         let record = view.map(map)?.clone();
         let ledger = view.ledger(map);
         let mut run = Self {
             map,
-            roster: MemberCache::default(),
             record,
-            before: ledger.clone(),
+            roster: MemberCache::default(),
+            stored_ledger: ledger.clone(),
             ledger,
             in_flight: InFlight::default(),
-            elsewhere,
-            by_member: BTreeMap::new(),
+            in_flight_by_member: BTreeMap::new(),
+            slots,
             faults: Faults::default(),
             losses: BTreeMap::new(),
             removed: BTreeSet::new(),
@@ -95,42 +109,16 @@ impl Run {
         };
         for partition in view.handovers(map) {
             if let Some(record) = view.partition(map, partition) {
-                run.count(&record.assignment, 1);
+                run.count_move(&record.assignment, 1);
             }
         }
         Some(run)
     }
 
-    fn count(&mut self, assignment: &Assignment, moves: isize) {
-        let Some(class) = Class::in_progress(assignment) else {
-            return;
-        };
-        self.in_flight.add(class, moves);
-        for member in concerned(assignment) {
-            self.by_member.entry(member).or_default().add(class, moves);
-        }
-    }
-
-    /// Counts the weights of a partition on those of its members that have a capacity.
-    fn weigh(
-        &mut self,
-        builder: &TransactionBuilder,
-        (partition, assignment): (PartitionId, &Assignment),
-        room: &mut Capacities,
-    ) {
-        let (view, roster) = (builder.view(), &mut self.roster);
-        let members = assignment.replicas.iter().map(|it| it.member);
-        let is_limited = |it: &_| !roster.member(view, &self.record, *it).capacity.is_empty();
-        let limited = Vec::from_iter(members.filter(is_limited));
-        room.forget(partition);
-        if !limited.is_empty()
-            && let Some(stored) = view.partition(self.map, partition)
-        {
-            room.count(partition, limited, capacity::weights(&stored.spec.weights));
-        }
-    }
-
-    /// Applies an event to a partition, if that exists, and writes the result. This ignores the budget.
+    /// Applies an event to a partition, and writes the result. This ignores the limits and the budget.
+    ///
+    /// A report can name a partition that was split or dropped since. That is no error: the returned
+    /// step is then not taken.
     pub(in crate::partitions) fn change(
         &mut self,
         builder: &mut TransactionBuilder,
@@ -138,39 +126,50 @@ impl Run {
         event: &Event,
     ) -> Result<Step, Refusal> {
         match self.assignment(builder, partition) {
-            Some(before) => self.step(builder, (partition, &before), event),
+            Some(before) => self.step(builder, partition, &before, event),
             None => Ok(Step::default()),
         }
     }
 
+    /// Runs the transition of a partition whose present assignment is `before`, and records its results.
     fn step(
         &mut self,
         builder: &mut TransactionBuilder,
-        (partition, before): (PartitionId, &Assignment),
+        partition: PartitionId,
+        before: &Assignment,
         event: &Event,
     ) -> Result<Step, Refusal> {
-        let others = match event {
+        assert!(
+            !self.removed.contains(&partition),
+            "partition {partition} takes a step after its removal: {event:?}"
+        );
+        // A new move names members that the assignment does not have yet.
+        let new_members = match event {
             Event::Begin { target, .. } => target.as_slice(),
             _ => &[],
         };
-        let (zxid, now) = (builder.stamp().zxid, builder.stamp().log_time);
-        let mut situation = self.roster.situation(
-            (builder.view(), &self.record),
-            (before, others),
-            (zxid, now),
-        );
+        let zxid = builder.stamp().zxid;
+        let now = builder.stamp().log_time;
+        let mut situation =
+            self.roster
+                .situation(builder.view(), &self.record, before, new_members, zxid, now);
+        // Permits are in the ledger, and not in the members' records.
         for (member, presence) in &mut situation.members {
             presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
         }
         let step = transition(before, event, &situation);
+
+        // These two come before the write, which stops counting a move that has timed out. A member's
+        // lower limit follows from the number of moves that it had, including that one.
         for &(member, failure) in &step.failures {
             self.blame(member, failure);
         }
-        self.note_pace(before, (event, &step), now);
+        self.note_pace(before, event, &step, now);
         if let Some(loss) = step.loss {
             self.losses.entry(loss).or_default().push(partition);
         }
         match &step.after {
+            // Each write causes another examination, so one without a change would repeat forever.
             Some(after) if after == before => {}
             Some(after) => self.assign(builder, partition, before, after.clone())?,
             None => _ = self.removed.insert(partition),
@@ -178,16 +177,8 @@ impl Run {
         Ok(step)
     }
 
-    pub(in crate::partitions) fn blame(&mut self, member: MemberIndex, failure: Failure) {
-        self.faults.blame(member, failure, self.moves_at(member));
-    }
-
-    fn moves_at(&self, member: MemberIndex) -> usize {
-        let in_progress = self.by_member.get(&member);
-        in_progress.map_or(0, |it| it.before(Class::Balance))
-    }
-
-    /// Writes a new assignment, and updates the number of moves.
+    /// Writes a new assignment, and updates the numbers of moves, so that the limits hold within
+    /// this transaction too.
     fn assign(
         &mut self,
         builder: &mut TransactionBuilder,
@@ -195,10 +186,13 @@ impl Run {
         before: &Assignment,
         after: Assignment,
     ) -> Result<(), Refusal> {
-        self.count(before, -1);
-        self.count(&after, 1);
-        let revokes = |assignment| revoking(assignment).map(|movement| movement.id);
-        if revokes(&after).is_some() && revokes(&after) != revokes(before) {
+        self.count_move(before, -1);
+        self.count_move(&after, 1);
+        // A server that has not applied this revoke would extend the owner's lease past it. So the leader
+        // sends the zxid of the last revoke with its answers to heartbeats, from the ledger (rule R35).
+        let revoke_id = |assignment| revoking(assignment).map(|revoke| revoke.id);
+        let begins_revoke = revoke_id(&after).is_some() && revoke_id(&after) != revoke_id(before);
+        if begins_revoke {
             self.ledger.last_revoke = builder.stamp().zxid;
         }
         builder.effect(Effect::Assign {
@@ -208,8 +202,58 @@ impl Run {
         })
     }
 
-    /// Writes the removals, the budget and the last revoke if they have changed, the losses, the failures of
-    /// members, and the policy's reasons.
+    /// Adds the move of an assignment to the counts (`change` is 1), or takes it out (-1). Catch-ups
+    /// and drops have no class, and do not count against any limit.
+    fn count_move(&mut self, assignment: &Assignment, change: isize) {
+        let Some(class) = Class::in_progress(assignment) else {
+            return;
+        };
+        self.in_flight.add(class, change);
+        for member in members_busy_with_move(assignment) {
+            let in_flight = self.in_flight_by_member.entry(member).or_default();
+            in_flight.add(class, change);
+        }
+    }
+
+    /// Updates the weights that a partition puts on its members, after it was examined or has begun
+    /// to move. Empty replicas count too, so that two moves cannot take the same capacity.
+    fn count_weights(
+        &mut self,
+        builder: &TransactionBuilder,
+        partition: PartitionId,
+        assignment: &Assignment,
+        capacities: &mut Capacities,
+    ) {
+        let view = builder.view();
+        let members = assignment.replicas.iter().map(|it| it.member);
+        // Members without a capacity need no sums, so most maps spend no memory on them.
+        let is_limited = |member: &MemberIndex| {
+            let facts = self.roster.member(view, &self.record, *member);
+            !facts.capacity.is_empty()
+        };
+        let limited = Vec::from_iter(members.filter(is_limited));
+        capacities.forget(partition);
+        if !limited.is_empty()
+            && let Some(stored) = view.partition(self.map, partition)
+        {
+            capacities.count(partition, limited, capacity::weights(&stored.spec.weights));
+        }
+    }
+
+    /// Notes a member's failure. [`Run::finish`] writes it, and the member then gets no partitions for
+    /// a while (rule R41).
+    pub(in crate::partitions) fn blame(&mut self, member: MemberIndex, failure: Failure) {
+        self.faults.blame(member, failure, self.moves_at(member));
+    }
+
+    /// Returns the number of moves in progress at a member, of all classes.
+    fn moves_at(&self, member: MemberIndex) -> usize {
+        let in_flight = self.in_flight_by_member.get(&member);
+        in_flight.map_or(0, |it| it.competing_with(Class::Balance))
+    }
+
+    /// Writes the effects that the steps share. Each run that has taken a step must end with this, or
+    /// its transaction would lack the removals, the budget and the last revoke.
     pub(in crate::partitions) fn finish(
         self,
         builder: &mut TransactionBuilder,
@@ -220,12 +264,14 @@ impl Run {
                 partitions: self.removed.into_iter().collect(),
             })?;
         }
-        if self.ledger != self.before {
+        if self.ledger != self.stored_ledger {
             builder.effect(Effect::PutLedger {
                 map: self.map,
                 ledger: Box::new(self.ledger),
             })?;
         }
+        // Losses and reasons only inform operators. During an upgrade they are left out, because a
+        // server of an earlier release could not decode them.
         if builder.view().feature_level() >= LEVEL_OF_REPLICA_STATES {
             for (Loss { holder, accepted }, partitions) in self.losses {
                 let holder = holder.and_then(|it| self.record.members.get(it.0 as usize));
@@ -239,6 +285,7 @@ impl Run {
             }
         }
         self.faults.record(builder, &self.record);
+        // If the steps have changed nothing, a reason alone must not cause an entry in the log.
         if builder.len() > 0 && builder.view().feature_level() >= LEVEL_OF_MOVE_REASONS {
             let given = self
                 .reasons
@@ -251,6 +298,8 @@ impl Run {
         Ok(())
     }
 
+    /// Returns the assignment of a partition after the steps so far, or none if it does not exist.
+    /// The state still has a partition that this run has removed, until [`Run::finish`].
     pub(in crate::partitions) fn assignment(
         &self,
         builder: &TransactionBuilder,
@@ -260,11 +309,12 @@ impl Run {
         (!self.removed.contains(&partition)).then(|| record.assignment.clone())
     }
 
-    /// Records the explanation of a move that begins.
+    /// Notes why a move begins, in the words of its policy. [`Run::finish`] logs that for operators.
     pub(in crate::partitions) fn explain(&mut self, partition: PartitionId, reason: String) {
         self.reasons.entry(reason).or_default().push(partition);
     }
 
+    /// Returns the members of the map. They share this run's cache, so each is read only once.
     pub(in crate::partitions) fn members<'a, V: View>(&'a mut self, view: &'a V) -> Members<'a, V> {
         Members {
             view,
@@ -273,21 +323,26 @@ impl Run {
         }
     }
 
+    /// Returns that cache, for a request that checks the members which it names.
     pub(in crate::partitions) fn roster(&mut self) -> &mut MemberCache {
         &mut self.roster
     }
 }
 
-/// Returns the members that a move counts for: the owner, and all that are to get the partition.
-fn concerned(assignment: &Assignment) -> BTreeSet<MemberIndex> {
+/// Returns the members against whose limits a move counts: the owner, which sends the data, the members
+/// that receive it, and the next owner. A follower that is ready and stays has no work.
+fn members_busy_with_move(assignment: &Assignment) -> BTreeSet<MemberIndex> {
     let Some(movement) = &assignment.movement else {
         return BTreeSet::new();
     };
-    let catches_up = assignment.replicas.iter().filter(|it| {
-        !it.is_ready() && (it.state == ReplicaState::Empty || movement.target.contains(&it.member))
-    });
-    let catches_up = catches_up.map(|replica| replica.member);
+    // An empty replica outside the target remains from a target that stalled, and still prepares.
+    let receives = |replica: &&Replica| {
+        let is_in_target = movement.target.contains(&replica.member);
+        replica.state == ReplicaState::Empty || (is_in_target && !replica.is_ready())
+    };
+    let receivers = assignment.replicas.iter().filter(receives);
     let owner = assignment.owner.map(|owner| owner.member);
-    let leads = movement.target.first().copied();
-    catches_up.chain(owner).chain(leads).collect()
+    let next_owner = movement.target.first().copied();
+    let receivers = receivers.map(|replica| replica.member);
+    receivers.chain(owner).chain(next_owner).collect()
 }

@@ -1,4 +1,10 @@
-//! The places for moves that all maps share (rules R37, R55).
+//! The limit on the moves in progress that all maps share (rules R37, R55).
+//!
+//! Each move in progress takes one *slot*. With an access document, a map belongs to a *team*, and a team
+//! gets only a share of the slots that the others leave. So one team cannot stop the moves of all others.
+//!
+//! The *class* of a move is its urgency. A move competes only with those of its own and of more urgent
+//! classes, so a partition without an owner never waits for moves for balance.
 
 use core::ops::ControlFlow;
 
@@ -12,90 +18,111 @@ use super::urgency::{Class, InFlight};
 use crate::fairness::share;
 use crate::state::{Key, View};
 
-const PLACES: u64 = MOVES_IN_FLIGHT_MAX as u64;
-/// The most that the moves of other teams count. They can exceed the places, because drops and more
-/// urgent moves begin regardless.
-const FOREIGN_MAX: u64 = PLACES - PLACES / 16;
+const SLOTS: u64 = MOVES_IN_FLIGHT_MAX as u64;
+/// The most slots that count as taken by other teams. Their moves can exceed all slots, because more
+/// urgent ones begin regardless. Without this bound, they would then leave this team none.
+const FOREIGN_MAX: u64 = SLOTS - SLOTS / 16;
 
 /// The moves in progress outside one map.
 #[derive(Debug, Default)]
 pub(in crate::partitions) struct MoveSlots {
+    /// The team of that map.
     team: Option<Team>,
     /// The moves in the other maps of this team. Without an access document, these are all.
     own: InFlight,
+    /// The moves of other teams.
     foreign: InFlight,
 }
 
 impl MoveSlots {
+    /// Counts the moves of all maps but `map`. The caller counts those of `map` itself, because they
+    /// change during its transaction.
     pub(in crate::partitions) fn around(view: &impl View, map: MapId) -> Self {
-        let mut places = Self {
+        let mut slots = Self {
             team: team_on(view, map),
             ..Self::default()
         };
-        let mut moving = Vec::new();
-        view.scan(
-            &Key::Handover(MapId::ZERO, PartitionId(0)),
-            &mut |key, _| {
-                let &Key::Handover(other, partition) = key else {
-                    return ControlFlow::Break(());
-                };
-                moving.extend((other != map).then_some((other, partition)));
-                ControlFlow::Continue(())
-            },
-        );
-        for within in moving.chunk_by(|one, next| one.0 == next.0) {
-            let team = within.first().and_then(|(other, _)| team_on(view, *other));
-            let moves = match team == places.team {
-                true => &mut places.own,
-                false => &mut places.foreign,
+        // The index of moves is ordered by map, so each map's team is looked up once.
+        let moving = moving_outside(view, map);
+        for in_one_map in moving.chunk_by(|(one, _), (next, _)| one == next) {
+            let team = in_one_map
+                .first()
+                .and_then(|(other, _)| team_on(view, *other));
+            let in_flight = if team == slots.team {
+                &mut slots.own
+            } else {
+                &mut slots.foreign
             };
-            let records = within
+            let records = in_one_map
                 .iter()
                 .filter_map(|&(other, id)| view.partition(other, id));
             let classes = records.filter_map(|record| Class::in_progress(&record.assignment));
-            classes.for_each(|class| moves.add(class, 1));
+            classes.for_each(|class| in_flight.add(class, 1));
         }
-        places
+        slots
     }
 
-    /// Returns whether a move can begin in the map, where `in_map` take places of its class.
-    pub(in crate::partitions) fn has_room(&self, class: Class, in_map: usize) -> bool {
-        ((in_map + self.own.before(class)) as u64) < self.limit(class)
+    /// Returns whether a planned move can begin in the map, in which it competes with `in_map` others.
+    pub(in crate::partitions) fn has_free_slot(&self, class: Class, in_map: usize) -> bool {
+        let in_team = in_map + self.own.competing_with(class);
+        (in_team as u64) < self.team_limit(class)
     }
 
-    /// Checks that a map's team has a place for a move that a client requests.
+    /// Checks that a map's team has a slot for a move that a client requests. Such a move obeys no
+    /// limit of its map, so a team could otherwise take all slots by requests.
     pub(in crate::partitions) fn check_request(
         view: &impl View,
         map: MapId,
     ) -> Result<(), Refusal> {
+        // A map without a team has no share to exceed.
         let Some(team) = team_on(view, map) else {
             return Ok(());
         };
-        let (places, class) = (Self::around(view, map), Class::Balance);
+        // A requested move has the least urgent class, so all moves in progress count.
+        let class = Class::Balance;
+        let slots = Self::around(view, map);
         let moving = view.handovers(map).into_iter();
         let in_map =
             moving.filter_map(|id| Class::in_progress(&view.partition(map, id)?.assignment));
-        let actual = (in_map.count() + places.own.before(class) + 1) as u64;
-        match places.limit(class) {
-            limit if actual <= limit => Ok(()),
-            limit => Err(Refusal::beyond_share(
-                &team.to_string(),
-                "moves",
-                limit,
-                actual,
-            )),
+        let with_request = (in_map.count() + slots.own.competing_with(class) + 1) as u64;
+        let limit = slots.team_limit(class);
+        if with_request > limit {
+            let team = team.to_string();
+            return Err(Refusal::beyond_share(&team, "moves", limit, with_request));
         }
+        Ok(())
     }
 
-    fn limit(&self, class: Class) -> u64 {
-        let foreign = FOREIGN_MAX.min(self.foreign.before(class) as u64);
+    /// Returns how many moves of this class and of more urgent ones the map's team can have in progress.
+    fn team_limit(&self, class: Class) -> u64 {
+        let foreign = FOREIGN_MAX.min(self.foreign.competing_with(class) as u64);
         match self.team {
-            Some(_) => share(PLACES, foreign),
-            None => PLACES - foreign,
+            // A share leaves some of the free slots for a team that comes later.
+            Some(_) => share(SLOTS, foreign),
+            None => SLOTS - foreign,
         }
     }
 }
 
+/// Returns the moving partitions of all maps but `map`, ordered by map. The index leaves out those in
+/// which replicas only catch up.
+fn moving_outside(view: &impl View, map: MapId) -> Vec<(MapId, PartitionId)> {
+    let mut moving = Vec::new();
+    let first = Key::Handover(MapId::ZERO, PartitionId(0));
+    view.scan(&first, &mut |key, _| {
+        // The scan continues into other kinds of keys after the end of the index.
+        let &Key::Handover(other, partition) = key else {
+            return ControlFlow::Break(());
+        };
+        if other != map {
+            moving.push((other, partition));
+        }
+        ControlFlow::Continue(())
+    });
+    moving
+}
+
+/// Returns the team to which the access document assigns a map's group, if there is one.
 fn team_on(view: &impl View, map: MapId) -> Option<Team> {
     view.access()?
         .target_team(Target::Group(&view.map(map)?.group))
@@ -107,12 +134,12 @@ mod tests {
 
     #[test]
     fn r55_no_number_of_foreign_moves_takes_all_places() {
-        let mut places = MoveSlots {
+        let mut slots = MoveSlots {
             team: Some("pay".into()),
             ..MoveSlots::default()
         };
-        places.foreign.add(Class::Recovery, 100_000);
-        assert!(places.has_room(Class::Balance, 191));
-        assert!(!places.has_room(Class::Balance, 192));
+        slots.foreign.add(Class::Recovery, 100_000);
+        assert!(slots.has_free_slot(Class::Balance, 191));
+        assert!(!slots.has_free_slot(Class::Balance, 192));
     }
 }

@@ -1,5 +1,13 @@
-//! Decides whether a planned move may begin, and how urgent it is. The same rule applies to the plans of
-//! policies and to the kernel's own (rules R37, R38, R41).
+//! The urgency of moves, and the census of replicas from which it follows (rules R37, R38, R41).
+//!
+//! A plan only lists members for each partition. The kernel compares them with the present replicas, and
+//! so finds the *class* of the move: see `admission`. A policy thus cannot make its own moves urgent.
+//!
+//! - A replica has a *place* if it counts towards the map's setting `replicas`. It keeps the place while
+//!   its member is absent within the offline delay. It loses it after that, or if it fails to catch up.
+//! - A *catch-up* lets outdated replicas prepare again. It is stored as a move with the reason `Rejoin`.
+//! - A move has *stalled* if its partition has no owner, and its members take too long to get ready.
+//! - A member *declines* a partition by reporting it as failed, or by giving it back.
 
 mod admission;
 
@@ -18,14 +26,16 @@ pub(in crate::partitions) enum Class {
     Recovery,
     /// Replaces missing replicas.
     Repair,
+    /// Takes a partition from a member that is draining, or has declined it.
     Drain,
-    /// Only these obey residence, freezing and the budget for balance.
+    /// Any other move. Only these obey residence, freezing and the budget for balance.
     Balance,
 }
 
 impl Class {
     pub(super) const ALL: [Self; 4] = [Self::Recovery, Self::Repair, Self::Drain, Self::Balance];
 
+    /// Returns the name that operators see. Unlike the stored reason, it tells a repair from a recovery.
     pub(in crate::partitions) fn name(self) -> &'static str {
         match self {
             Self::Repair => "repair",
@@ -33,7 +43,8 @@ impl Class {
         }
     }
 
-    /// Released clients know no reason for a repair.
+    /// Returns the reason that is stored with a move of this class. A repair is stored as a recovery,
+    /// because released clients could not decode another reason.
     pub(in crate::partitions) fn reason(self) -> MoveReason {
         match self {
             Self::Recovery | Self::Repair => MoveReason::Recovery,
@@ -42,16 +53,19 @@ impl Class {
         }
     }
 
-    /// Returns the class of a move in progress, if it counts against the limits. Drops do not, and neither
-    /// does a member that returns and catches up with its former partitions.
+    /// Returns the class of the move in an assignment, if it counts against the limits on moves.
     pub(super) fn in_progress(assignment: &Assignment) -> Option<Self> {
+        // A drop copies nothing, and must not delay new owners (rule R59).
         let movement = assignment.movement.as_ref();
         let movement = movement.filter(|_| !assignment.is_dropping())?;
-        // Once a recovery has found an owner, only followers are missing.
+        // The record still names an owner that has failed, so these two tell a repair from a recovery.
+        // Tokens and ids are zxids: the owner was promoted during this move, or the move keeps it.
         let has_owner = assignment.owner.is_some_and(|owner| {
             owner.token >= movement.id || movement.target.first() == Some(&owner.member)
         });
         match movement.reason {
+            // A member that returns catches up with all its partitions at the same time. If those
+            // counted, they would hold up every recovery.
             MoveReason::Rejoin => None,
             MoveReason::Recovery if has_owner => Some(Self::Repair),
             MoveReason::Recovery => Some(Self::Recovery),
@@ -61,39 +75,45 @@ impl Class {
     }
 }
 
-/// Numbers of moves in progress, by class.
+/// Numbers of moves in progress, in the order of [`Class::ALL`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::partitions) struct InFlight([usize; 4]);
 
 impl InFlight {
-    pub(in crate::partitions) fn add(&mut self, class: Class, moves: isize) {
+    /// Counts moves that begin, or that end if `change` is negative. It panics if more end than began.
+    pub(in crate::partitions) fn add(&mut self, class: Class, change: isize) {
         if let Some(count) = self.0.get_mut(class as usize) {
-            *count = count.strict_add_signed(moves);
+            *count = count.strict_add_signed(change);
         }
     }
 
+    /// Returns the number of repairs, without the moves of other classes.
     pub(super) fn repairs(self) -> usize {
         let [_, repairs, ..] = self.0;
         repairs
     }
 
-    /// Returns the moves that take the places of a class. Less urgent ones take none.
-    pub(in crate::partitions) fn before(self, class: Class) -> usize {
-        let last = match mutation::is_on(Mutation::RecoveryBehindBalance) {
-            true => Class::Balance,
-            false => class,
+    /// Returns the number of moves that count against a limit when one of `class` is to begin: those of
+    /// that class and of more urgent ones. If the others counted too, a partition would stay without an
+    /// owner until long copies for balance have ended (rule R37).
+    pub(in crate::partitions) fn competing_with(self, class: Class) -> usize {
+        let least_urgent = if mutation::is_on(Mutation::RecoveryBehindBalance) {
+            Class::Balance
+        } else {
+            class
         };
-        self.0.iter().take(last as usize + 1).sum()
+        self.0.iter().take(least_urgent as usize + 1).sum()
     }
 }
 
 /// The members that have a partition, by their states.
 #[derive(Debug, Default)]
 pub(in crate::partitions) struct ReplicaCensus {
-    /// The owner, if it is valid.
+    /// The owner, if it is alive in the incarnation that was promoted.
     pub(in crate::partitions) owner: Option<MemberIndex>,
-    /// The live members that keep their replicas, and those that are draining. The owner comes first.
+    /// The live members that have a place, and can keep it. The owner comes first.
     pub(in crate::partitions) staying: Vec<MemberIndex>,
+    /// The live members that have a place, but are draining or have declined the partition.
     draining: Vec<MemberIndex>,
     /// The number of absent members that keep their places.
     pub(in crate::partitions) awaited: usize,
@@ -101,7 +121,7 @@ pub(in crate::partitions) struct ReplicaCensus {
     pub(in crate::partitions) waits: bool,
     /// The live members whose outdated replicas are to be replaced. They catch up without a plan.
     pub(in crate::partitions) lagging: Vec<MemberIndex>,
-    /// The members that have declined it. Those with a replica count as draining.
+    /// The members that have declined it, whether they still have a replica or not.
     pub(in crate::partitions) decliners: Vec<MemberIndex>,
     /// The id of its move, if that has stalled. A plan can then give the move other members.
     pub(in crate::partitions) stalled: Option<Zxid>,
@@ -110,18 +130,23 @@ pub(in crate::partitions) struct ReplicaCensus {
 }
 
 impl ReplicaCensus {
-    /// Returns whether a live member has one of the places.
+    /// Returns whether a member is alive, and has one of the places.
     pub(in crate::partitions) fn has(&self, member: MemberIndex) -> bool {
         self.staying.contains(&member) || self.draining.contains(&member)
     }
 
-    /// Returns the number of replicas that exist, or may return.
+    /// Returns the number of places that are taken, by live members and by those that may return.
     pub(in crate::partitions) fn places(&self) -> usize {
-        self.staying.len() + self.draining.len() + self.awaited
+        self.live_replicas() + self.awaited
+    }
+
+    /// Returns the number of places that live members have.
+    fn live_replicas(&self) -> usize {
+        self.staying.len() + self.draining.len()
     }
 }
 
-/// The members of a map as a plan sees them.
+/// The members of a map as a plan or a transaction sees them. Each is read once, and then cached.
 pub(in crate::partitions) struct Members<'a, V: View> {
     pub(in crate::partitions) view: &'a V,
     pub(in crate::partitions) record: &'a MapRecord,
@@ -129,57 +154,81 @@ pub(in crate::partitions) struct Members<'a, V: View> {
 }
 
 impl<V: View> Members<'_, V> {
+    /// Returns the state of a member. A number that is not in use reads as a member that is gone.
     pub(in crate::partitions) fn facts(&mut self, member: MemberIndex) -> &MemberView {
         self.roster.member(self.view, self.record, member)
     }
 
-    /// Returns the owner, if it is valid.
+    /// Returns the owner, if it is alive in the incarnation that was promoted (rule R33). The record
+    /// names it even after that, until another one is promoted.
     pub(in crate::partitions) fn owner(&mut self, assignment: &Assignment) -> Option<MemberIndex> {
         let owner = assignment.owner?;
         (self.facts(owner.member).incarnation == Some(owner.incarnation)).then_some(owner.member)
     }
 
+    /// Returns whether a move or a catch-up keeps other moves away from a partition. A catch-up whose
+    /// members have all missed their deadline does not, or they could never be replaced.
     pub(in crate::partitions) fn is_moving(&mut self, assignment: &Assignment) -> bool {
+        // The cache answers only from the members that were looked up.
         for replica in assignment.replicas.iter().filter(|it| !it.is_ready()) {
             self.facts(replica.member);
         }
         self.roster.is_moving(assignment)
     }
 
-    pub(in crate::partitions) fn standing(
+    /// Takes the census of a partition's replicas, against which a planned move is admitted.
+    pub(in crate::partitions) fn census(
         &mut self,
-        (partition, assignment): (PartitionId, &Assignment),
+        partition: PartitionId,
+        assignment: &Assignment,
         now: LogTime,
     ) -> ReplicaCensus {
-        let valid = self.owner(assignment);
-        let mut standing = ReplicaCensus {
-            owner: valid,
+        let mut census = ReplicaCensus {
+            owner: self.owner(assignment),
             decliners: self.roster.decliners(partition).to_vec(),
             stalled: self.roster.stalled(assignment, now),
             ..ReplicaCensus::default()
         };
-        if valid.is_none() {
-            let (map, time) = ((self.view, self.record), (self.view.zxid(), now));
-            let situation = self.roster.situation(map, (assignment, &[]), time);
-            standing.waits = situation.data_wait(assignment).is_waiting();
+        if census.owner.is_none() {
+            census.waits = self.waits_for_data(assignment, now);
         }
-        if standing.stalled.is_some() {
-            standing.late = owner_first(assignment);
-            return standing;
+        // The members of a stalled move get no places, so that a plan can choose a whole new target.
+        if census.stalled.is_some() {
+            census.late = owner_first(assignment);
+            return census;
         }
         for member in owner_first(assignment) {
             let facts = self.facts(member);
-            let leaves = facts.draining || standing.decliners.contains(&member);
+            let must_leave = facts.draining || census.decliners.contains(&member);
             let has_place = replica_on(assignment, member)
-                .is_some_and(|it| facts.has_place(assignment, it, now));
-            match (facts.lives(), has_place, leaves) {
-                (true, true, false) => standing.staying.push(member),
-                (true, true, true) => standing.draining.push(member),
-                (true, false, _) => standing.lagging.push(member),
-                (false, true, false) => standing.awaited += 1,
-                (false, ..) => {}
+                .is_some_and(|replica| facts.has_place(assignment, replica, now));
+            if !facts.lives() {
+                // If a member must give the replica up anyway, its replacement does not wait for its return.
+                if has_place && !must_leave {
+                    census.awaited += 1;
+                }
+            } else if !has_place {
+                census.lagging.push(member);
+            } else if must_leave {
+                census.draining.push(member);
+            } else {
+                census.staying.push(member);
             }
         }
-        standing
+        census
+    }
+
+    /// Returns whether a partition without an owner waits for a member that has its data (rule R38). It
+    /// asks the transition's own rule, so that no plan has a move that the transition would refuse.
+    fn waits_for_data(&mut self, assignment: &Assignment, now: LogTime) -> bool {
+        let situation = self.roster.situation(
+            self.view,
+            self.record,
+            assignment,
+            &[],
+            self.view.zxid(),
+            now,
+        );
+        situation.data_wait(assignment).is_waiting()
     }
 }

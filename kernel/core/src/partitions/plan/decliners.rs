@@ -120,7 +120,7 @@ fn readmit_if_unserved(
 ) {
     let is_avoided = |member: &MemberIndex| {
         let facts = facts.get(member);
-        facts.is_some_and(|it| it.conduct.avoided_until().is_some())
+        facts.is_some_and(|it| it.failure_history.avoided_until().is_some())
     };
     let owner = stored.assignment.owner.map(|owner| owner.member);
     if owner.is_some_and(|owner| declines.contains_key(&owner) && is_avoided(&owner)) {

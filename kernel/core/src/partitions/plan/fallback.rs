@@ -156,7 +156,7 @@ impl FallbackPlan {
                 self.left_out = true;
                 continue;
             };
-            let census = members.standing((partition, &stored.assignment), self.now);
+            let census = members.census(partition, &stored.assignment, self.now);
             if let Some(target) = self.target(members, stored, &census) {
                 assert!(
                     !census.waits,
@@ -209,7 +209,7 @@ impl FallbackPlan {
         }
         // The rule that admits the moves of policies also decides here whether this is a move, how urgent it
         // is, and which part of it may begin.
-        let (class, admitted) = members.admit(census, (&chosen, &spec.allowed))?;
+        let (class, admitted) = members.admit(census, &chosen, &spec.allowed)?;
         for member in admitted.iter().filter(|member| is_new(member)) {
             self.counts.add_replica(*member, spec);
         }

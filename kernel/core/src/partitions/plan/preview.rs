@@ -55,7 +55,7 @@ impl Maps {
         // new or suspended has no controller, and gets its preview without these hints.
         let controller = self.controllers.get(&map);
         let no_failed_moves = FailedMoves::new();
-        let failed_moves = controller.map_or(&no_failed_moves, |it| &it.failed_moves);
+        let failed_moves = controller.map_or(&no_failed_moves, |it| &it.outcomes.failed_moves);
         // The question can go to another policy than the map's own, and that one can need the earlier loads.
         let with_earlier_loads = true;
         let mut input = PlanInput::new(view, map, record, now, failed_moves, with_earlier_loads);
@@ -202,7 +202,7 @@ fn count_unplaced(
         let assignment = view.partition(map, *partition).map(|it| &it.assignment);
         let at_rest = assignment.filter(|it| !members.is_moving(it));
         // Replicas on absent members count while those members are expected to return.
-        let present = || Some(members.standing((*partition, at_rest?), now).places());
+        let present = || Some(members.census(*partition, at_rest?, now).places());
         let replicas = planned.get(partition).copied().or_else(present);
         replicas.is_some_and(|replicas| replicas < configured)
     };

@@ -92,14 +92,15 @@ impl Controller {
         }
         // Policies see only recent failures of moves, so older ones would only take memory.
         let now = turn.log_time();
-        self.failed_moves
+        self.outcomes
+            .failed_moves
             .retain(|_, (_, ended)| now < ended.plus_millis(FAILED_MOVE_MS));
         let input = PlanInput::new(
             turn.view(),
             map,
             record,
             now,
-            &self.failed_moves,
+            &self.outcomes.failed_moves,
             self.loads.wants_earlier,
         );
         // The other triggers stand for a changed member or a lost replica, which justify further moves.

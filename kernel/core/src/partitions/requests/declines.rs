@@ -40,7 +40,7 @@ pub(crate) fn execute(
     let mut completed = completed(builder.view(), (map, &record), &note);
     let facts = run.roster().member(builder.view(), &record, member.0);
     // Without a healthy member, only the note keeps a partition from coming back at once.
-    let needs_note = facts.conduct.avoided_until().is_some() && facts.accepts_partitions();
+    let needs_note = facts.failure_history.avoided_until().is_some() && facts.accepts_partitions();
     let mut partitions = Vec::new();
     for decline in &call.declines {
         let (partition, failed) = (decline.partition, decline.kind == DeclineKind::Failed);

@@ -85,6 +85,7 @@ impl Change<'_> {
         }
     }
 
+    /// Returns how much a replica is worth keeping, beside the others of its partition.
     fn rank(&self, replica: &Replica) -> Rank {
         let reached = self.reached_target().unwrap_or_default();
         let position = reached.iter().position(|it| *it == replica.member);

@@ -1,9 +1,33 @@
-//! The examination of partitions.
+//! The examination of partitions, and the plans that it asks for (rules R35, R37, R38).
+//!
+//! To *examine* a partition is to run its transition without a report or a request. The controller does
+//! so after the partition, one of its members or the map has changed, and at its deadlines. That is the
+//! first half of each transaction of steps.
+//!
+//! A transition cannot choose members. If a partition needs some, or a move has ended differently than
+//! planned, the examination asks the *planner* for a new plan.
+//!
+//! - The *target* of a move lists its members, and the first one is to own the partition.
+//! - A *revoke* asks an owner to release its partition. Until its *lease* ends, it may continue to serve.
+//! - A move *stalls* if its partition has no owner, and its members take too long to get ready.
+//! - A *catch-up* is stored as a move, but only lets outdated replicas prepare again.
 
-use super::*;
+use folkmoot_proto::Tick;
+use folkmoot_proto::partition::{Assignment, MemberIndex, MoveReason, PartitionId, Replica};
+use folkmoot_proto::reply::Refusal;
+
+use super::{Pending, Run};
+use crate::partitions::assignment::{replica_on, revoking};
+use crate::partitions::moves::outcomes::UnderWay;
+use crate::partitions::moves::revokes::Revokes;
+use crate::partitions::transition::{Event, Need};
+use crate::partitions::{Controller, STEPS_PER_TXN};
+use crate::state::View;
+use crate::transaction::TransactionBuilder;
 
 impl Run {
-    /// Examines partitions that may need a step.
+    /// Examines the partitions that are due, as many as fit into a transaction. `active` is the time on
+    /// the clock of session deadlines. Returns whether the controller must poll for the end of a lease.
     pub(super) fn examine(
         &mut self,
         builder: &mut TransactionBuilder,
@@ -12,159 +36,221 @@ impl Run {
     ) -> Result<Pending, Refusal> {
         let mut pending = Pending::No;
         for _ in 0..STEPS_PER_TXN {
-            let Some(partition) = controller.examine.pop_first() else {
+            let Some(partition) = controller.agenda.pop() else {
                 break;
             };
-            controller.timed.remove(&partition);
-            let Some(before) = self.assignment(builder, partition) else {
-                continue;
-            };
-            self.check_outcome(builder, controller, (partition, &before));
-            let lease_over = self.lease_over(builder, controller, (partition, &before), active);
-            let step = self.step(
-                builder,
-                (partition, &before),
-                &Event::Examine { lease_over },
-            )?;
-            let after = step.after.as_ref().unwrap_or(&before);
-            self.weigh(builder, (partition, after), &mut controller.room);
-            if step.after.as_ref() != Some(&before) {
-                // It is examined again once the change is applied.
-                if step.after.is_some_and(|after| self.has_surplus(&after)) {
-                    controller.planner.target_outdated();
-                }
-                continue;
-            }
-            controller.timed.extend(step.due.map(|_| partition));
-            match step.due {
-                Some(due) if due <= builder.stamp().log_time => pending = Pending::Yes,
-                due => controller.later.extend(due.map(|due| (due, partition))),
-            }
-            match step.need {
-                Some(Need::Owner) => controller.planner.unowned(),
-                Some(Need::FasterOwner) => {
-                    let moving = controller.under_way.get_mut(&partition);
-                    if moving.is_some_and(|it| !core::mem::replace(&mut it.has_stalled, true)) {
-                        controller.planner.unowned();
-                    }
-                }
-                Some(Need::Replicas)
-                    if !self.is_as_planned(builder, controller, (partition, &before)) =>
-                {
-                    controller.planner.under_replicated();
-                }
-                _ => {}
-            }
+            pending = pending.or(self.examine_partition(builder, controller, partition, active)?);
         }
-        // An owner is late, but may still hold its lease.
-        let waits = |(partition, _): (&PartitionId, _)| self.is_late(builder, *partition);
-        if controller.revoked.iter().any(waits) {
+        // An owner has missed the deadline of its revoke, but may still hold its lease. The polls must
+        // continue even if its partition was not among those above.
+        let mut revoked = controller.revokes.partitions();
+        if revoked.any(|partition| self.is_release_overdue(builder, partition)) {
             pending = Pending::Yes;
         }
         Ok(pending)
     }
 
-    /// Returns whether a partition at rest has too many replicas. Only a plan removes them, and earlier plans
-    /// have left the partition out while it moved or had no owner.
-    pub(super) fn has_surplus(&self, assignment: &Assignment) -> bool {
+    /// Examines one partition. Returns `Pending::Yes` if it still waits, although its deadline has passed.
+    fn examine_partition(
+        &mut self,
+        builder: &mut TransactionBuilder,
+        controller: &mut Controller,
+        partition: PartitionId,
+        active: Tick,
+    ) -> Result<Pending, Refusal> {
+        // The partition may have been split, merged or dropped since it became due.
+        let Some(before) = self.assignment(builder, partition) else {
+            return Ok(Pending::No);
+        };
+        self.follow_move(builder, controller, partition, &before);
+        let lease_over =
+            self.is_lease_over(builder, &controller.revokes, partition, &before, active);
+        let step = self.step(builder, partition, &before, &Event::Examine { lease_over })?;
+        let after = step.after.as_ref().unwrap_or(&before);
+        self.count_weights(builder, partition, after, &mut controller.capacities);
+
+        if step.after.as_ref() != Some(&before) {
+            if step.after.is_some_and(|after| self.has_surplus(&after)) {
+                controller.planner.target_outdated();
+            }
+            // The partition is examined again once this change is applied. That examination handles
+            // its deadline and its need.
+            return Ok(Pending::No);
+        }
+        if let Some(need) = step.need {
+            self.ask_for_members(builder, controller, partition, &before, need);
+        }
+        let Some(deadline) = step.due else {
+            return Ok(Pending::No);
+        };
+        let now = builder.stamp().log_time;
+        controller.agenda.set_deadline(partition, deadline, now);
+        Ok(if deadline <= now {
+            Pending::Yes
+        } else {
+            Pending::No
+        })
+    }
+
+    /// Asks for the plan that a partition needs, unless that would only repeat the last one.
+    fn ask_for_members(
+        &mut self,
+        builder: &TransactionBuilder,
+        controller: &mut Controller,
+        partition: PartitionId,
+        assignment: &Assignment,
+        need: Need,
+    ) {
+        match need {
+            Need::Owner => controller.planner.unowned(),
+            // Each examination of a stalled move reports this need. Only the first one asks, because
+            // each request makes the plan that is being computed outdated.
+            Need::FasterOwner => {
+                if let Some(moving) = controller.outcomes.under_way.get_mut(&partition)
+                    && !moving.has_stalled
+                {
+                    moving.has_stalled = true;
+                    controller.planner.unowned();
+                }
+            }
+            Need::Replicas => {
+                if !self.is_as_planned(builder, controller, partition, assignment) {
+                    controller.planner.under_replicated();
+                }
+            }
+        }
+    }
+
+    /// Returns whether a partition without a move has too many replicas. Only a plan removes them, and
+    /// earlier plans have left the partition out while it moved or had no owner.
+    fn has_surplus(&self, assignment: &Assignment) -> bool {
         assignment.movement.is_none()
             && assignment.replicas.len() > self.record.config.replicas as usize
     }
 
-    /// Asks for another plan if a move has missed its target, which is no fault of the policy. It
-    /// does so too if a drain is left, which must not wait until all moves for balance have ended.
-    pub(super) fn check_outcome(
+    /// Compares an assignment with the controller's memory, to find a move that has begun or ended.
+    fn follow_move(
         &mut self,
         builder: &TransactionBuilder,
         controller: &mut Controller,
-        (partition, assignment): (PartitionId, &Assignment),
+        partition: PartitionId,
+        assignment: &Assignment,
     ) {
+        let outcomes = &mut controller.outcomes;
         if let Some(moving) = UnderWay::new(assignment)
             && self.members(builder.view()).is_moving(assignment)
         {
-            // Operators, returning members and former leaders begin moves too.
-            controller.under_way.entry(partition).or_insert(moving);
+            // A planned move is known already. But operators, returning members and former leaders
+            // begin moves too.
+            outcomes.under_way.entry(partition).or_insert(moving);
             return;
         }
         if assignment.movement.is_some() {
-            controller.lagging.insert(partition);
-        } else if controller.lagging.remove(&partition) {
-            // Plans have not counted on the late replicas.
+            // This is a catch-up whose members have all missed a deadline. Plans treat the partition
+            // as being at rest, and those replicas as missing.
+            outcomes.lagging.insert(partition);
+        } else if outcomes.lagging.remove(&partition) {
+            // That catch-up has ended. The last plan may replace replicas that are ready after all.
             controller.planner.target_outdated();
         }
-        let Some(mut ended) = controller.under_way.remove(&partition) else {
-            return;
-        };
+        if let Some(ended) = outcomes.under_way.remove(&partition) {
+            self.check_outcome(builder, controller, partition, assignment, ended);
+        }
+    }
+
+    /// Handles the end of a move, which has left this assignment.
+    ///
+    /// After the last move of a plan, the policy is asked once more, and is stopped if it keeps moving
+    /// partitions without a reason. A partition that is not where the plan put it is such a reason, and
+    /// no fault of the policy (rule R37). So this asks for a new plan instead.
+    fn check_outcome(
+        &mut self,
+        builder: &TransactionBuilder,
+        controller: &mut Controller,
+        partition: PartitionId,
+        assignment: &Assignment,
+        mut ended: UnderWay,
+    ) {
         controller.targets.has_progressed = true;
-        let target = &ended.target;
         let owner = assignment.owner.map(|owner| owner.member);
-        let has =
+        let is_ready =
             |member: &MemberIndex| replica_on(assignment, *member).is_some_and(Replica::is_ready);
-        let is_reached = owner == target.first().copied() && target.iter().all(has);
-        let (roster, record) = (&mut self.roster, &self.record);
-        let drains = assignment.replicas.iter().any(|replica| {
-            let facts = roster.member(builder.view(), record, replica.member);
+        let is_reached =
+            owner == ended.target.first().copied() && ended.target.iter().all(is_ready);
+        // A replica must leave its member. That must not wait until all moves for balance have ended.
+        let needs_drain = assignment.replicas.iter().any(|replica| {
+            let facts = self
+                .roster
+                .member(builder.view(), &self.record, replica.member);
             let mut declined = controller.declined.iter();
             facts.draining
                 || declined.any(|it| it.partition == partition && it.member == facts.name)
         });
-        // While a move had stalled, plans left its members out.
+        // While the move had stalled, plans left its members out.
         let has_stalled = ended.has_stalled || ended.is_redirected;
+        // The owner has changed without a plan, for example because the former one could not serve.
         let is_unplanned = assignment.why == MoveReason::Rejoin && ended.from != owner;
-        if !is_reached || has_stalled || is_unplanned || drains || self.has_surplus(assignment) {
+
+        let differs_from_plan = !is_reached || has_stalled || is_unplanned;
+        if differs_from_plan || needs_drain || self.has_surplus(assignment) {
             controller.planner.target_outdated();
         }
         if !is_reached {
             // Policies get the first member of the target as the one to which the move has failed.
-            ended.target.sort_by_key(has);
-            controller
-                .failed_moves
-                .insert(partition, (ended, builder.stamp().log_time));
+            // So the members that are not ready go to the front.
+            ended.target.sort_by_key(is_ready);
+            let failed_moves = &mut controller.outcomes.failed_moves;
+            failed_moves.insert(partition, (ended, builder.stamp().log_time));
         }
     }
 
-    /// Returns whether the partition has all replicas that its last plan wanted, and nothing has
-    /// changed since. The policy is then not asked for the missing ones. Otherwise, a policy that
-    /// keeps choosing too few members, and different ones each time, would move the partition
-    /// forever.
-    pub(super) fn is_as_planned(
+    /// Returns whether a partition with too few replicas has all that its last plan wanted, and nothing
+    /// has changed since. The policy is then not asked for the missing ones. Otherwise, a policy that
+    /// keeps choosing too few members, and different ones each time, would move the partition forever.
+    fn is_as_planned(
         &mut self,
         builder: &TransactionBuilder,
         controller: &Controller,
-        (partition, assignment): (PartitionId, &Assignment),
+        partition: PartitionId,
+        assignment: &Assignment,
     ) -> bool {
-        let Some((generation, planned)) = controller.short.get(&partition) else {
+        let Some(plan) = controller.outcomes.short_plans.get(&partition) else {
             return false;
         };
-        if *generation != controller.planner.generation() {
+        // A member may have joined since, and could take the missing replica.
+        if plan.generation != controller.planner.generation() {
             return false;
         }
-        let standing = self
+        let now = builder.stamp().log_time;
+        let census = self
             .members(builder.view())
-            .standing((partition, assignment), builder.stamp().log_time);
-        standing.awaited == 0
-            && standing.places() == planned.len()
-            && planned.iter().all(|it| standing.has(*it))
+            .census(partition, assignment, now);
+        let has_planned_members = plan.members.iter().all(|it| census.has(*it));
+        let has_no_others = census.awaited == 0 && census.places() == plan.members.len();
+        has_planned_members && has_no_others
     }
 
-    pub(super) fn is_late(&self, builder: &TransactionBuilder, partition: PartitionId) -> bool {
+    /// Returns whether an owner has not released its partition by the deadline of the revoke.
+    fn is_release_overdue(&self, builder: &TransactionBuilder, partition: PartitionId) -> bool {
         let record = builder.view().partition(self.map, partition);
-        let movement = record.and_then(|record| revoking(&record.assignment));
-        movement.is_some_and(|movement| movement.deadline <= builder.stamp().log_time)
+        let revoke = record.and_then(|record| revoking(&record.assignment));
+        revoke.is_some_and(|revoke| revoke.deadline <= builder.stamp().log_time)
     }
 
-    /// Returns whether one timeout of the owner's session has passed since this leader applied the
-    /// revoke.
-    pub(super) fn lease_over(
+    /// Returns whether the owner of a revoked partition can no longer be serving it, so that it may be
+    /// replaced by force (rule R35).
+    ///
+    /// No heartbeat extends the lease once this leader has applied the revoke. So the lease has ended one
+    /// timeout of the owner's session after that, whether the owner has received the revoke or not.
+    fn is_lease_over(
         &mut self,
         builder: &TransactionBuilder,
-        controller: &Controller,
-        (partition, assignment): (PartitionId, &Assignment),
+        revokes: &Revokes,
+        partition: PartitionId,
+        assignment: &Assignment,
         active: Tick,
     ) -> bool {
-        let id = assignment.movement.as_ref().map(|movement| movement.id);
-        let noted = controller.revoked.get(&partition);
-        let Some((_, since)) = noted.filter(|(noted, _)| Some(*noted) == id) else {
+        let Some(applied_at) = revokes.applied_at(partition, assignment) else {
             return false;
         };
         let Some(owner) = assignment.owner else {
@@ -173,6 +259,6 @@ impl Run {
         let facts = self
             .roster
             .member(builder.view(), &self.record, owner.member);
-        active.millis_since(*since) >= u64::from(facts.timeout_ms)
+        active.millis_since(applied_at) >= u64::from(facts.timeout_ms)
     }
 }

@@ -1,7 +1,12 @@
 //! The members that have failed during a transaction of steps, and the pace of their copies (rule R41).
 //!
-//! Copies share the bandwidth at both ends. As in TCP, a timeout divides the number of copies at a time, and
-//! each quick copy adds one. So a limit on the wrong member does not last.
+//! A *step* changes one partition, and a transaction can have hundreds. They collect their findings
+//! here, and each member's record is written once, at the end. A member that has failed then gets no
+//! partitions for a while.
+//!
+//! A *copy* is the transfer of a partition's data from its owner to a new replica. Copies share the
+//! bandwidth at both ends. As in TCP, a timeout divides the number of copies at a time, and each quick
+//! copy adds one. So a limit on the wrong member does not last. The *pace* is the reason for such a change.
 
 use std::collections::BTreeMap;
 
@@ -19,20 +24,28 @@ use crate::transaction::groups::{record_failure, record_pace};
 pub(super) struct Faults {
     /// The members that have failed, each with the number of its moves in progress.
     failed: BTreeMap<MemberIndex, (Failure, usize)>,
+    /// The first finding about a member decides whether its pace is late or quick.
     paces: BTreeMap<MemberIndex, Pace>,
 }
 
 impl Faults {
+    /// Returns whether a step has blamed a member, whose record does not show that yet.
     pub(super) fn has_failures(&self) -> bool {
         !self.failed.is_empty()
     }
 
+    /// Notes the failure of a member that has `moves` in progress. Only its first one counts: each
+    /// timeout ends a move, so the later ones would understate how many it had at the same time.
     pub(super) fn blame(&mut self, member: MemberIndex, failure: Failure, moves: usize) {
         self.failed.entry(member).or_insert((failure, moves));
     }
 
-    fn timed_out(&mut self, owner: MemberIndex, moves: usize, late: MemberIndex) {
-        let receivers = [late; 2];
+    /// Notes that a copy from `owner`, which has `moves` in progress, to `receiver` has timed out.
+    ///
+    /// One late receiver may be sick itself. The owner is slowed only if two different ones are late, so
+    /// this keeps the first receiver and one other.
+    fn timed_out(&mut self, owner: MemberIndex, moves: usize, receiver: MemberIndex) {
+        let receivers = [receiver; 2];
         let pace = self
             .paces
             .entry(owner)
@@ -41,65 +54,82 @@ impl Faults {
             receivers: [first, other],
             ..
         } = pace
-            && *first != late
+            && *first != receiver
         {
-            *other = late;
+            *other = receiver;
         }
     }
 
+    /// Counts a quick copy from or to a member, unless one from it has timed out in this transaction.
     fn was_quick(&mut self, member: MemberIndex) {
-        if let Pace::Quick { copies } = self
+        let pace = self
             .paces
             .entry(member)
-            .or_insert(Pace::Quick { copies: 0 })
-        {
+            .or_insert(Pace::Quick { copies: 0 });
+        if let Pace::Quick { copies } = pace {
             *copies += 1;
         }
     }
 
-    /// Writes the members' records. A fault that does not fit counts the next time.
+    /// Writes the members' records, at the end of the transaction.
+    ///
+    /// The steps matter more than these records, so a full transaction is no error. A member whose
+    /// failure does not fit is blamed when it fails the next time.
     pub(super) fn record(&self, builder: &mut TransactionBuilder, map: &MapRecord) {
-        let named = |it: &MemberIndex| Some((&*map.group, &**map.members.get(it.0 as usize)?));
+        let group_and_name = |member: &MemberIndex| {
+            let name = map.members.get(member.0 as usize)?;
+            Some((map.group.as_str(), name.as_str()))
+        };
         let _ = builder.as_far_as_fits(&self.paces, |builder, (member, pace)| {
-            named(member).map_or(Ok(()), |it| record_pace(builder, it, *pace))
+            group_and_name(member).map_or(Ok(()), |it| record_pace(builder, it, *pace))
         });
         let _ = builder.as_far_as_fits(&self.failed, |builder, (member, failure)| {
-            named(member).map_or(Ok(()), |it| record_failure(builder, it, *failure))
+            group_and_name(member).map_or(Ok(()), |it| record_failure(builder, it, *failure))
         });
     }
 }
 
 impl Run {
-    /// Notes a copy that has timed out, or that has taken at most a third of its time.
+    /// Notes a copy that has timed out in this step, or that has taken at most a third of its time.
+    /// It is called for each step, with the assignment before it.
     pub(super) fn note_pace(
         &mut self,
         before: &Assignment,
-        (event, step): (&Event, &Step),
+        event: &Event,
+        step: &Step,
         now: LogTime,
     ) {
-        let is_copy = Class::in_progress(before).is_some_and(|it| it != Class::Recovery);
-        let (true, Some(owner), Some(movement)) = (is_copy, before.owner, &before.movement) else {
+        // A recovery has no owner to copy from, and a catch-up has no class. Neither says anything
+        // about the bandwidth for moves.
+        let is_copy = Class::in_progress(before).is_some_and(|class| class != Class::Recovery);
+        if !is_copy {
+            return;
+        }
+        let (Some(owner), Some(movement)) = (before.owner, &before.movement) else {
             return;
         };
-        for &(late, failure) in &step.failures {
+        // The failure lowers the limit of the receiver. The cause can also be the owner.
+        for &(receiver, failure) in &step.failures {
             if failure == Failure::NotReady {
-                self.faults
-                    .timed_out(owner.member, self.moves_at(owner.member), late);
+                let moves = self.moves_at(owner.member);
+                self.faults.timed_out(owner.member, moves, receiver);
             }
         }
-        if let Event::Ready { member, .. } = *event
-            && step.is_taken
-            && now.plus_millis(self.record.config.prepare_timeout_ms / 3 * 2) <= movement.deadline
-        {
-            for end in [owner.member, member] {
-                if self
-                    .roster
-                    .known()
-                    .get(&end)
-                    .is_some_and(|it| it.conduct.slowed(now).is_some())
-                {
-                    self.faults.was_quick(end);
-                }
+
+        let Event::Ready { member, .. } = *event else {
+            return;
+        };
+        // The record has only the deadline of a move, and not its beginning.
+        let two_thirds_ms = self.record.config.prepare_timeout_ms / 3 * 2;
+        let is_quick = now.plus_millis(two_thirds_ms) <= movement.deadline;
+        if !step.is_taken || !is_quick {
+            return;
+        }
+        for end in [owner.member, member] {
+            // Only a lowered limit can rise, so other members need no write.
+            let facts = self.roster.known().get(&end);
+            if facts.is_some_and(|it| it.failure_history.slowed(now).is_some()) {
+                self.faults.was_quick(end);
             }
         }
     }

@@ -1,82 +1,155 @@
-//! A controller's turn.
+//! The turn of a map's controller, in which the leader takes the steps that no request causes.
+//!
+//! The leader gives each controller a turn between its other work. A turn executes at most one
+//! transaction of *steps*, each of which changes one partition. It also ends the waits that only
+//! time ends, and updates the *note of waits*: a node that shows operators why planned moves have not begun.
+//!
+//! The leader *executes* a transaction before it is committed, and *applies* it afterwards. The *targets*
+//! are the planned moves that have not begun. `may_execute` is false while the leader's batches are full,
+//! and the work then stays for a later turn.
 
-use super::*;
+use folkmoot_proto::partition::{merging_path, waiting_path};
+use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::{MapId, Tick, Zxid};
+
+use super::{Pending, Run};
+use crate::partitions::moves::slots::MoveSlots;
+use crate::partitions::ranges::merges;
+use crate::partitions::requests::declines;
+use crate::partitions::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN};
+use crate::state::{LEVEL_OF_FAILURES, View};
+use crate::transaction::TransactionBuilder;
+use crate::transaction::groups::end_pause;
+use crate::transaction::maps::put_note;
+use crate::turn::Turn;
+
+/// The interval in which the leader notes what planned moves wait for, in milliseconds.
+const NOTE_MS: u64 = 1_000;
+
+/// The steps that a controller has executed since all its steps were last applied.
+#[derive(Debug, Default)]
+pub(in crate::partitions) struct UnappliedSteps {
+    /// The last transaction of steps.
+    last: Zxid,
+    count: usize,
+}
+
+impl UnappliedSteps {
+    /// Returns whether further steps must wait until these are applied. Otherwise, the steps of a large
+    /// map would fill all batches in front of the clients' writes (rule R68).
+    pub(in crate::partitions) fn are_at_limit(&self) -> bool {
+        self.count >= STEPS_PER_TXN
+    }
+
+    /// Counts the effects of a transaction. One without effects is not logged, and would never be applied.
+    fn add(&mut self, builder: &TransactionBuilder) {
+        if builder.len() > 0 {
+            self.last = builder.stamp().zxid;
+            self.count += builder.len();
+        }
+    }
+
+    /// Starts to count again, if the leader has applied the last of these steps.
+    fn applied_up_to(&mut self, zxid: Zxid) {
+        if self.last <= zxid {
+            self.count = 0;
+        }
+    }
+}
 
 impl Controller {
-    /// Takes the steps that are due in the map, and begins planned moves as far as the budget
-    /// allows.
+    /// Takes the steps that are due in the map, and begins planned moves as far as the limits allow.
     pub(in crate::partitions) fn run(&mut self, turn: &mut impl Turn, map: MapId) {
         let active = turn.active();
-        self.note_revokes(turn.view().base(), map, active);
-        self.examine_changed(turn.view().base(), map);
-        if self.unapplied.0 <= turn.view().base().zxid() {
-            self.unapplied.1 = 0;
-        }
-        if self.awaits_log() {
+        let applied = turn.view().base();
+        self.revokes
+            .update(applied, map, active, &mut self.agenda.due);
+        self.follow_record(applied, map);
+        self.unapplied.applied_up_to(applied.zxid());
+        if self.unapplied.are_at_limit() {
             return;
         }
+
         self.planned |= self.targets.sort_in();
-        self.wake(turn.view(), map, turn.log_time());
+        self.agenda.refill(turn.view(), map, turn.log_time());
         self.end_pauses(turn);
         self.note_waits(turn);
         self.advance_merges(turn, map);
+        // The following lines consume the reasons for a transaction, so it must be possible.
         if !turn.may_execute() {
             return;
         }
-        let polls = self.poll_at.take_if(|at| *at <= turn.tick()).is_some();
-        if polls {
-            self.examine.extend(self.revoked.keys().copied());
+
+        let is_poll_due = self.poll_at.take_if(|at| *at <= turn.tick()).is_some();
+        if is_poll_due {
+            // No transaction marks the end of a lease, so an owner that does not release its
+            // partition is found only here.
+            self.agenda.due.extend(self.revokes.partitions());
         }
-        // Targets for which there was no budget wait for the next check, or until a move ends.
-        let planned = core::mem::take(&mut self.planned);
-        if self.examine.is_empty() && !planned && !polls {
+        // Targets that a limit has held back are not tried in every turn. They wait for the next poll,
+        // or for an examination, which follows the end of each move.
+        let has_new_targets = core::mem::take(&mut self.planned);
+        let has_work = !self.agenda.due.is_empty() || has_new_targets || is_poll_due;
+        if !has_work {
             return;
         }
-        let elsewhere = MoveSlots::around(turn.view(), map);
-        let mut pending = Pending::No;
-        turn.transact(|builder| {
-            let Some(mut run) = Run::new(builder, map, elsewhere) else {
-                return Ok(());
-            };
-            let mut step = |builder: &mut TransactionBuilder| {
-                pending = run.examine(builder, self, active)?;
-                pending = pending.or(run.begin_targets(builder, self)?);
-                Ok::<_, Refusal>(())
-            };
-            // An error would lose the partitions that were taken from the controller's queues.
-            if let Err(refusal) = step(builder).and_then(|()| run.finish(builder)) {
-                panic!("the steps do not fit into a transaction: {refusal}");
-            }
-            if builder.len() > 0 {
-                self.unapplied = (builder.stamp().zxid, self.unapplied.1 + builder.len());
-            }
-            Ok(())
-        });
-        if pending == Pending::Yes {
+        if self.execute_steps(turn, map, active) == Pending::Yes {
             self.poll_at = Some(turn.tick().plus_millis(POLL_INTERVAL_MS));
         }
         self.waits_changed(turn);
     }
 
-    /// Examines the waiting merges, if partitions, members or the map have changed (rule R66).
-    pub(super) fn advance_merges(&mut self, turn: &mut impl Turn, map: MapId) {
+    /// Executes one transaction of steps. `active` is the time on the clock of session deadlines.
+    fn execute_steps(&mut self, turn: &mut impl Turn, map: MapId, active: Tick) -> Pending {
+        let slots = MoveSlots::around(turn.view(), map);
+        let mut pending = Pending::No;
+        turn.transact(|builder| {
+            let Some(mut run) = Run::new(builder, map, slots) else {
+                return Ok(());
+            };
+            // Examinations come first. They end moves, whose slots the planned ones can then take.
+            let mut take_steps = |builder: &mut TransactionBuilder| {
+                pending = run.examine(builder, self, active)?;
+                pending = pending.or(run.begin_targets(builder, self)?);
+                Ok::<_, Refusal>(())
+            };
+            // The steps have taken their partitions from the controller's queues. If the transaction
+            // were only refused, nothing would examine those again. `STEPS_PER_TXN` makes them fit.
+            if let Err(refusal) = take_steps(builder).and_then(|()| run.finish(builder)) {
+                panic!("the steps do not fit into a transaction: {refusal}");
+            }
+            self.unapplied.add(builder);
+            Ok(())
+        });
+        pending
+    }
+
+    /// Completes or abandons the merges that wait for a move to bring two ranges together (rule R66).
+    fn advance_merges(&mut self, turn: &mut impl Turn, map: MapId) {
+        // A changed partition is due, and a changed member or map raises the planner's generation.
+        // Without either, each merge is as it was in the last turn.
         let generation = Some(self.planner.generation());
-        if !turn.may_execute() || (self.examine.is_empty() && self.merges_examined == generation) {
+        let is_unchanged = self.agenda.due.is_empty() && self.merges_examined == generation;
+        if !turn.may_execute() || is_unchanged {
             return;
         }
         self.merges_examined = generation;
         let group = &self.record.group;
-        if turn.view().node(&merging_path(group)).is_some()
-            && turn
-                .transact(|builder| merges::advance(builder, map, group))
-                .is_some()
-        {
+        if turn.view().node(&merging_path(group)).is_none() {
+            return;
+        }
+        let executed = turn.transact(|builder| merges::advance(builder, map, group));
+        if executed.is_some() {
+            // A merge has ended. The last plan has left its ranges alone, or names ranges that are gone.
             self.planner.target_outdated();
         }
     }
 
-    /// Lets members whose pauses are over get partitions again (rule R41).
-    pub(super) fn end_pauses(&mut self, turn: &mut impl Turn) {
+    /// Lets members get partitions again: those whose pause after a failure has ended, and those that
+    /// have declined a partition for a time (rule R41).
+    ///
+    /// A transaction ends each of these. So all readers of the record agree, and the change causes a plan.
+    fn end_pauses(&mut self, turn: &mut impl Turn) {
         let now = turn.log_time();
         while turn.may_execute()
             && let Some((_, member)) = self.pauses.pop_first_if(|(until, _)| *until <= now)
@@ -85,57 +158,42 @@ impl Controller {
         }
         if turn.may_execute() && self.declined.iter().any(|it| it.until <= now) {
             turn.transact(|builder| declines::end(builder, &self.record.group));
+            // The copy is read again only when that transaction is applied. Until then, each turn
+            // would repeat it.
             self.declined.retain(|it| it.until > now);
         }
     }
 
-    /// Keeps the note of waits up to date. Short waits never get there.
-    pub(super) fn note_waits(&mut self, turn: &mut impl Turn) {
+    /// Writes the note of waits, if [`Controller::waits_changed`] has scheduled that for now.
+    fn note_waits(&mut self, turn: &mut impl Turn) {
         let now = turn.tick();
-        if turn.may_execute()
-            && self.note_at.take_if(|at| *at <= now).is_some()
-            && turn.view().feature_level() >= LEVEL_OF_FAILURES
-        {
-            let (path, waiting) = (
-                waiting_path(&self.record.group),
-                self.targets
-                    .waiting(&self.record, (&self.room, &self.under_way)),
-            );
-            turn.transact(|builder| put_note(builder, &path, &waiting));
+        let is_due = turn.may_execute() && self.note_at.take_if(|at| *at <= now).is_some();
+        // The note does not exist below this feature level.
+        if !is_due || turn.view().feature_level() < LEVEL_OF_FAILURES {
+            return;
         }
+        let path = waiting_path(&self.record.group);
+        let under_way = &self.outcomes.under_way;
+        let waiting = self
+            .targets
+            .waiting(&self.record, &self.capacities, under_way);
+        turn.transact(|builder| put_note(builder, &path, &waiting));
     }
 
-    /// Schedules the note of waits, if it may differ from them.
+    /// Schedules the note of waits, after a plan or a transaction of steps. The delay keeps short waits
+    /// out of the log.
     pub(in crate::partitions) fn waits_changed(&mut self, turn: &impl Turn) {
         let has_waits = !self.targets.is_empty()
             || !self.targets.unplaced.is_empty()
             || !self.targets.dropped.is_empty();
-        if has_waits
-            || turn
-                .view()
+        // If the last wait has ended, the note must be removed.
+        let has_note = || {
+            turn.view()
                 .node(&waiting_path(&self.record.group))
                 .is_some()
-        {
+        };
+        if has_waits || has_note() {
             self.note_at.get_or_insert(turn.tick().plus_millis(NOTE_MS));
-        }
-    }
-
-    /// Records the revokes that this leader has applied. From now on, the leases of their owners
-    /// last one session timeout at most (rule R35).
-    pub(super) fn note_revokes(&mut self, applied: &impl View, map: MapId, active: Tick) {
-        let moving = applied.handovers(map);
-        self.revoked
-            .retain(|partition, _| moving.binary_search(partition).is_ok());
-        for partition in moving {
-            let record = applied.partition(map, partition);
-            let Some(movement) = record.and_then(|record| revoking(&record.assignment)) else {
-                continue;
-            };
-            let noted = self.revoked.get(&partition);
-            if noted.is_none_or(|(id, _)| *id != movement.id) {
-                self.revoked.insert(partition, (movement.id, active));
-                self.examine.insert(partition);
-            }
         }
     }
 }

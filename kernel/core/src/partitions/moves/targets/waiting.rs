@@ -1,53 +1,45 @@
-//! The description of waits, for operators.
+//! The description of what planned moves wait for, which `folkmoot partition map` shows.
+//!
+//! The leader writes it to a node of the map, at most once a second. It only informs operators, and no
+//! decision depends on it. Each row counts the moves of one *class* (their urgency) that wait for the same
+//! reason. The names of the reasons are part of the interface, and call a member's capacity *room*.
 
-use super::*;
+use std::collections::{BTreeMap, BTreeSet};
+
+use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, Waiting};
+
+use super::{Blocker, Queue, Targets};
+use crate::partitions::VISITS_PER_TURN;
+use crate::partitions::moves::capacity::{self, Capacities};
+use crate::partitions::moves::outcomes::UnderWay;
+use crate::partitions::moves::urgency::Class;
+
+/// The most members of a cycle that the note names.
+const CYCLE_NAMES_MAX: usize = 16;
+/// The reason of moves that wait for capacity which only other waiting moves would free.
+const ROOM_CYCLE: &str = "room-cycle";
+
+/// The moves of one class that wait for one member. The longest queue is the greatest.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MemberQueue {
+    moves: usize,
+    member: MemberIndex,
+}
 
 impl Targets {
-    /// Returns the members that wait for room at each other, while no other move can make any.
-    pub(super) fn cycles(
-        &self,
-        room: &Capacities,
-        under_way: &BTreeMap<PartitionId, UnderWay>,
-    ) -> BTreeSet<MemberIndex> {
-        let givers = |partition, target: &[MemberIndex]| {
-            Vec::from_iter(
-                room.members(partition)
-                    .iter()
-                    .copied()
-                    .filter(|it| !target.contains(it)),
-            )
-        };
-        if !self.is_stuck() {
-            return BTreeSet::new();
-        }
-        let mut waits = BTreeSet::new();
-        for (taker, queue) in &self.for_room {
-            let planned = queue.values().take(VISITS_PER_TURN);
-            let all = planned.flat_map(|it| givers(it.partition, &it.target.members));
-            waits.extend(all.map(|giver| (giver, *taker)));
-        }
-        if !waits.is_empty() {
-            let freed = BTreeSet::from_iter(
-                under_way
-                    .iter()
-                    .flat_map(|(id, it)| givers(*id, &it.target)),
-            );
-            waits.retain(|(_, taker)| !freed.contains(taker));
-        }
-        capacity::cycles(waits)
-    }
-
-    /// Describes all waits, for operators.
+    /// Returns the rows of the description, the most urgent class first. `under_way` are the moves in
+    /// progress.
     pub(in crate::partitions) fn waiting(
         &self,
         record: &MapRecord,
-        (room, under_way): (&Capacities, &BTreeMap<PartitionId, UnderWay>),
+        capacities: &Capacities,
+        under_way: &BTreeMap<PartitionId, UnderWay>,
     ) -> Vec<Waiting> {
         let name = |member: &MemberIndex| record.members.get(member.0 as usize).map_or("", |it| it);
-        let cycles = self.cycles(room, under_way);
-        let mut all = Vec::new();
+        let in_cycles = self.members_in_cycles(capacities, under_way);
+        let mut rows = Vec::new();
         let mut add = |class: &str, reason: &str, detail: &str, partitions: u64| {
-            all.extend((partitions > 0).then(|| Waiting {
+            rows.extend((partitions > 0).then(|| Waiting {
                 class: class.to_owned(),
                 reason: reason.to_owned(),
                 detail: detail.to_owned(),
@@ -55,70 +47,104 @@ impl Targets {
             }));
         };
         for class in Class::ALL {
-            let next = self.next.get(&class).map_or(0, Queue::len) as u64;
+            // These two blockers hold back all moves of the class that are not set aside.
+            let queued = self.next.get(&class).map_or(0, Queue::len) as u64;
             match self.blocked.get(&class) {
-                Some(Blocker::MoveSlots) => add(class.name(), "max-moves", "", next),
-                Some(Blocker::Budget) => add(class.name(), "budget", "", next),
+                Some(Blocker::MoveSlots) => add(class.name(), "max-moves", "", queued),
+                Some(Blocker::Budget) => add(class.name(), "budget", "", queued),
                 _ => {}
             }
-            let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-            for ((_, member), queue) in self.for_member.iter().filter(|((it, _), _)| *it == class) {
-                let is_slowed = self.slowed.contains(member) && class != Class::Recovery;
-                let reason = if is_slowed {
-                    "slow-copies"
+            for (reason, queues) in self.member_queues(class, &in_cycles) {
+                // A map can have too many members for one row each. An operator needs the members
+                // of a cycle to break it, and otherwise the one that holds back the most moves.
+                let names: Vec<&str> = if reason == ROOM_CYCLE {
+                    in_cycles.iter().take(CYCLE_NAMES_MAX).map(name).collect()
                 } else {
-                    "max-moves-per-member"
+                    Vec::from_iter(queues.iter().max().map(|longest| name(&longest.member)))
                 };
-                by_reason
-                    .entry(reason)
-                    .or_default()
-                    .push((queue.len(), member));
+                let moves = queues.iter().map(|queue| queue.moves as u64).sum();
+                add(class.name(), reason, &names.join(","), moves);
             }
-            for (member, queue) in &self.for_room {
-                let reason = if cycles.contains(member) {
-                    "room-cycle"
-                } else {
-                    "room"
-                };
-                let count = queue.keys().filter(|(it, ..)| *it == class).count();
-                by_reason.entry(reason).or_default().push((count, member));
-            }
-            for (reason, queues) in by_reason {
-                let named: Vec<&str> = match reason {
-                    "room-cycle" => cycles.iter().take(CYCLE_NAMES_MAX).map(name).collect(),
-                    _ => queues
-                        .iter()
-                        .max()
-                        .map(|(_, member)| name(member))
-                        .into_iter()
-                        .collect(),
-                };
-                let count = queues.iter().map(|(count, _)| *count as u64).sum();
-                add(class.name(), reason, &named.join(","), count);
-            }
-            let permitted = self
-                .for_permit
-                .values()
-                .filter(|it| it.target.class == class);
-            add(class.name(), "permit", "", permitted.count() as u64);
+            let for_permit = self.for_permit.values();
+            let for_permit = for_permit.filter(|it| it.target.class == class);
+            add(class.name(), "permit", "", for_permit.count() as u64);
         }
-        add(
-            Class::Balance.name(),
-            "residence",
-            "",
-            self.resting.len() as u64,
-        );
-        for (words, partitions) in &self.unplaced {
-            add("", "unplaced", words, *partitions);
+        // Only moves for balance wait for the residence, and splits and merges count as such moves.
+        let balance = Class::Balance.name();
+        add(balance, "residence", "", self.for_residence.len() as u64);
+        for (reason, partitions) in &self.unplaced {
+            add("", "unplaced", reason, *partitions);
         }
         for (reason, proposals) in &self.dropped {
-            add(
-                Class::Balance.name(),
-                "dropped-proposal",
-                reason,
-                *proposals,
-            );
+            add(balance, "dropped-proposal", reason, *proposals);
         }
-        all
+        rows
+    }
+
+    /// Returns the moves of a class that wait for single members, by the names of their reasons.
+    fn member_queues(
+        &self,
+        class: Class,
+        in_cycles: &BTreeSet<MemberIndex>,
+    ) -> BTreeMap<&'static str, Vec<MemberQueue>> {
+        let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+        for (&(queue_class, member), queue) in &self.for_member {
+            if queue_class != class {
+                continue;
+            }
+            // A limit that timeouts have lowered does not apply to recoveries.
+            let reason = if self.slowed.contains(&member) && class != Class::Recovery {
+                "slow-copies"
+            } else {
+                "max-moves-per-member"
+            };
+            let moves = queue.len();
+            let queues = by_reason.entry(reason).or_default();
+            queues.push(MemberQueue { moves, member });
+        }
+        for (&member, queue) in &self.for_capacity {
+            let reason = if in_cycles.contains(&member) {
+                ROOM_CYCLE
+            } else {
+                "room"
+            };
+            let moves = queue.keys().filter(|key| key.class == class).count();
+            let queues = by_reason.entry(reason).or_default();
+            queues.push(MemberQueue { moves, member });
+        }
+        by_reason
+    }
+
+    /// Returns the members that wait for capacity at each other, while no other move can free any. For
+    /// example, a plan exchanges two partitions between two full members. Such moves never begin.
+    fn members_in_cycles(
+        &self,
+        capacities: &Capacities,
+        under_way: &BTreeMap<PartitionId, UnderWay>,
+    ) -> BTreeSet<MemberIndex> {
+        // A move that waits for something else can still begin, and free capacity.
+        if !self.is_stuck() {
+            return BTreeSet::new();
+        }
+        // A move frees capacity on the members that have its partition, and are not in its target.
+        let givers = |partition, target: &[MemberIndex]| {
+            let present = capacities.members(partition).iter().copied();
+            Vec::from_iter(present.filter(|it| !target.contains(it)))
+        };
+        let mut waits = BTreeSet::new();
+        for (taker, queue) in &self.for_capacity {
+            let planned = queue.values().take(VISITS_PER_TURN);
+            let all = planned.flat_map(|it| givers(it.partition, &it.target.members));
+            waits.extend(all.map(|giver| (giver, *taker)));
+        }
+        // A member is not stuck if a move in progress is about to free some of its capacity.
+        if !waits.is_empty() {
+            let freed = under_way
+                .iter()
+                .flat_map(|(id, it)| givers(*id, &it.target));
+            let freed = BTreeSet::from_iter(freed);
+            waits.retain(|(_, taker)| !freed.contains(taker));
+        }
+        capacity::cycles(waits)
     }
 }

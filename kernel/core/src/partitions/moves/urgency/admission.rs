@@ -1,91 +1,155 @@
-//! The admission of a planned move.
+//! Turns the members that a plan chooses for a partition into a move and its class (rules R37, R38, R41).
+//!
+//! The same rule applies to the plans of policies and to the kernel's own. A policy is not trusted, so
+//! the kernel can refuse its choice, add members to it, or carry out only a part.
+//!
+//! - The *class* of a move is its urgency: recovery (of an owner), repair (of missing replicas), drain,
+//!   and balance. Only moves for balance obey their budget, the residence, and a frozen map.
+//! - The *census* sorts the present replicas. Live members are *staying* or *draining*, or *lagging* if
+//!   they have failed to catch up. Absent ones are *awaited* during their offline delay. *Late* members
+//!   are those of a move that takes too long to find an owner.
+//! - The *places* of a partition are as many as the map's setting `replicas`. Awaited members keep theirs.
+//! - In each list of members, the first one is to own the partition.
 
-use super::*;
+use folkmoot_proto::partition::MemberIndex;
+
+use super::{Class, Members, ReplicaCensus};
+use crate::state::View;
 
 impl<V: View> Members<'_, V> {
-    /// Returns the move that may begin towards these live members, if there is one. If they combine a
-    /// repair or a drain with a move for balance, it returns only the first part.
+    /// Returns the class and the target of the move towards the live members `planned`. Returns none if
+    /// the partition is there already, or must not go there now.
+    ///
+    /// `allowed` is the operator's list of the members that may have the partition. If it is empty, all may.
     pub(in crate::partitions) fn admit(
         &mut self,
-        standing: &ReplicaCensus,
-        (planned, allowed): (&[MemberIndex], &[MemberIndex]),
+        census: &ReplicaCensus,
+        planned: &[MemberIndex],
+        allowed: &[MemberIndex],
     ) -> Option<(Class, Vec<MemberIndex>)> {
-        let is_declined =
-            |it: &MemberIndex| standing.decliners.contains(it) && !standing.draining.contains(it);
-        // The same late members would only get a later deadline, again and again.
-        let is_futile = planned.iter().all(|it| standing.late.contains(it))
-            || planned.iter().any(|it| standing.lagging.contains(it));
-        if standing.waits || is_futile || planned.iter().any(is_declined) {
+        if census.waits || is_futile(census, planned) {
             return None;
         }
-        let Some(owner) = standing.owner else {
+        // Any owner is better than none, so the following restrictions do not apply to a recovery.
+        let Some(owner) = census.owner else {
             return Some((Class::Recovery, planned.to_vec()));
         };
-        let ReplicaCensus {
-            staying, draining, ..
-        } = standing;
-        let had = |member: &MemberIndex| standing.has(*member);
-        let new = Vec::from_iter(planned.iter().copied().filter(|member| !had(member)));
-        let places = (self.record.config.replicas as usize).saturating_sub(standing.awaited);
-        // A replica stays until another one takes its place, unless an operator has excluded its member.
-        let kept = staying
-            .iter()
-            .chain(draining)
-            .filter(|it| !planned.contains(it));
-        let kept = kept.filter(|it| allowed.is_empty() || allowed.contains(it));
-        let kept = kept.filter(|it| !self.facts(**it).draining);
-        let missing = places.min(staying.len() + draining.len());
-        let kept = kept.take(missing.saturating_sub(planned.len()));
-        let planned = &Vec::from_iter(planned.iter().chain(kept).copied());
-        let class = if draining.iter().any(|member| !planned.contains(member))
-            || (draining.contains(&owner) && planned.first() != Some(&owner))
-        {
-            Class::Drain
-        } else if staying.len() + draining.len() < places.min(planned.len()) {
-            Class::Repair
-        } else {
-            Class::Balance
-        };
-        let urgent = class != Class::Balance && !draining.contains(&owner);
-        let part = urgent.then(|| self.urgent_part(standing, planned, &new, places));
-        let mut members = part.flatten().unwrap_or_else(|| planned.clone());
-        if members.len() > places.max(1) && !members.iter().all(had) {
-            // An empty member would take the place of one that may return.
+        let places = (self.record.config.replicas as usize).saturating_sub(census.awaited);
+        let whole = self.keep_unreplaced(census, planned, allowed, places);
+        let class = classify(census, owner, &whole, places);
+
+        // A plan can combine a repair or a drain with a move for balance. The whole of it would be
+        // urgent, and evade the limits on balance, so only the urgent part begins. A draining owner has
+        // to move anyway, and goes where the plan wants it.
+        let may_hide_balance = class != Class::Balance && !census.draining.contains(&owner);
+        let part = may_hide_balance.then(|| self.urgent_part(census, &whole, places));
+        let mut members = part.flatten().unwrap_or(whole);
+
+        // An empty member would take the place of one that has the data and may return (rule R38).
+        let adds_member = !members.iter().all(|it| census.has(*it));
+        if adds_member && members.len() > places.max(1) {
             return None;
         }
-        // A cordoned member gets no ownership either.
+        // A cordoned member keeps what it has, but does not become an owner (rule R41). The first member
+        // that may own the partition goes to the front.
         let may_own = |member: &MemberIndex| *member == owner || !self.facts(*member).cordoned;
-        let first = members.iter().position(may_own)?;
-        members.get_mut(..=first)?.rotate_right(1);
-        let is_same = members.first() == Some(&owner)
-            && members.len() == staying.len() + draining.len()
-            && members.iter().all(had);
-        (!is_same).then_some((class, members))
+        let next_owner = members.iter().position(may_own)?;
+        members.get_mut(..=next_owner)?.rotate_right(1);
+
+        let keeps_replicas = !adds_member && members.len() == census.live_replicas();
+        let changes_nothing = keeps_replicas && members.first() == Some(&owner);
+        (!changes_nothing).then_some((class, members))
     }
 
-    /// Returns the members that stay, and as many new ones as there are places. Returns none if the zones
-    /// would then be less even than planned.
-    pub(super) fn urgent_part(
+    /// Returns the planned members, followed by present ones if the plan has fewer.
+    ///
+    /// The end of a move removes the ready replicas outside its target. A plan with too few members would
+    /// thus delete copies that nothing replaces (rule R38). Only an operator can ask for that, by a drain
+    /// or an allow list.
+    fn keep_unreplaced(
         &mut self,
-        standing: &ReplicaCensus,
+        census: &ReplicaCensus,
         planned: &[MemberIndex],
-        new: &[MemberIndex],
+        allowed: &[MemberIndex],
+        places: usize,
+    ) -> Vec<MemberIndex> {
+        let wanted = places.min(census.live_replicas());
+        let missing = wanted.saturating_sub(planned.len());
+        // A member that has only declined the partition counts as draining in the census. Its copy
+        // stays until it is replaced, too.
+        let kept = census
+            .staying
+            .iter()
+            .chain(&census.draining)
+            .filter(|it| !planned.contains(it))
+            .filter(|it| allowed.is_empty() || allowed.contains(it))
+            .filter(|it| !self.facts(**it).draining);
+        planned.iter().chain(kept.take(missing)).copied().collect()
+    }
+
+    /// Returns the target that only repairs or drains: the members that stay, and new ones of `planned`
+    /// for the free places.
+    ///
+    /// Returns none if a new member would share its zone with more replicas than any planned one does.
+    /// The plan was checked for its zones only as a whole, so it then moves as a whole.
+    fn urgent_part(
+        &mut self,
+        census: &ReplicaCensus,
+        planned: &[MemberIndex],
         places: usize,
     ) -> Option<Vec<MemberIndex>> {
-        let mut members = standing.staying.clone();
-        members.extend(standing.draining.iter().filter(|it| planned.contains(it)));
-        let mut new = new.to_vec();
-        new.sort_by_cached_key(|member| self.in_zone_of(*member, &members));
+        let mut members = census.staying.clone();
+        members.extend(census.draining.iter().filter(|it| planned.contains(it)));
+        // If not all new members fit, those in the zones with the fewest replicas come first.
+        let mut new = Vec::from_iter(planned.iter().copied().filter(|it| !census.has(*it)));
+        new.sort_by_cached_key(|member| self.count_in_zone(*member, &members));
         new.truncate(places.saturating_sub(members.len()));
         members.extend(&new);
-        let most = planned.iter().map(|it| self.in_zone_of(*it, planned)).max();
-        let fits = |member: &MemberIndex| Some(self.in_zone_of(*member, &members)) <= most;
+
+        let per_zone = planned.iter().map(|it| self.count_in_zone(*it, planned));
+        let per_zone_max = per_zone.max();
+        let fits =
+            |member: &MemberIndex| Some(self.count_in_zone(*member, &members)) <= per_zone_max;
         new.iter().all(fits).then_some(members)
     }
 
-    pub(super) fn in_zone_of(&mut self, member: MemberIndex, members: &[MemberIndex]) -> usize {
+    /// Returns how many of `members` are in the zone of `member`, including itself if it is among them.
+    fn count_in_zone(&mut self, member: MemberIndex, members: &[MemberIndex]) -> usize {
         let zone = self.facts(member).zone().to_owned();
         let others = members.iter();
         others.filter(|it| self.facts(**it).zone() == zone).count()
+    }
+}
+
+/// Returns whether a move to these members would only repeat a failure.
+fn is_futile(census: &ReplicaCensus, planned: &[MemberIndex]) -> bool {
+    // The same late members would only get a later deadline, again and again. This also refuses a
+    // plan without any live member.
+    let are_all_late = planned.iter().all(|it| census.late.contains(it));
+    // A move ends only when all its members are ready, and this one has missed its deadline before.
+    let has_lagging = planned.iter().any(|it| census.lagging.contains(it));
+    // A member can keep a partition that it has declined until it is replaced, but does not get it again.
+    let is_declined =
+        |it: &MemberIndex| census.decliners.contains(it) && !census.draining.contains(it);
+    are_all_late || has_lagging || planned.iter().any(is_declined)
+}
+
+/// Returns the class of a move to `target`, for a partition that has an owner. `places` leaves out
+/// those of awaited members, so that a short absence is no reason for a repair.
+fn classify(
+    census: &ReplicaCensus,
+    owner: MemberIndex,
+    target: &[MemberIndex],
+    places: usize,
+) -> Class {
+    let drains_replica = census.draining.iter().any(|it| !target.contains(it));
+    let drains_owner = census.draining.contains(&owner) && target.first() != Some(&owner);
+    let adds_missing_replica = census.live_replicas() < places.min(target.len());
+    if drains_replica || drains_owner {
+        Class::Drain
+    } else if adds_missing_replica {
+        Class::Repair
+    } else {
+        Class::Balance
     }
 }

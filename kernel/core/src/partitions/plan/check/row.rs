@@ -126,7 +126,7 @@ impl PlanCheck {
         // that included it would wait until its timeout.
         let mut live = row.planned.to_vec();
         live.retain(|member| members.facts(*member).lives());
-        let census = members.standing((partition, assignment), self.now);
+        let census = members.census(partition, assignment, self.now);
         // A partition has only one move at a time. The exception is a stalled move, which waits for members
         // that do not get ready while the partition has no owner: a plan can give it other members.
         let is_busy = census.stalled.is_none() && members.is_moving(assignment);
@@ -183,7 +183,7 @@ impl PlanCheck {
         // Without a valid owner, even the same members need a move, which promotes one of them.
         let changes_nothing = census.owner.is_some() && same_members(&owner_first, row.planned);
         // The same rule admits the moves of the kernel's own plan.
-        let admitted = members.admit(census, (live, &row.stored.spec.allowed));
+        let admitted = members.admit(census, live, &row.stored.spec.allowed);
         let admitted = admitted.filter(|_| !changes_nothing);
 
         // The policy saw a thawed partition as not frozen, and can use that for a move for balance.

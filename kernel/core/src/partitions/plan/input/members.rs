@@ -53,11 +53,11 @@ pub(super) fn member_table(members: &BTreeMap<MemberIndex, MemberView>, now: Log
         (false, false) => Intent::Serving as u32,
     };
     // The time when the member last joined or left, or 0 if none is recorded.
-    let since = |it: &MemberView| it.conduct.changed.unwrap_or_default().0;
-    let failures = |it: &MemberView| it.conduct.recent_failures(now);
+    let since = |it: &MemberView| it.failure_history.changed.unwrap_or_default().0;
+    let failures = |it: &MemberView| it.failure_history.recent_failures(now);
     // The record keeps a failure after it has stopped counting. The policy must not see a time without a count.
     let failed_at = |it: &MemberView| {
-        let recent = it.conduct.failed.filter(|_| failures(it) > 0);
+        let recent = it.failure_history.failed.filter(|_| failures(it) > 0);
         recent.map_or(0, |failed| failed.at.0)
     };
     let key = |it: &MemberView| key_hash(it.name.as_bytes());
