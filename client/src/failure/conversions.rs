@@ -42,7 +42,6 @@ impl From<AccessError> for Failure {
             AccessError::Changed => Code::DocumentChanged.because(error),
             AccessError::Read(error) => error.into(),
             AccessError::Replace(error) => error.into(),
-            _ => Code::Rejected.because(error),
         }
     }
 }
