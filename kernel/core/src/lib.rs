@@ -36,9 +36,6 @@ mod transaction;
 mod turn;
 
 pub use folkmoot_mutation as mutation;
-// Releases have these modules here.
-#[doc(hidden)]
-pub use folkmoot_replication::{checkpoint, consensus, health, log};
 
 pub use transaction::import::can_import;
 pub use transaction::import::{
