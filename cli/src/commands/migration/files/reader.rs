@@ -46,6 +46,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Returns whether the files show no sign of missing writes. Warnings do not count, such as a damaged file
+    /// that others replace.
     pub(super) fn is_whole(&self) -> bool {
         !self.findings.iter().any(|(kind, _)| kind.is_loss())
     }

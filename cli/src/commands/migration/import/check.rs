@@ -112,13 +112,18 @@ pub(super) fn check(
         let path = &node.path;
         if is_reserved(path) {
             let has_value = node.data.as_ref().is_some_and(|data| !data.is_empty());
-            if path != CONFIG && (has_value || path != CALLS) {
+            // ZooKeeper's configuration describes the former ensemble, and the gateway creates its own empty
+            // node for calls. Any other node at a reserved path is an application's data.
+            let is_dispensable = path == CONFIG || (path == CALLS && !has_value);
+            if !is_dispensable {
                 findings.add(Kind::ReservedPath, path);
             } else if has_value {
                 findings.add(Kind::Reserved, path);
             }
             return false;
         }
+        // A node cannot be copied without its parent. It is still examined, so that the operator sees all
+        // causes in one run.
         let is_below_loss = left_out.covers(path);
         let mut is_kept = !is_below_loss;
         // A mount covers all nodes below it, and one finding is enough.
@@ -146,6 +151,8 @@ pub(super) fn check(
     } else {
         tree.ancestors
     };
+    // A new parent of the subtree admits fewer clients than its original if one of its entries grants nothing,
+    // or can match no client.
     let is_closed =
         |entry: &AclEntry| entry.permissions == 0 || kind_of(entry).is_some_and(Kind::is_loss);
     for node in &ancestors {
@@ -179,6 +186,8 @@ pub(super) fn add_own_node(checked: &mut Checked, target: &Target) {
     }
 }
 
+/// Returns the findings about one node of ZooKeeper. `target` is the cluster's side of the import, and `floor` is
+/// the highest zxid that a copied node may have. [`Kind`] decides which of the findings are losses.
 fn kinds_of(node: &CopiedNode, target: &Target, floor: Zxid) -> impl Iterator<Item = Kind> {
     let path = &node.path;
     let has_entry = |kind| node.acl.iter().any(|entry| kind_of(entry) == Some(kind));
@@ -203,10 +212,14 @@ fn kinds_of(node: &CopiedNode, target: &Target, floor: Zxid) -> impl Iterator<It
     kinds.filter_map(|(kind, applies)| applies.then_some(kind))
 }
 
+/// Returns the finding about an entry of an access control list, or none if the entry works in the gateway as it
+/// did in ZooKeeper. An entry that has matched no client there is no loss.
 fn kind_of(entry: &AclEntry) -> Option<Kind> {
     let id = &entry.identity.id;
     match entry.identity.scheme.as_str() {
+        // ZooKeeper shows `x` in place of the hash to a client that may not administer the node.
         "digest" if id.ends_with(":x") => Some(Kind::HiddenAcl),
+        // An entry does not name its algorithm, so only the length of the hash shows it.
         "digest" => match BASE64_STANDARD.decode(id.split_once(':')?.1).ok()?.len() {
             // No hash is shorter than MD5, so no password has matched in ZooKeeper either.
             ..16 => None,

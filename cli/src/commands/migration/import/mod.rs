@@ -137,6 +137,8 @@ async fn run_part(
             return copier.verify(tree, last, out).await;
         }
         let marks = options.can_run(&tree).then(|| Marks::from(&tree));
+        // Ephemeral nodes alone are only a warning. But if ZooKeeper can be running, their sessions can be alive,
+        // and write after the import.
         if marks.is_some() && !tree.ephemeral.is_empty() {
             let count = format!("ephemeral nodes: {}", tree.ephemeral.len());
             tree.findings.push((Kind::StillRunning, count));

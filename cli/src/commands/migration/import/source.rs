@@ -228,7 +228,10 @@ impl Import {
         tree.doubt = ensemble.doubt_of_return(&report);
         (tree.findings, tree.servers) = (report.findings, servers);
         let answers = tree.findings.iter().any(|it| it.0 == Kind::ZookeeperRuns);
-        if (answers || report.has_changed) && traces {
+        // While ZooKeeper runs, a session that has written to the subtree can write again after the import,
+        // and the cluster would never get that write.
+        let is_running = answers || report.has_changed;
+        if is_running && traces {
             for (session, paths) in &report.written {
                 if let Some(path) = paths.iter().find(|path| scope.target(path).is_some()) {
                     let text = format!("the open session {session:#x} has written {path}");
@@ -236,12 +239,15 @@ impl Import {
                 }
             }
         }
-        // Other applications keep writing while a part moves.
+        // While only a part of the tree moves, ZooKeeper must keep running for the other applications, so that
+        // alone is no loss. Nor is it for `--verify`, which copies nothing.
         let is_part = scope.from != "/" || !self.exclude.is_empty();
         if is_part || self.verify {
             tree.findings
                 .retain(|(kind, _)| !matches!(kind, Kind::Running | Kind::ZookeeperRuns));
         }
+        // If the whole tree moves, any write during the read can be missing. For a part, the write can be
+        // another application's.
         if report.has_changed && !is_part {
             tree.findings
                 .push((Kind::Changed, "a log has changed".to_owned()));

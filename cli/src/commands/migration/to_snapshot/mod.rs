@@ -176,21 +176,25 @@ async fn prepare<'a>(
             .add_message(finding, message(finding).to_owned())
             .paths = paths;
     }
+    // An ephemeral node in the cluster has a live session, whose later writes the export would lack.
     if findings.count(Kind::Ephemeral) > 0 {
         findings.add_for_all(Kind::StillRunning);
     }
     let accepted = options.accept_loss.as_deref();
-    let refused =
-        if is_writing && !accepted.is_some_and(|names| names.contains(&Kind::ZookeeperRuns)) {
-            let text = "ZooKeeper is writing to the files of --merge: stop all its servers first";
-            Some(Code::Zookeeper.because(text))
-        } else if !options.overwrite && findings.list().iter().any(|it| it.kind.is_conflict()) {
-            let text = "the export would undo changes in ZooKeeper, and has written nothing: \
+    // If ZooKeeper has written to the files during the export, installing the result certainly loses writes. So
+    // `--accept-loss` covers this only if it names the loss.
+    let accepts_writes = accepted.is_some_and(|names| names.contains(&Kind::ZookeeperRuns));
+    let has_conflict = findings.list().iter().any(|it| it.kind.is_conflict());
+    let refused = if is_writing && !accepts_writes {
+        let text = "ZooKeeper is writing to the files of --merge: stop all its servers first";
+        Some(Code::Zookeeper.because(text))
+    } else if has_conflict && !options.overwrite {
+        let text = "the export would undo changes in ZooKeeper, and has written nothing: \
                         choose another path with --to, or pass --overwrite";
-            Some(Code::NodeExists.because(text))
-        } else {
-            findings.loss("export", accepted)
-        };
+        Some(Code::NodeExists.because(text))
+    } else {
+        findings.loss("export", accepted)
+    };
     if let Some(failure) = refused {
         return Err(findings.refusal(failure, (), out));
     }
