@@ -77,7 +77,7 @@ use self::mounts::Mounts;
 pub use self::mounts::events::FailingEvent;
 use self::requests::Requests;
 use self::sessions::Sessions;
-pub(in crate::execution) use self::sessions::expiry::Bequest;
+pub(in crate::execution) use self::sessions::ceilings::Bequest;
 use super::context::Context;
 use crate::detection::DetectorStanding;
 use crate::mutation::{self, Mutation};

@@ -1,6 +1,8 @@
 //! The sessions of the cluster: their opening, attachments, heartbeats and expiry.
 
 mod attachments;
+pub(super) mod ceilings;
+mod deadlines;
 pub(super) mod expiry;
 mod rate_limiter;
 mod touches;
@@ -11,7 +13,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{SessionId, Tick};
 
 use self::attachments::{Attached, Attachments};
-use self::expiry::Deadlines;
+use self::deadlines::Deadlines;
 use self::rate_limiter::SessionRateLimiter;
 use self::touches::Touches;
 use super::requests::queue::QueuedCommand;
