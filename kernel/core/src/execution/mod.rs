@@ -42,7 +42,7 @@ use self::deferred::Deferred;
 use self::frontend::Frontend;
 use self::hashes::Hashes;
 pub use self::leader::FailingEvent;
-use self::leader::{Bequest, Leader};
+use self::leader::{CeilingHandover, Leader};
 pub use self::losses::DataLoss;
 use self::recounts::Recounts;
 use self::service_reports::ServiceReports;
@@ -74,8 +74,8 @@ pub struct Execution {
     deferred: Deferred,
     /// Only while this server leads.
     leader: Option<Leader>,
-    /// From the end of its leadership until there is another leader.
-    bequest: Option<Bequest>,
+    /// The ceilings of sessions, from the end of its leadership until there is another leader.
+    ceiling_handover: Option<CeilingHandover>,
     hashes: Hashes,
     recounts: Recounts,
     service_reports: ServiceReports,
@@ -105,7 +105,7 @@ impl Execution {
             cx: Context::new(config, state, now),
             deferred: Deferred::default(),
             leader: None,
-            bequest: None,
+            ceiling_handover: None,
             hashes: Hashes::default(),
             recounts: Recounts::new(now.tick),
             service_reports: ServiceReports::default(),
@@ -299,9 +299,9 @@ impl Execution {
             ConsensusEvent::LeaderChanged { leader, term } => {
                 self.frontend.leader_changed(&mut self.cx, leader, term);
                 if let Some(leader) = leader
-                    && let Some(bequest) = self.bequest.take()
+                    && let Some(handover) = self.ceiling_handover.take()
                 {
-                    bequest.send(&mut self.cx, leader);
+                    handover.send(&mut self.cx, leader);
                 }
             }
             ConsensusEvent::ProposeRefused {
@@ -592,7 +592,7 @@ impl Execution {
     /// Ends the leadership, and discards its overlay, warm instances and queued requests (rule R4).
     fn deposed(&mut self, term: Term) {
         if let Some(leader) = self.leader.take_if(|leader| leader.term() == term) {
-            self.bequest = leader.bequeath(&self.cx);
+            self.ceiling_handover = leader.into_handover(&self.cx);
             self.cx.drop_overlay();
         }
     }

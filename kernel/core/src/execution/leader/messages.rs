@@ -3,8 +3,8 @@
 use folkmoot_proto::ServerId;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage};
 
-use super::Leader;
 use super::requests::queue::{QueuedCommand, Sender};
+use super::{Attempt, Leader};
 use crate::detection::Arrival;
 use crate::execution::context::Context;
 use crate::state::View;
@@ -18,6 +18,10 @@ impl Leader {
         message: LeaderMessage,
     ) {
         self.jobs.detection.reported(from, self.executor.active());
+        let attempt_of = |stream| Attempt {
+            server: from,
+            stream,
+        };
         match message {
             LeaderMessage::OpenSession {
                 secret,
@@ -26,7 +30,7 @@ impl Leader {
             } => self.requests.enqueue(
                 cx,
                 QueuedCommand::Open {
-                    attempt: (from, attempt),
+                    attempt: attempt_of(attempt),
                     secret,
                     timeout_ms,
                     process: None,
@@ -35,7 +39,7 @@ impl Leader {
             ),
             LeaderMessage::OpenSessionFor(open) => {
                 let command = QueuedCommand::Open {
-                    attempt: (from, open.attempt),
+                    attempt: attempt_of(open.attempt),
                     secret: open.secret,
                     timeout_ms: open.timeout_ms,
                     process: open.process,
@@ -46,7 +50,7 @@ impl Leader {
             LeaderMessage::AttachSessionFor(attach) => {
                 let (session, secret, attempt, credential) = *attach;
                 let command = QueuedCommand::Attach {
-                    attempt: (from, attempt),
+                    attempt: attempt_of(attempt),
                     session,
                     secret,
                     credential: Some(Box::new(credential)),
@@ -69,7 +73,7 @@ impl Leader {
             } => self.requests.enqueue(
                 cx,
                 QueuedCommand::Attach {
-                    attempt: (from, attempt),
+                    attempt: attempt_of(attempt),
                     session,
                     secret,
                     credential: None,
@@ -134,7 +138,7 @@ impl Leader {
                     .samples_reported(cx.overlay(), active, session, &group, &ranges);
             }
             LeaderMessage::Services(services) => self.jobs.servers.reported(from, services),
-            LeaderMessage::Ceilings { term, sessions } => self.inherit(term, sessions),
+            LeaderMessage::Ceilings { term, sessions } => self.receive_ceilings(term, sessions),
             LeaderMessage::ReadLoads(read) => {
                 let reply = self
                     .jobs

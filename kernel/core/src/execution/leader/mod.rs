@@ -28,7 +28,7 @@
 //! again (rule R3).
 //!
 //! Nothing in a [`Leader`] is replicated. It ends with its term, and its successor derives everything from
-//! the state. Only the silence of sessions can pass on, as a [`Bequest`].
+//! the state. Only the time that silent sessions have left can pass on, in a [`CeilingHandover`].
 //!
 //! # A step
 //!
@@ -77,7 +77,7 @@ use self::mounts::Mounts;
 pub use self::mounts::events::FailingEvent;
 use self::requests::Requests;
 use self::sessions::Sessions;
-pub(in crate::execution) use self::sessions::ceilings::Bequest;
+pub(in crate::execution) use self::sessions::ceilings::CeilingHandover;
 use super::context::Context;
 use crate::detection::DetectorStanding;
 use crate::mutation::{self, Mutation};
@@ -100,7 +100,11 @@ pub(in crate::execution) struct Leader {
 const LONG_PAUSE_MS: u64 = 1_000;
 
 /// A stream that asks for a session, and its server.
-type Attempt = (ServerId, AttachAttempt);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Attempt {
+    server: ServerId,
+    stream: AttachAttempt,
+}
 
 impl Leader {
     /// Creates a leader of `term`, whose first entry is at `first_index`.

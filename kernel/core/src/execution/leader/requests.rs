@@ -223,7 +223,7 @@ impl Leader {
                 }
                 command => {
                     self.contain(cx, Work::Connection, |leader, cx| {
-                        leader.connect(cx, command)
+                        leader.execute_connection_command(cx, command)
                     });
                 }
             }

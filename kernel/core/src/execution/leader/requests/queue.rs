@@ -428,7 +428,10 @@ mod tests {
     #[test]
     fn r7_an_attachment_does_not_wait_for_calls_of_a_busy_mount() {
         let attach = QueuedCommand::Attach {
-            attempt: (ServerId(2), AttachAttempt { run: 1, stream: 1 }),
+            attempt: Attempt {
+                server: ServerId(2),
+                stream: AttachAttempt { run: 1, stream: 1 },
+            },
             session: SessionId(1),
             secret: SecretHash([0; 32]),
             credential: None,

@@ -1,4 +1,17 @@
-//! The transactions that open a session, attach it to a server, or name it (rules R15, R54).
+//! The transactions that open a session, attach it to a server, or name its client (rules R15, R54).
+//!
+//! - An *attachment* links a session to the server of its client. Each one raises the session's *epoch*,
+//!   and the leader drops requests and heartbeats of older epochs. So a needless attachment interrupts a
+//!   client that was being served.
+//! - An *attempt* is one stream of a client that asks its server for a session. The server repeats its
+//!   request to the leader until it has applied the result, so an attempt can arrive often, and late.
+//! - The *secret* is chosen by the client, and proves that a session is its own. The *credential* is its
+//!   proven identity. A session with a logged credential is *named*. Servers send credentials from
+//!   feature level 2 on.
+//!
+//! The leader decides on the *overlay*: the applied state with the uncommitted transactions. That can be
+//! discarded, so the leader ignores most requests that it cannot grant, and sends no refusal. The client's
+//! server refuses them, once it has applied the reason.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,11 +33,11 @@ use crate::state::View;
 use crate::transaction::TransactionBuilder;
 use crate::turn::Turn;
 
-/// Maximum number of attached streams that the leader remembers for a session. A client can leave
-/// several behind, at servers that have not noticed it yet.
+/// Maximum number of attempts that the leader remembers for a session. A client can leave several
+/// streams behind, at servers that have not noticed it yet.
 const ATTEMPTS_MAX: usize = 8;
 
-/// A session that a transaction has opened or attached.
+/// A session that a transaction has opened or attached. The caller must start its timeout.
 #[derive(Clone, Copy)]
 pub(super) struct Attached {
     pub(super) session: SessionId,
@@ -32,32 +45,38 @@ pub(super) struct Attached {
     pub(super) timeout_ms: u32,
 }
 
-/// The parts of the leader that attach sessions.
+/// The parts of the leader that attach sessions, borrowed for one queued command of a server.
 pub(super) struct Attachments<'a> {
     pub(super) executor: &'a mut Executor,
     pub(super) rate_limiter: &'a SessionRateLimiter,
+    /// The latest attempts for which each session was attached, the oldest first.
     pub(super) attempts: &'a mut BTreeMap<SessionId, VecDeque<Attempt>>,
 }
 
 impl Attachments<'_> {
-    /// Opens a session, or attaches the one that has this secret (rule R10).
+    /// Opens a session for a client, attached to the server of its attempt. Returns none if no
+    /// transaction was executed.
     pub(super) fn open(
         &mut self,
         cx: &mut Context,
         attempt: Attempt,
-        (secret, timeout_ms): (SecretHash, u32),
+        secret: SecretHash,
+        timeout_ms: u32,
         process: Option<Box<ClientProcess>>,
         credential: Option<Box<Credential>>,
     ) -> Option<Attached> {
+        // If the answer to an opening is lost, the client asks again with the same secret. It gets the
+        // same session, instead of leaving one behind (rule R10).
         if let Some(session) = cx.overlay().session_by_secret(secret) {
-            return self.attach(cx, attempt, (session, secret), credential);
+            return self.attach(cx, attempt, session, secret, credential);
         }
         if !is_admitted(cx.overlay(), None, credential.as_deref()) {
             return None;
         }
-        let (server, _) = attempt;
+        let server = attempt.server;
         let identity = credential.as_ref().map(|named| named.identity.as_str());
         if !self.rate_limiter.admits(cx.overlay(), cx.tick(), identity) {
+            // The rates exist only on the leader, so the server could not find this reason in its state.
             let reason = AttachRefused::TooManySessions;
             cx.send_to_frontend(server, FrontendMessage::OpenRefused { secret, reason });
             return None;
@@ -67,83 +86,106 @@ impl Attachments<'_> {
             timeout_ms,
             server,
         };
-        let opened = LeaderTurn::new(cx, self.executor).transact(|builder| {
+        // The id of the new session is the zxid of this transaction.
+        let stamp = LeaderTurn::new(cx, self.executor).transact(|builder| {
             builder.effect(effect)?;
-            // The sender has applied a feature level that permits this, and so the log contains it.
+            // This effect needs feature level 2. A server sends a process only after it has applied
+            // that level, so the leader need not check it.
             if let Some(process) = process {
                 builder.effect(Effect::NameOpener { process })?;
             }
             let session = SessionId(builder.stamp().zxid.0);
-            identify(builder, session, credential)
-        });
-        opened.map(|stamp| self.attached(SessionId(stamp.zxid.0), attempt, timeout_ms))
+            log_credential(builder, session, credential)
+        })?;
+        Some(self.record_attachment(SessionId(stamp.zxid.0), attempt, timeout_ms))
     }
 
-    /// Attaches a session that is open in the overlay, if the secret is right. In all other cases
-    /// the client's server answers from its applied state: only a committed entry ends a session
-    /// for its client (rule R15).
+    /// Attaches an open session to the server of an attempt, when its client has reconnected. Returns
+    /// none if no transaction was executed.
     pub(super) fn attach(
         &mut self,
         cx: &mut Context,
         attempt: Attempt,
-        (id, secret): (SessionId, SecretHash),
+        id: SessionId,
+        secret: SecretHash,
         credential: Option<Box<Credential>>,
     ) -> Option<Attached> {
-        let (server, _) = attempt;
+        let server = attempt.server;
         let Some(session) = cx.overlay().session(id) else {
+            // The session's end may be uncommitted. If the leader reported it, and the overlay were
+            // discarded, the client would give up a session that is still open (rule R15).
             if mutation::is_on(Mutation::ExpiredBeforeCommit) {
                 refuse_expired(cx, server, id, secret);
             }
             return None;
         };
+        // A session with many nodes ends in steps. After the first one, a client that returned would
+        // miss some of its nodes (rule R32).
         let is_ending =
             cx.overlay().ending(id).is_some() && !mutation::is_on(Mutation::AttachEnding);
-        if session.secret != secret
-            || is_ending
-            || !is_admitted(cx.overlay(), Some(id), credential.as_deref())
-        {
+        let is_own = session.secret == secret;
+        if !is_own || is_ending {
             return None;
         }
-        let (epoch, timeout_ms) = (session.epoch, session.timeout_ms);
-        let applied = cx.state().session(id).map(|session| session.epoch);
-        let in_progress = session.server == server && applied.is_none_or(|applied| applied < epoch);
-        if self.knows(id, attempt) || in_progress {
-            // This attempt has been attached already, and the session may have moved on since. An
-            // attachment that is not applied yet also serves a newer stream of the same server. If
-            // it is applied there before that stream arrives, the server asks again.
+        if !is_admitted(cx.overlay(), Some(id), credential.as_deref()) {
             return None;
         }
+        // If this attempt was attached before, the client may have moved to another server since.
+        // Attaching it again would take the session from the stream that the client uses.
+        if self.was_attached(id, attempt) {
+            return None;
+        }
+        // If an attachment to the same server waits for its commit, it serves this stream too. If the
+        // server has applied it before the stream arrived, the server asks again.
+        let applied_epoch = cx.state().session(id).map(|applied| applied.epoch);
+        let is_uncommitted = applied_epoch.is_none_or(|applied| applied < session.epoch);
+        if session.server == server && is_uncommitted {
+            return None;
+        }
+        let timeout_ms = session.timeout_ms;
         let effect = Effect::AttachSession {
             session: id,
-            epoch: epoch.next(),
+            epoch: session.epoch.next(),
             server,
         };
-        let attached = LeaderTurn::new(cx, self.executor).transact(|builder| {
+        LeaderTurn::new(cx, self.executor).transact(|builder| {
             builder.effect(effect)?;
-            identify(builder, id, credential)
-        });
-        attached.map(|_| self.attached(id, attempt, timeout_ms))
+            log_credential(builder, id, credential)
+        })?;
+        Some(self.record_attachment(id, attempt, timeout_ms))
     }
 
-    /// Names a session that was attached below feature level 2, unless it has moved on since.
-    ///
-    /// The name comes with a new attachment (rule R54). A server that replays its log gives the former
-    /// one to any client with the secret, which must not write under this name.
-    pub(super) fn identify(&mut self, cx: &mut Context, named: (SessionId, ConnEpoch, Credential)) {
-        let (id, epoch, credential) = named;
+    /// Names a session that was attached below feature level 2. After an upgrade, its server reports
+    /// the credential of the stream that has the attachment `epoch`, until the name is applied.
+    pub(super) fn identify(
+        &mut self,
+        cx: &mut Context,
+        id: SessionId,
+        epoch: ConnEpoch,
+        credential: Credential,
+    ) {
         let Some(session) = cx.overlay().session(id) else {
+            // The session has ended since the server sent its report.
             return;
         };
-        if session.epoch != epoch || cx.overlay().credential(id).is_some() {
+        // If the session was attached again since, the credential is that of a former stream.
+        if session.epoch != epoch {
             return;
         }
+        // If the session is named already, the report is outdated. It must not replace the name, because
+        // nothing here checks that both are the same identity.
+        if cx.overlay().credential(id).is_some() {
+            return;
+        }
+        // The name comes with a new attachment (rule R54). A server that replays its log gives the
+        // former attachment to any client with the secret, which must not write under this name.
         let attachment = Effect::AttachSession {
             session: id,
             epoch: epoch.next(),
             server: session.server,
         };
         LeaderTurn::new(cx, self.executor).transact(|builder| {
-            identify(builder, id, Some(Box::new(credential)))?;
+            log_credential(builder, id, Some(Box::new(credential)))?;
             if mutation::is_on(Mutation::NameWithoutAttachment) {
                 return Ok(());
             }
@@ -151,36 +193,44 @@ impl Attachments<'_> {
         });
     }
 
-    fn attached(&mut self, session: SessionId, attempt: Attempt, timeout_ms: u32) -> Attached {
-        self.remember(session, attempt);
-        let (server, _) = attempt;
-        Attached {
-            session,
-            server,
-            timeout_ms,
-        }
-    }
-
-    /// Returns whether the session was attached for this stream in this term.
-    fn knows(&self, session: SessionId, attempt: Attempt) -> bool {
-        let attempts = self.attempts.get(&session);
-        attempts.is_some_and(|attempts| attempts.contains(&attempt))
-    }
-
-    fn remember(&mut self, session: SessionId, attempt: Attempt) {
-        if self.knows(session, attempt) {
-            return;
-        }
+    /// Remembers the attempt for which a transaction has opened or attached a session, so that its
+    /// repetitions are ignored. Returns the result for the caller.
+    fn record_attachment(
+        &mut self,
+        session: SessionId,
+        attempt: Attempt,
+        timeout_ms: u32,
+    ) -> Attached {
+        assert!(
+            !self.was_attached(session, attempt),
+            "session {session} was attached twice for {attempt:?}"
+        );
         let attempts = self.attempts.entry(session).or_default();
+        // A client that reconnects for ever must not fill the leader's memory.
         if attempts.len() == ATTEMPTS_MAX {
             attempts.pop_front();
         }
         attempts.push_back(attempt);
+        assert!(
+            attempts.len() <= ATTEMPTS_MAX,
+            "session {session} has the attempts {attempts:?}"
+        );
+        Attached {
+            session,
+            server: attempt.server,
+            timeout_ms,
+        }
+    }
+
+    /// Returns whether this leader remembers that it has attached the session for this attempt.
+    fn was_attached(&self, session: SessionId, attempt: Attempt) -> bool {
+        let attempts = self.attempts.get(&session);
+        attempts.is_some_and(|attempts| attempts.contains(&attempt))
     }
 }
 
-/// Returns whether a client may open a session, or attach this one (rule R54). Otherwise its server
-/// refuses it, once that has applied the reason.
+/// Returns whether a client with this credential may attach `session`, or open one if that is none
+/// (rule R54).
 fn is_admitted(
     view: &impl View,
     session: Option<SessionId>,
@@ -188,27 +238,33 @@ fn is_admitted(
 ) -> bool {
     match credential {
         Some(credential) => access::admit(view, session, credential).is_ok(),
-        // The server lags behind feature level 2. It asks again, and then names its client.
+        // The server has not applied feature level 2 yet. Its client would escape an access document,
+        // or act under the name of the session without having proved it. The server asks again when it
+        // has caught up, and then sends the credential.
         None => view.access().is_none() && session.is_none_or(|id| view.credential(id).is_none()),
     }
 }
 
-/// Records the credential with which a session is attached.
-fn identify(
+/// Adds the effect that names a session to the transaction that opens or attaches it. Adds nothing if the
+/// server has sent no credential.
+fn log_credential(
     builder: &mut TransactionBuilder,
     session: SessionId,
     credential: Option<Box<Credential>>,
 ) -> Result<(), Refusal> {
-    credential.map_or(Ok(()), |credential| {
-        let credential = access::to_log(builder.view(), session, credential);
-        builder.effect(Effect::IdentifySession {
-            session,
-            credential,
-        })
+    let Some(credential) = credential else {
+        return Ok(());
+    };
+    // A session keeps the user of a SASL login between connections, which do not show it at first.
+    let credential = access::to_log(builder.view(), session, credential);
+    builder.effect(Effect::IdentifySession {
+        session,
+        credential,
     })
 }
 
-/// Reports an end of a session that is not committed, for the mutation `ExpiredBeforeCommit`.
+/// Reports the end of a session although it is not committed. This is the fault of the mutant
+/// `ExpiredBeforeCommit`, and runs only in tests.
 fn refuse_expired(cx: &mut Context, server: ServerId, session: SessionId, secret: SecretHash) {
     let refused = FrontendMessage::AttachRefused {
         session,

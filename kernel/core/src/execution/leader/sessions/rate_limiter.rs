@@ -1,4 +1,12 @@
 //! The limits on new sessions (rule R55).
+//!
+//! The cluster's *access document* gives each identity its *roles*, which can have limits. Identities with
+//! the same roles form a *team*, which can hold only a *share* of the cluster's sessions.
+//!
+//! Opening and closing a session each cost a commit. A client that does both in a loop has few sessions
+//! at any time, and would escape its role's rate of writes. So each *brief* session, which its client
+//! closes within a second, takes tokens from a bucket of each of its roles. While such a bucket is in
+//! debt, the role gets no new session.
 
 use folkmoot_proto::access::Rights;
 use folkmoot_proto::{SessionId, Tick};
@@ -15,62 +23,69 @@ use crate::transaction::TransactionBuilder;
 const BRIEF_MS: u64 = 1000;
 /// The brief sessions that a role can have each second, even if its rate of writes is lower.
 const RATE_MIN: u64 = 100;
-/// The time by which a role can be ahead of its rate.
+/// The size of a bucket. Its tokens are nanoseconds, so a role can be two seconds ahead of its rate.
 const BURST_NANOS: u64 = 2_000_000_000;
 
-/// The buckets for brief sessions, by the version of the document and the role. A new document thus
-/// cancels the debts, as it does for writes.
+/// The buckets for brief sessions, by the version of the access document and the name of the role. A new
+/// document thus cancels the debts, as it does for writes.
 #[derive(Debug, Default)]
 pub(in crate::execution::leader) struct SessionRateLimiter(
     TokenBuckets<(u64, String), BURST_NANOS>,
 );
 
 impl SessionRateLimiter {
-    /// Returns whether the cluster, the identity's roles and its team have room for another session.
+    /// Returns whether the leader may open another session for a client with this identity. The
+    /// cluster, the identity's team and each of its roles must have room for it.
     pub(in crate::execution::leader) fn admits(
         &self,
         view: &impl View,
         now: Tick,
         identity: Option<&str>,
     ) -> bool {
-        let (limit, total) = (
-            u64::from(view.limits().sessions_max),
-            view.counters().sessions,
-        );
+        let limit = u64::from(view.limits().sessions_max);
+        let total = view.counters().sessions;
+        let cluster_has_room = total < limit;
         let Some((access, identity)) = view.access().zip(identity) else {
-            return total < limit;
+            // Without a document or an identity, there are no roles and no team.
+            return cluster_has_room;
         };
-        let has_share = access.identity_team(identity).is_none_or(|team| {
+        // Without a share, one team could open all sessions, and lock the others out. Administrators
+        // belong to no team.
+        let team_has_room = access.identity_team(identity).is_none_or(|team| {
             let own = sum(view, Measure::Sessions, Some(&team));
-            own < share(limit, total.saturating_sub(own))
-                || mutation::is_on(Mutation::SessionsUnshared)
+            let others = total.saturating_sub(own);
+            own < share(limit, others) || mutation::is_on(Mutation::SessionsUnshared)
         });
-        let is_ahead = |(role, _)| self.0.due(&(access.version(), String::from(role))) > now;
-        total < limit
-            && has_share
-            && usage::full_role(view, identity).is_none()
-            && !Rights::new(Some(access), identity).roles().any(is_ahead)
+        if !cluster_has_room || !team_has_room {
+            return false;
+        }
+        let roles_have_room = usage::full_role(view, identity).is_none();
+        let is_in_debt = |(role, _)| self.0.due(&(access.version(), String::from(role))) > now;
+        roles_have_room && !Rights::new(Some(access), identity).roles().any(is_in_debt)
     }
 
-    /// Records that a client closes its session.
+    /// Charges the roles of a session if it is brief. It runs when the leader executes the client's
+    /// request to close the session, because only then is its lifetime known.
     pub(in crate::execution::leader) fn closing(
         &mut self,
         builder: &TransactionBuilder,
         now: Tick,
         session: SessionId,
     ) {
-        let ripe_at = builder
-            .view()
+        let view = builder.view();
+        let is_brief = view
             .session(session)
-            .map(|open| open.opened.plus_millis(BRIEF_MS));
-        if ripe_at.is_none_or(|at| at <= builder.stamp().log_time) {
+            .is_some_and(|open| builder.stamp().log_time < open.opened.plus_millis(BRIEF_MS));
+        if !is_brief {
             return;
         }
-        let version = builder.view().access().map_or(0, |access| access.version());
-        for (name, role) in rights_of(builder.view(), session).roles() {
+        let version = view.access().map_or(0, |access| access.version());
+        for (name, role) in rights_of(view, session).roles() {
+            // A role without a rate of writes has no rate that a loop of sessions could escape.
             if let Some(rate) = role.writes_per_second {
-                let nanos = 1_000_000_000 / rate.max(RATE_MIN);
-                self.0.take((version, name.to_owned()), now, nanos);
+                let nanos_per_session = 1_000_000_000 / rate.max(RATE_MIN);
+                self.0
+                    .take((version, name.to_owned()), now, nanos_per_session);
             }
         }
     }

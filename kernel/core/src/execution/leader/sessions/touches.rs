@@ -1,4 +1,19 @@
-//! Touches: heartbeats of clients that wait for a quorum to confirm the leader (rule R16).
+//! The heartbeats of clients, which wait until a quorum has confirmed the leader (rule R16).
+//!
+//! An acknowledged heartbeat extends the client's *lease*: the time for which it relies on its session. If
+//! a leader without a majority acknowledged heartbeats, a new leader could expire the session within that
+//! lease. So each heartbeat takes this path:
+//!
+//! 1. The client's server forwards it in a *touch*, a message with the heartbeats of one connection.
+//! 2. The touch waits for the next *round*, in which consensus asks a majority whether this server still
+//!    leads. A round is one of consensus's *read barriers*, and a [`ReadContext`] identifies it. Reads
+//!    use such barriers too. One round is in progress at a time, for all touches that arrived before it.
+//! 3. When the round is complete, the leader *accepts* the touch: it extends the deadlines of the
+//!    sessions, and sends the acknowledgement.
+//!
+//! The leader checks sessions on its *overlay*: the applied state with its own uncommitted transactions.
+//! Deadlines are on its *active clock*, which leaves out the stalls of its process. The *epoch* of a
+//! session is the number of its attachment to a server.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +27,16 @@ use crate::execution::leader::Leader;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 
-/// Maximum number of touches that wait for a round. Further ones are dropped: clients send
-/// heartbeats regularly. After an election, each connection of the cluster can have one.
+/// Maximum number of touches that wait for a round. After an election, each connection of the cluster can
+/// have one.
 const WAITING_MAX: usize = 256 * 1024;
 
 /// Heartbeats of clients that one server forwards together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Touch {
+    /// The server that has forwarded it, and what that server has measured for failure detection.
     pub(super) arrival: Arrival,
-    /// The server's number for the touch.
+    /// The server's number for the touch, which the acknowledgement repeats.
     pub(super) sequence: u64,
     /// The sessions, and the epochs of their attachments.
     pub(super) sessions: Vec<(SessionId, ConnEpoch)>,
@@ -28,24 +44,38 @@ pub(super) struct Touch {
     pub(super) at: Tick,
 }
 
-/// The leader's touches. A touch is accepted only by a quorum round that began after the leader
-/// received it, so that a leader that is cut off acknowledges nothing.
+/// A round in progress.
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    /// The read barrier that completes it.
+    context: ReadContext,
+    /// The leader's active time when it began.
+    began: Tick,
+}
+
+/// The touches that the leader has received and not yet accepted.
 #[derive(Debug)]
 pub(super) struct Touches {
+    /// The touches for the next round, the oldest first.
     waiting: Vec<Touch>,
+    /// The touches of the round in progress. It is empty while there is none.
     in_round: Vec<Touch>,
-    /// The current round, and the leader's active time when it began.
-    round: Option<(ReadContext, Tick)>,
+    round: Option<Round>,
+    /// The earliest time for the next round, on the monotonic clock. The pause lets many touches share
+    /// a round.
     next_round: Tick,
-    /// The last applied revoke of a partition when the latest round began (rule R35).
+    /// The last applied transaction that asked an owner to release a partition, when the latest round
+    /// began. An acknowledgement extends a client's leases of partitions only if the client has seen
+    /// that transaction. An owner that has missed it would otherwise keep its lease (rule R35).
     revoked: Zxid,
     /// The leader's active time when the last completed round began.
     confirmed: Tick,
+    /// For each session, the number of its heartbeats in `waiting` and `in_round`. It is never 0.
     pending: BTreeMap<SessionId, u32>,
 }
 
 impl Touches {
-    /// Creates an empty set; the first round can begin at `now`.
+    /// Creates an empty set for a new leader. The first round can begin at `now`.
     pub(super) fn starting(now: Tick) -> Self {
         Self {
             waiting: Vec::new(),
@@ -58,8 +88,11 @@ impl Touches {
         }
     }
 
-    /// Adds a touch, unless too many are waiting.
-    pub(super) fn receive(&mut self, touch: Touch) {
+    /// Adds a touch for the next round. It cannot join the one in progress, because the majority may
+    /// have answered that before the touch arrived.
+    fn receive(&mut self, touch: Touch) {
+        // While no round completes, touches would fill the memory. Dropping one is safe: it extends no
+        // lease, and its client sends another heartbeat.
         if self.waiting.len() >= WAITING_MAX {
             return;
         }
@@ -69,78 +102,104 @@ impl Touches {
         self.waiting.push(touch);
     }
 
-    /// Returns whether a round should begin, because touches are waiting or a session's deadline
-    /// `is_due`.
-    pub(super) fn wants_round(&self, now: Tick, is_due: bool) -> bool {
-        let is_wanted = is_due || !self.waiting.is_empty();
-        self.round.is_none() && is_wanted && now >= self.next_round
+    /// Returns whether a round should begin at `now`. A passed deadline needs a round even without
+    /// touches, because a session expires only after one: see [`Touches::confirmed`].
+    fn wants_round(&self, now: Tick, is_deadline_due: bool) -> bool {
+        let is_needed = is_deadline_due || !self.waiting.is_empty();
+        let may_begin = self.round.is_none() && now >= self.next_round;
+        is_needed && may_begin
     }
 
-    /// Moves all waiting touches into the round of `context`. `revoked` is the last applied revoke
-    /// of a partition.
-    pub(super) fn begin_round(
-        &mut self,
-        context: ReadContext,
-        (now, active): (Tick, Tick),
-        interval_ms: u64,
-        revoked: Zxid,
-    ) {
+    /// Moves all waiting touches into a new round. The one after it can begin `interval_ms` after `now`.
+    /// `revoked` becomes [`Touches::revoked`].
+    fn begin_round(&mut self, round: Round, now: Tick, interval_ms: u64, revoked: Zxid) {
+        assert!(
+            self.round.is_none() && self.in_round.is_empty(),
+            "{round:?} begins during {:?}, which has {} touches",
+            self.round,
+            self.in_round.len()
+        );
         self.revoked = revoked;
         self.in_round.append(&mut self.waiting);
-        self.round = Some((context, active));
+        self.round = Some(round);
         self.next_round = now.plus_millis(interval_ms);
     }
 
-    /// Completes the round and returns its touches, which are now accepted. Returns none if
-    /// `context` is another barrier.
-    pub(super) fn finish_round(&mut self, context: ReadContext) -> Option<Vec<Touch>> {
-        let (_, began) = self.round.take_if(|(round, _)| *round == context)?;
-        self.confirmed = began;
+    /// Completes the round that a majority has answered, and returns its touches for the caller to
+    /// accept. Returns none, and changes nothing, if `context` is not the round in progress.
+    fn finish_round(&mut self, context: ReadContext) -> Option<Vec<Touch>> {
+        let round = self.round.take_if(|round| round.context == context)?;
+        assert!(
+            round.began >= self.confirmed,
+            "{round:?} began before the previous one, at {:?}",
+            self.confirmed
+        );
+        self.confirmed = round.began;
         let touches = core::mem::take(&mut self.in_round);
-        for (session, _) in touches.iter().flat_map(|touch| &touch.sessions) {
-            if let Some(count) = self.pending.get_mut(session) {
-                *count -= 1;
-                if *count == 0 {
-                    self.pending.remove(session);
-                }
+        for touch in &touches {
+            assert!(
+                touch.at <= round.began,
+                "{round:?} cannot confirm a touch that arrived at {:?}",
+                touch.at
+            );
+            for &(session, _) in &touch.sessions {
+                self.remove_pending(session);
             }
         }
+        // A heartbeat that stayed pending would keep its session from expiring for the whole term.
+        assert!(
+            !self.waiting.is_empty() || self.pending.is_empty(),
+            "no touch waits, but {} sessions have pending heartbeats",
+            self.pending.len()
+        );
         Some(touches)
     }
 
-    /// Moves the touches of a lost round into the next one. Returns false if `context` is another
-    /// barrier.
-    pub(super) fn lose_round(&mut self, context: ReadContext) -> bool {
-        let round = self.round.take_if(|(round, _)| *round == context);
-        if round.is_none() {
+    /// Subtracts a heartbeat whose round is complete from the count of its session.
+    fn remove_pending(&mut self, session: SessionId) {
+        let Some(count) = self.pending.get_mut(&session) else {
+            panic!("a heartbeat of session {session} was in a round, but not counted");
+        };
+        *count -= 1;
+        if *count == 0 {
+            self.pending.remove(&session);
+        }
+    }
+
+    /// Ends a round without accepting its touches. They wait for the next one, so that their clients
+    /// lose no heartbeat. Returns false, and changes nothing, if `context` is not the round in progress.
+    fn lose_round(&mut self, context: ReadContext) -> bool {
+        let lost = self.round.take_if(|round| round.context == context);
+        if lost.is_none() {
             return false;
         }
+        // The round's touches are older than the waiting ones, and stay before them.
         self.in_round.append(&mut self.waiting);
-        core::mem::swap(&mut self.in_round, &mut self.waiting);
+        self.waiting = core::mem::take(&mut self.in_round);
         true
     }
 
     /// Returns the leader's active time when the last completed round began. All messages of peers that
-    /// arrived before then were handled before the round completed.
+    /// arrived before then were handled before the round completed. So a session whose deadline is
+    /// earlier can expire: no heartbeat that arrived in time is still held up in this process.
     pub(super) fn confirmed(&self) -> Tick {
         self.confirmed
     }
 
-    /// Returns whether a touch of this session is waiting. It arrived before any expiry that is
-    /// decided now.
+    /// Returns whether a heartbeat of this session has arrived, and waits for a round or is in one.
     pub(super) fn is_pending(&self, session: SessionId) -> bool {
         self.pending.contains_key(&session)
     }
 
-    /// Returns when the next round is due.
+    /// Returns when the leader must wake up to begin a round for the waiting touches. During a round,
+    /// it needs no timer, because the end of the round wakes it.
     pub(super) fn timeout(&self) -> Option<Tick> {
         (self.round.is_none() && !self.waiting.is_empty()).then_some(self.next_round)
     }
 }
 
 impl Leader {
-    /// Receives the heartbeats of a server's clients. They wait for a quorum round that begins
-    /// after this (rule R16).
+    /// Handles a touch from a server. It waits for a round that begins after this (rule R16).
     pub(in crate::execution::leader) fn touched(
         &mut self,
         cx: &mut Context,
@@ -154,80 +213,95 @@ impl Leader {
             sessions,
             at: self.executor.active(),
         };
-        if mutation::is_on(Mutation::TouchWithoutQuorum)
-            || (mutation::is_on(Mutation::MovingWithoutQuorum)
-                && touch.sessions.iter().any(|it| it.1 == MOVING))
-        {
+        // Only the mutants of tests accept a touch without a round.
+        let has_moving = || touch.sessions.iter().any(|(_, epoch)| *epoch == MOVING);
+        let skips_round = mutation::is_on(Mutation::TouchWithoutQuorum)
+            || (mutation::is_on(Mutation::MovingWithoutQuorum) && has_moving());
+        if skips_round {
             return self.accept_touch(cx, touch);
         }
         self.sessions.touches.receive(touch);
     }
 
-    /// Returns whether heartbeats can be accepted: no entry that is still to be applied can have
-    /// ended their sessions.
+    /// Returns whether the overlay reflects the whole log, so that touches can be accepted. After an
+    /// election or a discarded overlay, the log can have the end of a session that is still open in the
+    /// overlay. Its client would get a lease on a session that has ended.
     pub(super) fn may_accept_touches(&self, cx: &Context) -> bool {
         self.executor.is_settled(cx) || mutation::is_on(Mutation::TouchUnsettled)
     }
 
-    /// Begins a quorum round if touches are waiting, or a session may have to expire.
+    /// Begins a round if touches are waiting, or a session may have to expire. It runs in each step of
+    /// the leader. Consensus answers with [`Leader::barrier_ready`] or [`Leader::barrier_lost`].
     pub(in crate::execution::leader) fn begin_touch_round(&mut self, cx: &mut Context) {
-        let active = self.executor.active();
-        let is_due = self
-            .sessions
-            .deadlines
-            .next()
-            .is_some_and(|next| next <= active);
-        if !self.may_accept_touches(cx) || !self.sessions.touches.wants_round(cx.tick(), is_due) {
+        if !self.may_accept_touches(cx) {
             return;
         }
-        let times = (cx.tick(), active);
-        let interval_ms = cx.config.touch_round_ms;
+        let active = self.executor.active();
+        let next_deadline = self.sessions.deadlines.next();
+        let is_deadline_due = next_deadline.is_some_and(|deadline| deadline <= active);
+        let touches = &mut self.sessions.touches;
+        if !touches.wants_round(cx.tick(), is_deadline_due) {
+            return;
+        }
         let revoked = cx.state().last_revoke();
-        let context = cx.confirm_leadership();
-        self.sessions
-            .touches
-            .begin_round(context, times, interval_ms, revoked);
+        let round = Round {
+            context: cx.confirm_leadership(),
+            began: active,
+        };
+        touches.begin_round(round, cx.tick(), cx.config.touch_round_ms, revoked);
     }
 
-    /// Accepts the touches of the round that this read barrier confirms. Returns false if the
-    /// barrier belongs to another read. If the overlay was discarded since the round began, its
-    /// touches wait for the next one (rule R16).
+    /// Handles a read barrier that a majority has confirmed. If it is the round in progress, the leader
+    /// accepts the round's touches. Otherwise, it returns false, and the caller passes the barrier on to
+    /// the reads.
     pub(in crate::execution) fn barrier_ready(
         &mut self,
         cx: &mut Context,
         context: ReadContext,
     ) -> bool {
+        // If the overlay was discarded since the round began, it can lack the end of a session that the
+        // log has. The touches then wait for the next round (rule R16).
         if !self.may_accept_touches(cx) {
             return self.barrier_lost(context);
         }
-        let touches = self.sessions.touches.finish_round(context);
-        let is_round = touches.is_some();
-        for touch in touches.into_iter().flatten() {
+        let Some(touches) = self.sessions.touches.finish_round(context) else {
+            return false;
+        };
+        for touch in touches {
             self.accept_touch(cx, touch);
         }
-        is_round
+        true
     }
 
-    /// Moves the touches of a lost read barrier to the next round. Returns false if the barrier
-    /// belongs to another read.
+    /// Handles a read barrier that consensus has given up. If it is the round in progress, its touches
+    /// wait for the next one. Otherwise, it returns false, and the caller passes the barrier on to the
+    /// reads.
     pub(in crate::execution) fn barrier_lost(&mut self, context: ReadContext) -> bool {
         self.sessions.touches.lose_round(context)
     }
 
-    /// Extends the deadlines of a touch's sessions: a quorum has confirmed this leader since the
-    /// touch arrived. Sessions that have ended in the overlay or are attached elsewhere are skipped
-    /// (rule R15), and so are those that an operator has cut off (rule R49).
+    /// Extends the deadlines of a touch's sessions, after its round. The acknowledgement lists only the
+    /// sessions that were extended, because it renews the lease of each one that it lists.
     fn accept_touch(&mut self, cx: &mut Context, touch: Touch) {
         let mut accepted = Vec::new();
         for &(id, epoch) in &touch.sessions {
+            // If the session has ended in the overlay, that end can be committed at any moment.
             let Some(session) = cx.overlay().session(id) else {
                 continue;
             };
+            // A client whose new attachment waits for its commit has no epoch yet, and its server sends
+            // `MOVING`. That counts, or a slow commit would cost a healthy client its lease (rule R15).
+            // It does not count for a session that ends in steps, whose end is final (rule R32).
             let is_moving = epoch == MOVING && cx.overlay().ending(id).is_none();
-            if session.epoch != epoch && !is_moving && !mutation::is_on(Mutation::IgnoreEpoch) {
+            // Any other epoch is that of a former attachment. The first step of an end raises the epoch
+            // too, so this also drops the heartbeats of such a session.
+            let is_current = epoch == session.epoch || is_moving;
+            if !is_current && !mutation::is_on(Mutation::IgnoreEpoch) {
                 continue;
             }
             let timeout_ms = session.timeout_ms;
+            // If an operator or the access document has cut the session off, its lease must run out, so
+            // that it can expire safely (rules R49, R54).
             if self.is_cut_off(cx, id) {
                 if mutation::is_on(Mutation::RevokedAcknowledged) {
                     accepted.push(id);
@@ -237,6 +311,8 @@ impl Leader {
                 }
                 continue;
             }
+            // The client counts its lease from the time at which it has sent the heartbeat. That was
+            // before `touch.at`, so the lease ends before the deadline.
             self.sessions.deadlines.arm(id, touch.at, timeout_ms);
             self.jobs
                 .detection
@@ -266,6 +342,13 @@ mod tests {
         }
     }
 
+    fn round(sequence: u64) -> Round {
+        Round {
+            context: context(sequence),
+            began: Tick(7),
+        }
+    }
+
     fn touch(sequence: u64) -> Touch {
         Touch {
             arrival: Arrival {
@@ -284,7 +367,7 @@ mod tests {
         let mut touches = Touches::starting(Tick::ZERO);
         touches.receive(touch(1));
         assert!(touches.wants_round(Tick::ZERO, false));
-        touches.begin_round(context(1), (Tick::ZERO, Tick(7)), 50, Zxid::ZERO);
+        touches.begin_round(round(1), Tick::ZERO, 50, Zxid::ZERO);
         touches.receive(touch(2));
         assert_eq!(touches.finish_round(context(1)), Some(vec![touch(1)]));
         assert_eq!(touches.confirmed(), Tick(7));
@@ -298,11 +381,11 @@ mod tests {
     fn touches_of_a_lost_round_go_into_the_next() {
         let mut touches = Touches::starting(Tick::ZERO);
         touches.receive(touch(1));
-        touches.begin_round(context(1), (Tick::ZERO, Tick(7)), 0, Zxid::ZERO);
+        touches.begin_round(round(1), Tick::ZERO, 0, Zxid::ZERO);
         touches.receive(touch(2));
         assert!(!touches.lose_round(context(9)));
         assert!(touches.lose_round(context(1)));
-        touches.begin_round(context(2), (Tick::ZERO, Tick(7)), 0, Zxid::ZERO);
+        touches.begin_round(round(2), Tick::ZERO, 0, Zxid::ZERO);
         assert_eq!(touches.finish_round(context(1)), None);
         assert_eq!(
             touches.finish_round(context(2)),
