@@ -1,8 +1,20 @@
-//! The order and the pace of a listener's handshakes, and the limits on its new connections.
+//! Decides which new connections of a listener the server has time and room for.
 //!
-//! A handshake costs as much as many requests, and all clients of a failed server arrive at once.
-//! So handshakes wait here for their turn, and those that wait too long are refused, which is cheap.
+//! A handshake costs as much as many requests, and all clients of a failed server arrive at once. If their
+//! handshakes delayed the heartbeats of other clients, those would reconnect too, and the overload would
+//! feed itself. So a new connection must pass these limits, and is otherwise refused, which is cheap:
+//!
+//! 1. Over TCP, it needs an open file: [`Handshakes::count_socket`].
+//! 2. Its handshake waits in the [`queue`] for its *turn*, the permission to begin: [`Handshakes::turn`].
+//!    The order follows its *urgency*, which a *mark* in the client's first packet states.
+//! 3. It needs *room*: the server's memory limits the connections of all listeners together.
+//! 4. Once the client has proved its identity, its team must be within its *share* of the connections:
+//!    [`Handshakes::assign`].
+//!
+//! Each reason for refusals is a *problem* of the server while the refusals continue. The server logs it
+//! once, and shows it in its status with the remedy.
 
+mod overload;
 mod queue;
 
 use std::collections::BTreeMap;
@@ -20,7 +32,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use self::queue::{PROBLEM_LASTS, Queue};
+use self::overload::{Overload, PROBLEM_LASTS};
+use self::queue::Queue;
 use crate::buffers::Account;
 use crate::lock::lock;
 use crate::problems::ProblemKind;
@@ -31,23 +44,27 @@ use crate::transport::tcp::{OTHER_FILES, files};
 /// The connections beyond the server's limit that operators may have.
 const OPERATORS_MAX: usize = 64;
 
-/// Returns the number of connections from which one of this urgency is refused. New clients leave an
-/// eighth to those of a server that fails.
-fn limit(urgency: Urgency, connections_max: usize) -> usize {
+/// Returns the number of open connections at which the server refuses a further one of this urgency.
+fn connection_limit(urgency: Urgency, connections_max: usize) -> usize {
     match urgency {
+        // An operator must be able to ask a full server for its status.
         Urgency::Operator => connections_max + OPERATORS_MAX,
+        // New clients leave an eighth free, so that the sessions of a server that fails can resume here.
         _ => usable(connections_max, urgency),
     }
 }
 
-/// The handshakes of a listener's clients.
+/// The handshakes of a listener's clients. They get turns only while a task runs [`Handshakes::run`].
 #[derive(Debug)]
 pub struct Handshakes {
     /// The listener's clients, as messages name them.
     clients: &'static str,
+    /// The waiting handshakes. Sending gives one its turn, and dropping the sender refuses it.
     queue: Mutex<Queue<oneshot::Sender<()>>>,
-    pushed: Notify,
-    /// The last time of each reason for a refusal, while the server reports it.
+    overload: Mutex<Overload>,
+    /// Wakes the task that gives out the turns, when a handshake arrives or a problem begins.
+    wake: Notify,
+    /// The reasons that are problems at present, each with the time of its last refusal.
     refusals: Mutex<BTreeMap<&'static str, Instant>>,
     services: Arc<Services>,
 }
@@ -56,10 +73,13 @@ pub struct Handshakes {
 pub(super) struct HandshakePermit<'a>(&'a Handshakes);
 
 impl HandshakePermit<'_> {
-    /// Calls the function that answers the client's first packet, and measures it.
+    /// Calls the function that answers the client's first packet. The queue estimates the cost of later
+    /// handshakes from the time that it takes.
     pub(super) fn answer<T>(self, answer: impl FnOnce() -> T) -> T {
+        // This is the thread's processor time, so a pause of the thread does not count as work.
         let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-        let (before, answered) = (used(), answer());
+        let before = used();
+        let answered = answer();
         let time = used().saturating_sub(before);
         lock(&self.0.queue).answered(time);
         answered
@@ -67,46 +87,59 @@ impl HandshakePermit<'_> {
 }
 
 impl Handshakes {
+    /// Creates the handshakes of a listener with this number of threads. Messages call its clients
+    /// `clients`.
     pub(super) fn new(clients: &'static str, threads: u32, services: Arc<Services>) -> Self {
         Self {
             clients,
             queue: Mutex::new(Queue::new(threads, Instant::now())),
-            pushed: Notify::new(),
+            overload: Mutex::default(),
+            wake: Notify::new(),
             refusals: Mutex::default(),
             services,
         }
     }
 
-    /// Returns those of native clients, among which only earlier releases send no mark.
+    /// Creates the handshakes of the listener for native clients. Among these, only release 0.1.0 sends
+    /// no mark. Its clients make an overload worse while they wait, so the queue has special rules for
+    /// them.
     pub(super) fn native(threads: u32, services: Arc<Services>) -> Self {
         let this = Self::new("native clients", threads, services);
         lock(&this.queue).has_old_clients = true;
         this
     }
 
-    /// Waits for the turn of a handshake. Returns none if the caller must refuse it.
+    /// Waits for the turn of a handshake whose first packet has arrived. Returns none if the caller must
+    /// refuse it, because it has waited too long or the server has no room.
     pub(super) async fn turn(&self, urgency: Urgency) -> Option<HandshakePermit<'_>> {
         let (turn, given) = oneshot::channel();
         lock(&self.queue).push(urgency, turn, Instant::now());
-        self.pushed.notify_one();
+        self.wake.notify_one();
         let has_time = given.await.is_ok();
         self.decide(urgency, has_time)
     }
 
-    /// Does the same, but refuses the handshake at once if others wait already.
+    /// Does the same as [`Handshakes::turn`], but refuses the handshake immediately if others wait.
+    ///
+    /// The TCP port limits its unfinished connections, and a waiting handshake is one of these. When few
+    /// are left, the port calls this for the less urgent clients. They would otherwise take all, and keep
+    /// out operators and sessions that resume.
     pub(super) async fn turn_if_idle(&self, urgency: Urgency) -> Option<HandshakePermit<'_>> {
-        if lock(&self.queue).due().is_some() {
+        let others_wait = lock(&self.queue).due().is_some();
+        if others_wait {
             return self.decide(urgency, false);
         }
         self.turn(urgency).await
     }
 
-    /// Counts a handshake, and reports its refusal.
+    /// Decides on a handshake that has stopped waiting, and counts it in the metrics. `has_time` is
+    /// whether it has got a turn. It also needs room at this moment.
     fn decide(&self, urgency: Urgency, has_time: bool) -> Option<HandshakePermit<'_>> {
         let has_room = self.has_room_for(urgency);
+        let is_admitted = has_time && has_room;
         if let Some(metrics) = &self.services.metrics {
             let mut figures = metrics.figures();
-            let counts = match has_time && has_room {
+            let counts = match is_admitted {
                 true => &mut figures.handshakes,
                 false => &mut figures.refused_handshakes,
             };
@@ -114,16 +147,20 @@ impl Handshakes {
                 *count += 1;
             }
         }
-        if has_room && !has_time && lock(&self.queue).refused(Instant::now()) {
+        // A full server has reported its lack of memory already. More processors would not help it.
+        let lacks_only_time = has_room && !has_time;
+        // A short lack of time is normal after a start, or after the failure of another server.
+        if lacks_only_time && lock(&self.overload).refused(Instant::now()) {
             self.refused(
                 "more connect than it has time for: they try again, and if this lasts, \
                  let clients keep their connections, or add processors or observers",
             );
         }
-        (has_room && has_time).then_some(HandshakePermit(self))
+        is_admitted.then_some(HandshakePermit(self))
     }
 
-    /// Answers the first message of a client that has no mark of urgency, in its turn.
+    /// Makes the TLS handshake with a client of HTTPS or of the ZooKeeper gateway, which sends no mark of
+    /// urgency. It reads the first message before it asks for a turn, so a silent client uses none.
     ///
     /// # Errors
     ///
@@ -134,43 +171,56 @@ impl Handshakes {
         tls: Arc<rustls::ServerConfig>,
     ) -> io::Result<TlsStream<S>> {
         let first = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
-        let turn = self.turn(Urgency::Unknown).await;
-        let turn = turn.ok_or(io::ErrorKind::ConnectionRefused)?;
-        turn.answer(|| first.into_stream(tls)).await
+        let permit = self.turn(Urgency::Unknown).await;
+        let permit = permit.ok_or(io::ErrorKind::ConnectionRefused)?;
+        permit.answer(|| first.into_stream(tls)).await
     }
 
-    /// Returns whether the server has the memory for a connection without a handshake.
+    /// Returns whether the server has the memory for a connection without TLS, which needs no turn. If
+    /// not, this reports the problem, and the caller must close the connection.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.has_room_for(Urgency::Unknown)
     }
 
+    /// Returns whether the server has the memory for another connection of this urgency. If not, this
+    /// reports the problem.
     fn has_room_for(&self, urgency: Urgency) -> bool {
         let buffers = &self.services.buffers;
-        let has_room = buffers.connections() < limit(urgency, buffers.connections_max());
+        let has_room = buffers.connections() < connection_limit(urgency, buffers.connections_max());
         if !has_room {
             self.refused("it has as many connections as it can hold: add memory or observers");
         }
         has_room
     }
 
-    /// Counts a new connection over TCP. Returns none if the clients of all listeners have their share
-    /// of the open files. Under an access document, each address has a share of these too.
+    /// Counts a new connection over TCP as an open file, until the permit is dropped. Returns none if the
+    /// caller must close it, because clients or this address have all the files that they may have.
     #[must_use]
     pub fn count_socket(&self, from: IpAddr) -> Option<PoolPermit> {
+        // If the clients of all listeners could take every file, the server could not write its log. With
+        // a low limit of files, it keeps only a quarter, so that clients still get some.
         let limit = files(|files| files - OTHER_FILES.min(files / 4));
+        // Under an access document, teams have shares. The client has proved no identity yet, so its
+        // address counts as its team. One host could otherwise take all files.
         let team = self.services.view.gate().access().map(|_| Team::at(from));
-        let counted = self.services.sockets.take(team.as_ref(), limit);
-        if counted.is_none() {
+        let permit = self.services.sockets.take(team.as_ref(), limit);
+        if permit.is_none() {
             self.refused(
                 "it needs its other open files: \
                  raise the limit, with LimitNOFILE or ulimit -n",
             );
         }
-        counted
+        permit
     }
 
-    /// Charges a connection to the team of its client (rule R55).
+    /// Charges a connection to the team of its client, once that has proved its identity (rule R55). The
+    /// permits stand for its socket, and the account for its memory. Returns the team's part of the queue
+    /// of execution, through which the connection must send its frames.
+    ///
+    /// # Errors
+    ///
+    /// The team has its share of the sockets or of the connections. The caller must refuse the client.
     pub(super) fn assign(
         &self,
         team: Team,
@@ -185,28 +235,30 @@ impl Handshakes {
         Ok(self.services.queue.team_queue(team))
     }
 
-    /// Reports that a team has its share of the connections.
+    /// Reports that a client was refused because its team has its share of the connections.
     pub fn refused_team(&self) {
         self.refused(
             "a team has its share of the connections: find it in the log, or add observers",
         );
     }
 
-    /// Reports a refusal, if it is the first of a series with this reason and its remedy.
+    /// Reports that a client was refused. `reason` includes the remedy. Its first refusal begins a
+    /// problem, and further ones only prolong that, so that they do not flood the log.
     pub fn refused(&self, reason: &'static str) {
-        if lock(&self.refusals)
-            .insert(reason, Instant::now())
-            .is_none()
-        {
+        let previous = lock(&self.refusals).insert(reason, Instant::now());
+        if previous.is_none() {
             let message = self.message(reason);
             tracing::warn!("{message}");
             let problems = &self.services.problems;
             problems.begin(ProblemKind::Connections, &message, &message);
-            // `run` ends the problem, and has no timer while there is none.
-            self.pushed.notify_one();
+            // `run` ends the problem later. It sets no timer while there is none, so without this wake-up
+            // the problem would stay until the next handshake.
+            self.wake.notify_one();
         }
     }
 
+    /// Returns the text of the problem for a reason. The text also identifies the problem, so each reason
+    /// of each listener begins and ends by itself, and none hides another.
     fn message(&self, reason: &str) -> String {
         format!(
             "this server refuses some {}, because {reason}",
@@ -214,42 +266,55 @@ impl Handshakes {
         )
     }
 
-    /// Gives out the turns, until the task is aborted. It must run on the threads of the handshakes.
+    /// Gives out the turns and ends the problems, until the task is aborted. It must run on the threads of
+    /// the handshakes, because it yields to their other tasks after each turn.
     pub async fn run(&self) {
         self.run_behind(tokio::task::yield_now).await;
     }
 
-    /// Does the same. Between two handshakes, it waits for the pending work of the `established`
-    /// connections. If their heartbeats were late, their clients would connect again.
+    /// Does the same as [`Handshakes::run`], for a listener on which one yield does not suffice. After
+    /// each turn, it awaits `established`, which must let the established connections do their pending
+    /// work. If their heartbeats were late, their clients would connect again.
     pub(super) async fn run_behind<F: Future<Output = ()>>(&self, established: impl Fn() -> F) {
         loop {
-            let (now, next, due) = {
-                let (mut queue, now) = (lock(&self.queue), Instant::now());
-                (now, queue.pop(now), queue.due())
-            };
+            let now;
+            let next;
+            let due;
+            // The lock must be released before the task waits.
+            {
+                let mut queue = lock(&self.queue);
+                now = Instant::now();
+                next = queue.pop(now);
+                due = queue.due();
+            }
             self.end_problems(now);
             if let Some(turn) = next {
-                // This fails only if a client over TCP has run out of time.
+                // This fails only if a client over TCP has run out of time, and no longer waits.
                 let _ = turn.send(());
                 established().await;
             } else if let Some(due) = due {
+                // Handshakes wait for their share of the time. A new arrival could not begin earlier.
                 tokio::time::sleep_until(due).await;
             } else if lock(&self.refusals).is_empty() {
-                self.pushed.notified().await;
+                // An idle server sets no timer.
+                self.wake.notified().await;
             } else {
-                let _ = timeout_at(now + PROBLEM_LASTS / 10, self.pushed.notified()).await;
+                // A problem must end even if no further client arrives.
+                let _ = timeout_at(now + PROBLEM_LASTS / 10, self.wake.notified()).await;
             }
         }
     }
 
+    /// Ends the problem of each reason that has had no refusal for [`PROBLEM_LASTS`]. The log gets one
+    /// line when the last problem ends.
     fn end_problems(&self, now: Instant) {
         let mut refusals = lock(&self.refusals);
-        let had_refused = !refusals.is_empty();
-        for (reason, _) in refusals.extract_if(.., |_, at| *at + PROBLEM_LASTS <= now) {
+        let had_problems = !refusals.is_empty();
+        for (reason, _) in refusals.extract_if(.., |_, last| *last + PROBLEM_LASTS <= now) {
             let problems = &self.services.problems;
             problems.end(ProblemKind::Connections, &self.message(reason));
         }
-        if had_refused && refusals.is_empty() {
+        if had_problems && refusals.is_empty() {
             tracing::info!("this server takes all {} again", self.clients);
         }
     }
@@ -259,7 +324,7 @@ impl Handshakes {
 mod tests {
     use futures_util::FutureExt as _;
 
-    use super::queue::OVERLOAD_LASTS;
+    use super::overload::{OVERLOAD_LASTS, Refusals};
     use super::*;
 
     #[tokio::test]
@@ -276,7 +341,7 @@ mod tests {
                 let waiting = lock(&handshakes.queue).waiting.remove(&urgency).unwrap();
                 waiting
                     .into_iter()
-                    .for_each(|(_, turn)| turn.send(()).unwrap());
+                    .for_each(|one| one.handshake.send(()).unwrap());
                 assert_eq!(turn.await.is_some(), rank < admitted, "{open} {urgency:?}");
             }
         }
@@ -290,15 +355,12 @@ mod tests {
         assert!(handshakes.decide(Urgency::New, false).is_none());
         assert!(services.problems.list().is_empty());
         let now = Instant::now();
-        lock(&handshakes.queue).overload = Some((now - OVERLOAD_LASTS, now + OVERLOAD_LASTS));
+        lock(&handshakes.overload).0 = Some(Refusals {
+            first: now - OVERLOAD_LASTS,
+            last: now + OVERLOAD_LASTS,
+        });
         assert!(handshakes.decide(Urgency::New, false).is_none());
         assert!(services.problems.list()[0].message.contains("processors"));
-
-        let began = Instant::now();
-        let mut queue = Queue::<()>::new(1, began);
-        let has_lasted = |second: &u64| queue.refused(began + Duration::from_secs(*second));
-        let seconds = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11, 12, 21, 31].into_iter();
-        assert_eq!(Vec::from_iter(seconds.filter(has_lasted)), [11, 12, 21]);
     }
 
     #[test]

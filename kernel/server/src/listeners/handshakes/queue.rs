@@ -1,4 +1,15 @@
-//! The order and the pace of a listener's handshakes.
+//! The order and the pace of a listener's handshakes, without I/O.
+//!
+//! - A handshake waits here for its *turn*: the permission to begin. One that waits too long is refused.
+//! - Its *urgency* comes from a mark in the client's first packet. The order is operators, sessions that
+//!   resume, clients without a mark ([`Urgency::Unknown`]), and new clients.
+//! - The *budget* is the processor time that handshakes may take: half of the listener's threads. The
+//!   rest keeps the heartbeats of established connections on time. Each turn postpones the next one by
+//!   the estimated cost of its handshake.
+//! - The *answer* is the server's work for the first packet. Only that part of a handshake is measured.
+//! - *Old clients* are the native clients of release 0.1.0, which send no mark. The clients of HTTP and
+//!   ZooKeeper send none either, but do not count as old.
+//! - A *flood* is a time in which more old clients keep arriving than the budget can take.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -7,176 +18,237 @@ use std::time::Duration;
 use folkmoot_io::urgency::Urgency;
 use tokio::time::Instant;
 
-/// The most processor time that a new connection is assumed to take after the answer to its first packet.
-/// A large key of the server slows down only that answer.
+/// The least processor time that counts for an answer. An answer that asks for another key exchange is
+/// quicker, but only postpones the work.
+const ANSWER_MIN: Duration = Duration::from_micros(100);
+/// The most processor time that counts for an answer.
+const ANSWER_MAX: Duration = Duration::from_millis(5);
+/// The most processor time that a new connection is assumed to take after the answer. A large key of the
+/// server slows down only the answer.
 const REST_MAX: Duration = Duration::from_millis(1);
-/// One in this number of turns goes to the less urgent handshakes. A storm of old clients may never end,
-/// and somebody must be able to open a session meanwhile.
+/// One in this number of turns is a *fair turn*, which goes to the less urgent handshakes.
 const FAIR_TURN: u32 = 8;
-/// The range of the processor time for an answer. One that asks for another key exchange is quicker, but
-/// only postpones the work.
-const ANSWER: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(5));
-/// The threads whose time counts. QUIC receives no packets while it answers a first one.
+/// The turns after which the pattern repeats. A cycle has two fair turns.
+const CYCLE: u32 = 2 * FAIR_TURN;
+/// The most threads whose time counts for the budget. They share one QUIC endpoint, which receives no
+/// packets during an answer, so further threads would not help.
 const THREADS_MAX: u32 = 4;
 /// The unused time that the budget keeps for a burst.
 const BURST: Duration = Duration::from_millis(50);
 /// The longest wait for a turn. A client is thus refused before it repeats its packet, or tries a
 /// second server as well.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-/// The same for clients that do not try again: operators, and earlier releases when they start. They
-/// give up after 1.8 s.
+/// The same for clients that do not try again: operators, and old clients when they start. They give up
+/// after 1.8 s.
 const LONG_WAIT_MAX: Duration = Duration::from_millis(1500);
-/// The longest time for which a flood of old clients outlasts its last arrival. They pause for up to
-/// this time after all servers have refused them.
+/// The longest time for which a flood outlasts its last arrival. Old clients pause for up to this time
+/// after all servers have refused them.
 const FLOOD_LASTS: Duration = Duration::from_secs(1);
-/// The handshakes of one urgency that wait. Beyond it, the oldest is refused.
+/// The most handshakes of one urgency that wait.
 const WAITING_MAX: usize = 4096;
-/// The time for which a server lacks the time for handshakes before that is a problem. It is normal for
-/// a moment after each start, and after the failure of another server.
-pub(super) const OVERLOAD_LASTS: Duration = Duration::from_secs(5);
-/// The time without such a refusal that ends an overload before it has become a problem.
-const OVERLOAD_GAP: Duration = Duration::from_secs(2);
-/// The time without a refusal after which the problem ends.
-pub(super) const PROBLEM_LASTS: Duration = Duration::from_secs(10);
 
-/// The waiting handshakes and their budget, without I/O. Dropping a `T` refuses its handshake.
+/// The waiting handshakes and their budget. Dropping a `T` refuses its handshake.
 #[derive(Debug)]
 pub(super) struct Queue<T> {
-    /// Each with the time of its arrival, the oldest first.
-    pub(super) waiting: BTreeMap<Urgency, VecDeque<(Instant, T)>>,
+    /// The handshakes of each urgency, the oldest first.
+    pub(super) waiting: BTreeMap<Urgency, VecDeque<Waiting<T>>>,
     /// The time from which the budget permits the next handshake.
     free_at: Instant,
-    /// The recent processor time for answering a first packet.
+    /// The moving average of the processor time for an answer.
     answer: Duration,
+    /// The threads whose time counts for the budget.
     threads: u32,
+    /// The number of turns so far, modulo [`CYCLE`].
     turns: u32,
-    /// Whether handshakes without a mark come from native clients of earlier releases.
-    pub(super) has_old_clients: bool,
-    /// The time for which these would keep the budget busy, if none were refused.
-    old_demand: Range<Instant>,
     /// The urgency that got the last turn.
-    last: Urgency,
-    /// The first and the last refusal of the latest overload.
-    pub(super) overload: Option<(Instant, Instant)>,
+    last_urgency: Urgency,
+    /// Whether handshakes without a mark come from old clients.
+    pub(super) has_old_clients: bool,
+    /// The latest period in which old clients would keep the budget busy, if none were refused.
+    old_demand: Range<Instant>,
+}
+
+/// A handshake that waits for its turn.
+#[derive(Debug)]
+pub(super) struct Waiting<T> {
+    arrived: Instant,
+    pub(super) handshake: T,
 }
 
 impl<T> Queue<T> {
+    /// Creates an empty queue for a listener with this number of threads.
     pub(super) fn new(threads: u32, now: Instant) -> Self {
         Self {
             waiting: BTreeMap::new(),
             free_at: now,
-            answer: ANSWER.0,
+            answer: ANSWER_MIN,
             threads: threads.clamp(1, THREADS_MAX),
             turns: 0,
+            last_urgency: Urgency::New,
             has_old_clients: false,
             old_demand: now..now,
-            last: Urgency::New,
-            overload: None,
         }
     }
 
+    /// Adds a handshake whose first packet has just arrived.
     pub(super) fn push(&mut self, urgency: Urgency, handshake: T, now: Instant) {
+        // The demand follows the arrivals, and not the refusals. A flood causes refusals, so these would
+        // keep it up for ever.
         if self.is_old(urgency) {
             self.add_old_demand(urgency, now);
         }
         let waiting = self.waiting.entry(urgency).or_default();
-        waiting.push_back((now, handshake));
+        waiting.push_back(Waiting {
+            arrived: now,
+            handshake,
+        });
+        // Each waiting handshake takes memory. The oldest is refused, because it would get the last turn.
         if waiting.len() > WAITING_MAX {
             waiting.pop_front();
         }
+        let count = waiting.len();
+        assert!(count <= WAITING_MAX, "{count} of {urgency:?} wait");
     }
 
-    /// Refuses those that have waited too long, and returns the one that may begin. Of equally urgent
-    /// ones, that is the newest: the clients of the others are more likely to have gone elsewhere.
+    /// Refuses the handshakes that have waited too long, and returns the one whose turn it is. Returns
+    /// none if none waits, or the budget has no time yet: see [`Queue::due`].
     pub(super) fn pop(&mut self, now: Instant) -> Option<T> {
-        let is_flood = self.is_flood(now);
-        for (urgency, waiting) in &mut self.waiting {
-            let wait = match urgency {
-                Urgency::Unknown if is_flood => WAIT_MAX,
-                Urgency::Resuming | Urgency::New => WAIT_MAX,
-                Urgency::Operator | Urgency::Unknown => LONG_WAIT_MAX,
-            };
-            let expired = waiting.partition_point(|(since, _)| *since + wait <= now);
-            waiting.drain(..expired);
-        }
+        self.refuse_overdue(now);
         if now < self.free_at {
             return None;
         }
-        let first = match (self.turns + 1) % (2 * FAIR_TURN) {
-            0 if self.last != Urgency::Unknown => Urgency::Unknown,
-            0 | FAIR_TURN => Urgency::New,
-            _ => Urgency::Operator,
-        };
-        let mut take_from = |first| {
-            let mut queues = self.waiting.range_mut(first..);
-            queues.find_map(|(urgency, waiting)| Some((*urgency, waiting.pop_back()?.1)))
-        };
-        let (urgency, next) = take_from(first).or_else(|| take_from(Urgency::Operator))?;
-        (self.turns, self.last) = ((self.turns + 1) % (2 * FAIR_TURN), urgency);
+        let turn = (self.turns + 1) % CYCLE;
+        // If nobody waits for a fair turn, it goes to the most urgent handshake, like any other.
+        let (urgency, handshake) = self
+            .take_from(self.first_urgency(turn))
+            .or_else(|| self.take_from(Urgency::Operator))?;
+        self.turns = turn;
+        self.last_urgency = urgency;
+        // A handshake that overtakes old clients uses time that they need. If it did not count, a few
+        // old clients could wait behind many resuming sessions, and that would never be a flood.
         if !self.is_old(urgency) && self.old_clients_wait() {
             self.add_old_demand(urgency, now);
         }
-        let saved = now.saturating_duration_since(self.free_at).min(BURST);
-        self.free_at = now - saved + self.price(urgency) / self.threads;
-        Some(next)
+        self.spend(urgency, now);
+        Some(handshake)
     }
 
-    /// Returns the time that a new connection takes from the budget. Its certificate and its hello cost
-    /// one and a half times as much as the answer, and handshakes get half of a thread.
-    ///
-    /// Clients of earlier releases get a quarter. They probe twice a second, and each probe that waits
-    /// for 90 ms causes further handshakes.
-    fn price(&self, urgency: Urgency) -> Duration {
-        let parts = if self.is_old(urgency) { 4 } else { 2 };
-        parts * (self.answer + REST_MAX.min(self.answer * 3 / 2))
+    /// Drops the handshakes that have waited for as long as their urgency permits, which refuses them.
+    fn refuse_overdue(&mut self, now: Instant) {
+        let is_flood = self.is_flood(now);
+        for (urgency, waiting) in &mut self.waiting {
+            let wait_max = match urgency {
+                // Waiting helps only if the burst ends. An old client that waits also tries TCP and the
+                // other servers, which multiplies the handshakes. A refusal makes it pause.
+                Urgency::Unknown if is_flood => WAIT_MAX,
+                // These try again after a refusal.
+                Urgency::Resuming | Urgency::New => WAIT_MAX,
+                // These may not try again, so a refusal can fail their command or their start.
+                Urgency::Operator | Urgency::Unknown => LONG_WAIT_MAX,
+            };
+            let overdue = waiting.partition_point(|one| one.arrived + wait_max <= now);
+            waiting.drain(..overdue);
+        }
     }
 
-    /// Returns whether old clients get only the short wait. One that waits also tries TCP, and waiting
-    /// helps only if the burst ends.
+    /// Returns the highest urgency that can get this turn of the cycle. More urgent handshakes are
+    /// skipped: without such fair turns, these could keep all others waiting for ever.
+    fn first_urgency(&self, turn: u32) -> Urgency {
+        match turn {
+            // A flood of old clients may never end, and somebody must be able to open a session meanwhile.
+            FAIR_TURN => Urgency::New,
+            // The other fair turn is for the clients without a mark. If they have had the last turn,
+            // they get the ordinary ones anyway, and new clients get this one too.
+            0 if self.last_urgency == Urgency::Unknown => Urgency::New,
+            0 => Urgency::Unknown,
+            _ => Urgency::Operator,
+        }
+    }
+
+    /// Removes the most urgent handshake that is at most as urgent as `first`. Of equally urgent ones,
+    /// it takes the newest: the clients of the others are more likely to have gone elsewhere.
+    fn take_from(&mut self, first: Urgency) -> Option<(Urgency, T)> {
+        let mut queues = self.waiting.range_mut(first..);
+        queues.find_map(|(urgency, waiting)| Some((*urgency, waiting.pop_back()?.handshake)))
+    }
+
+    /// Takes the cost of a handshake that begins at `now` from the budget.
+    fn spend(&mut self, urgency: Urgency, now: Instant) {
+        let was_free_at = self.free_at;
+        assert!(
+            was_free_at <= now,
+            "a handshake begins at {now:?}, but the budget has no time until {was_free_at:?}"
+        );
+        // Unused time lets a few clients in without a pause. If all of it counted, a server that has been
+        // idle would do nothing but handshakes when the clients of a failed one arrive.
+        let saved = now.saturating_duration_since(was_free_at).min(BURST);
+        self.free_at = now - saved + self.cost(urgency);
+        assert!(
+            self.free_at > was_free_at,
+            "a handshake costs nothing, with answers of {:?}",
+            self.answer
+        );
+    }
+
+    /// Returns the time by which a handshake of this urgency postpones the next turn.
+    fn cost(&self, urgency: Urgency) -> Duration {
+        // The client's certificate and its hello take one and a half times as long as the answer.
+        let rest = REST_MAX.min(self.answer * 3 / 2);
+        let processor_time = self.answer + rest;
+        // Twice that time leaves half of each thread to the established connections. Old clients must
+        // leave three quarters: they probe twice a second, and each probe that waits for 90 ms causes
+        // further handshakes.
+        let factor = if self.is_old(urgency) { 4 } else { 2 };
+        factor * processor_time / self.threads
+    }
+
+    /// Returns whether old clients have kept the budget busy for longer than one of them may wait, and
+    /// still do. They then get only the short wait.
     fn is_flood(&self, now: Instant) -> bool {
         (self.old_demand.start + LONG_WAIT_MAX..self.old_demand.end).contains(&now)
     }
 
-    /// Counts a handshake of an old client, or one that goes before these.
+    /// Extends the demand of old clients by one handshake: that of an old client that arrives, or
+    /// another one that overtakes them.
     fn add_old_demand(&mut self, urgency: Urgency, now: Instant) {
-        if self.old_demand.end <= now && !self.old_clients_wait() {
+        // The end is limited below, so it can pass while old clients still wait. The period continues
+        // then, or large bursts that are more than a second apart would never be a flood.
+        let has_ended = self.old_demand.end <= now && !self.old_clients_wait();
+        if has_ended {
             self.old_demand.start = now;
         }
-        let end = self.old_demand.end.max(now) + self.price(urgency) / self.threads;
+        let end = self.old_demand.end.max(now) + self.cost(urgency);
+        // Most handshakes of a flood are refused, and take no time. Without this limit, their demand would
+        // keep the flood up long after the last one has arrived.
         self.old_demand.end = end.min(now + FLOOD_LASTS);
     }
 
+    /// Returns whether the handshake of an old client is in the queue.
     fn old_clients_wait(&self) -> bool {
         let unmarked = self.waiting.get(&Urgency::Unknown);
         self.has_old_clients && unmarked.is_some_and(|waiting| !waiting.is_empty())
     }
 
+    /// Returns whether a handshake of this urgency comes from an old client.
     fn is_old(&self, urgency: Urgency) -> bool {
         self.has_old_clients && urgency == Urgency::Unknown
     }
 
-    /// Returns when to call [`Queue::pop`] again, if a handshake waits.
+    /// Returns when to call [`Queue::pop`] again, which can be past. Returns none if no handshake waits.
     pub(super) fn due(&self) -> Option<Instant> {
-        let mut all = self.waiting.values();
-        all.any(|waiting| !waiting.is_empty())
-            .then_some(self.free_at)
+        let is_any_waiting = self.waiting.values().any(|waiting| !waiting.is_empty());
+        is_any_waiting.then_some(self.free_at)
     }
 
-    /// Records a refusal for lack of time, and returns whether the overload has lasted.
-    pub(super) fn refused(&mut self, now: Instant) -> bool {
-        let first = match self.overload {
-            Some((first, last)) if now < last + OVERLOAD_GAP => first,
-            Some((first, last)) if last >= first + OVERLOAD_LASTS && now < last + PROBLEM_LASTS => {
-                first
-            }
-            _ => now,
-        };
-        self.overload = Some((first, now));
-        now >= first + OVERLOAD_LASTS
-    }
-
+    /// Records the measured processor time of an answer, so that the cost of later handshakes follows the
+    /// speed of this host. One measurement has the weight of an eighth.
     pub(super) fn answered(&mut self, time: Duration) {
-        self.answer = (7 * self.answer + time.clamp(ANSWER.0, ANSWER.1)) / 8;
+        self.answer = (7 * self.answer + time.clamp(ANSWER_MIN, ANSWER_MAX)) / 8;
+        assert!(
+            (ANSWER_MIN..=ANSWER_MAX).contains(&self.answer),
+            "an answer of {time:?} has moved the average to {:?}",
+            self.answer
+        );
     }
 }
 
