@@ -39,7 +39,7 @@ pub(super) struct Deadlines {
     ceilings: BTreeMap<SessionId, Ceiling>,
 }
 
-/// The time beyond which nothing delays the expiry of a session.
+/// The time beyond which no outage or failure detector delays the expiry of a session.
 #[derive(Clone, Copy, Debug)]
 struct Ceiling {
     at: Tick,
