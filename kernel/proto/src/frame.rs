@@ -104,23 +104,10 @@ changed_since_v1!(
 
 impl Frame for client::ServerFrame {
     fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
-        let former = match self {
-            Self::Map(update) if version < Version::V5 => update.without_states().map(Self::Map),
-            Self::Reply {
-                id,
-                zxid,
-                reply: Err(refusal),
-            } if version == Version::V4 => refusal.in_protocol_4().map(|refusal| Self::Reply {
-                id: *id,
-                zxid: *zxid,
-                reply: Err(refusal),
-            }),
-            _ => None,
-        };
-        let frame = former.as_ref().unwrap_or(self);
+        let frame = self.to_former(version);
         match version < Version::V4 {
-            true => to_bytes(&v3::ServerFrame::from(frame.clone())),
-            false => to_bytes(frame),
+            true => to_bytes(&v3::ServerFrame::from(frame.into_owned())),
+            false => to_bytes(&*frame),
         }
     }
 
@@ -144,10 +131,10 @@ impl Frame for client::ClientFrame {
 
 impl Frame for peer::PeerMessage {
     fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
+        let message = self.to_former(version);
         match version {
-            Version::V1 => to_bytes(&v1::PeerMessage::from(self.to_former(version).into_owned())),
-            Version::V2 | Version::V3 | Version::V4 => to_bytes(&*self.to_former(version)),
-            Version::V5 => to_bytes(self),
+            Version::V1 => to_bytes(&v1::PeerMessage::from(message.into_owned())),
+            _ => to_bytes(&*message),
         }
     }
 

@@ -27,7 +27,7 @@ pub enum Version {
     V2 = 2,
     /// It adds variants at the ends of enums, and encodes all frames of version 2 the same.
     V3 = 3,
-    /// It has a variant for each refusal, and for each operation of the kernel.
+    /// It adds variants for refusals, and for the operations of the kernel.
     V4 = 4,
     /// It adds the states of replicas, and the operations on the loss of their data.
     V5 = 5,

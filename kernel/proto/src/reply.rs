@@ -103,7 +103,7 @@ pub enum TreeOutcome {
 /// The reason why a write was refused. A refused write has no effect, but consumes its request id,
 /// and a resend gets the same reply (rules R1, R10).
 ///
-/// Programs get a [`crate::released::Refusal`] instead. Add a new reason to [`KernelRefusal`].
+/// Programs get a [`crate::released::Refusal`] instead. A new reason is a row of [`KernelRefusal`].
 #[derive(
     Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]

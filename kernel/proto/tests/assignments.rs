@@ -217,7 +217,7 @@ fn a_released_client_gets_maps_without_states() {
 }
 
 /// Returns the operations of protocol 5, with the names and the arguments of their calls.
-pub(crate) fn operations_on_losses() -> [(KernelOperation, [&'static str; 2]); 2] {
+fn operations_on_losses() -> [(KernelOperation, [&'static str; 2]); 2] {
     let set = SetOnLoss {
         group: "g".to_owned(),
         on_loss: OnLoss::Wait,

@@ -93,29 +93,7 @@ pub(crate) fn refusals() -> Vec<(Refusal, Option<released::Refusal>)> {
             Some(rejection("bad-arguments", "wrong", &[kernel])),
         ),
     ];
-    let others = [
-        KernelRefusal::InternalError,
-        KernelRefusal::UnknownOperation,
-        KernelRefusal::NotAGrant { path: text("/a") },
-        KernelRefusal::OwnSession,
-        KernelRefusal::UnknownName,
-        KernelRefusal::FormerLeases { seconds: 7 },
-        KernelRefusal::UnknownEvent { next: text("none") },
-        KernelRefusal::UnknownPartition {
-            group: text("g"),
-            name: text("x"),
-        },
-        KernelRefusal::InvalidDocument {
-            reason: text("wrong"),
-        },
-        KernelRefusal::DocumentChanged {
-            version: 2,
-            expected: 1,
-        },
-        KernelRefusal::LockOut {
-            denial: denial().into(),
-        },
-    ];
+    let others = KernelRefusal::samples().into_iter();
     let others = others.map(|refusal| (refusal.into(), None));
     pinned.into_iter().chain(others).collect()
 }
@@ -157,7 +135,7 @@ pub(crate) fn other_refusals() -> Vec<ServerFrame> {
     ]
 }
 
-/// Returns each operation of the kernel, with the name and the payload of its call.
+/// Returns operations of the kernel, with the name and the payload of its call.
 pub(crate) fn operations() -> Vec<(KernelOperation, (&'static str, Vec<u8>))> {
     let (group, text) = (|| "g".to_owned(), str::to_owned);
     let mut config = GroupConfig::default();
@@ -328,9 +306,20 @@ fn a_refusal_keeps_its_kind_and_its_facts_in_each_version_and_in_the_log() {
             Refusal::from_compact(&shown.to_compact()).as_ref(),
             Ok(&refusal)
         );
-        let frame = reply(refusal);
+        let frame = reply(refusal.clone());
         for version in Version::ALL {
-            assert_eq!(carried(&frame, version), frame);
+            let ServerFrame::Reply {
+                reply: Err(received),
+                ..
+            } = carried(&frame, version)
+            else {
+                panic!("{frame:?} is no refusal in protocol {version}");
+            };
+            // From protocol 4 on, a client keeps a rejection as it has arrived.
+            let is_rejection = matches!(&refusal, Refusal::Kernel(row)
+                if (Version::V4..row.first_version()).contains(&version));
+            assert_eq!(received == refusal, !is_rejection, "{received:?}");
+            assert_eq!(released::Refusal::from(received), shown);
         }
     }
 }
@@ -513,7 +502,8 @@ fn the_size_of_an_operation_bounds_its_frames_in_all_versions() {
                 KernelOperation::ImportCopy(vec![node.clone(); 1000]),
             ]
         });
-    for operation in operations().into_iter().map(|(one, _)| one).chain(many) {
+    let pinned = operations().into_iter().map(|(one, _)| one);
+    for operation in pinned.chain(KernelOperation::samples()).chain(many) {
         let (name, operation) = (operation.name().to_owned(), Operation::from(operation));
         let bound = request_bytes(&operation, &[]);
         let frame = ClientFrame::Request(request(operation));
@@ -579,26 +569,5 @@ fn a_released_server_is_asked_for_whole_partition_maps() {
             &follow
         };
         assert_eq!(carried(&follow, version), *expected);
-    }
-}
-
-#[test]
-fn protocol_4_carries_later_refusals_as_rejections() {
-    let (reason, version, expected) = ("held".to_owned(), 2, 1);
-    for refusal in [
-        KernelRefusal::MountInUse { reason },
-        KernelRefusal::MountChanged { version, expected },
-    ] {
-        let kind = refusal.kind();
-        let payload = reply(refusal.into()).to_payload(Version::V4).unwrap();
-        let frame = ServerFrame::from_payload(&payload, Version::V4).unwrap();
-        let ServerFrame::Reply {
-            reply: Err(Refusal::Rejected { code, .. }),
-            ..
-        } = &frame
-        else {
-            panic!("{frame:?}");
-        };
-        assert_eq!(code, kind.code());
     }
 }

@@ -1,4 +1,5 @@
-//! The checks of an operation that depend on the state: its cost, and whether it may grant something.
+//! The checks of an operation that depend on the state: its cost, its feature level, and whether it may
+//! grant something.
 
 use folkmoot_proto::client::{KernelOperation, Operation};
 use folkmoot_proto::reply::{KernelRefusal, Refusal};
@@ -9,6 +10,7 @@ use crate::partitions::requests::creation::new_map;
 use crate::state::founding::remaining_wait_ms;
 use crate::state::{PARTITION_BYTES, PARTITION_RECORD_BYTES, View};
 use crate::transaction::TransactionBuilder;
+use crate::transaction::revocations::check_level;
 
 /// Maximum number of partitions of a map on which every request is cheap.
 const SMALL_MAP_PARTITIONS_MAX: usize = 256;
@@ -75,6 +77,18 @@ pub(in crate::execution) fn least_growth<'a>(
         state_bytes: count as u64 * PARTITION_BYTES + text_bytes as u64,
         quota_bytes: count as u64 * PARTITION_RECORD_BYTES + text_bytes as u64,
     })
+}
+
+/// Refuses an operation of the kernel below the feature level of its row. A server of an earlier release
+/// could not apply its effects (rule R5).
+pub(in crate::execution) fn check_feature_level(
+    view: &impl View,
+    operation: &Operation,
+) -> Result<(), Refusal> {
+    let Operation::Kernel(operation) = operation else {
+        return Ok(());
+    };
+    check_level(view, operation.feature_level())
 }
 
 /// Refuses an operation that can lead to a lock, a leadership or a partition, while clients of the

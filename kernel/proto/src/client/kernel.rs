@@ -1,82 +1,168 @@
-//! The operations with which operators change sessions, rights, groups and imported nodes.
+//! The table of the operations with which operators change sessions, rights, groups and imported nodes.
+//!
+//! A new operation is a row at the end, with the next tag. Its `protocol` must be one that is not released
+//! yet. Box large arguments: a variant that enlarges the enum changes the bytes of all the others.
+//! `docs/internals/design-interfaces.md` has all steps.
 
+mod arguments;
+mod samples;
+mod table;
+
+use self::table::kernel_operations;
 use super::Operation;
-use crate::Zxid;
 use crate::cluster::Amendment;
+use crate::group::GroupConfig;
 use crate::group_call::{
     AcceptLoss, AddPartitions, ConfigureGroup, CordonMember, DeclinePartitions, DropPartitions,
-    LimitRanges, MergeRanges, RemoveGroup, SetOnLoss, SplitRange,
+    LimitRanges, MergeRanges, NewPartition, RemoveGroup, SetOnLoss, SplitRange,
 };
+use crate::handshake::Version;
 use crate::import::{Apply, CopiedNode, ITEMS_MAX, Transfer};
-use crate::partition::{EnsureMap, Layout};
+use crate::partition::{EnsureMap, Layout, OnLoss, PartitionId, RangeLimits};
 use crate::replacement::ReplacePlugin;
-use crate::reply::Refusal;
+use crate::reply::{KernelRefusal, Refusal};
 use crate::session::{Expire, KERNEL, RemoveName, Revoke, SkipEvent};
+use crate::{Digest, SessionId, Zxid};
 
-/// An operation that the kernel executes itself. The reply is an
-/// [`Outcome::Invoked`](crate::reply::Outcome::Invoked), because earlier versions of the protocol
-/// carry these operations as calls.
-#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum KernelOperation {
-    Revoke(Revoke),
-    Expire(Expire),
-    RemoveName(RemoveName),
-    /// Replaces the access document, and replies with an [`Applied`](crate::access::Applied).
-    SetAccess {
-        /// A [`SetAccess`](crate::access::SetAccess). Servers store and limit a document as JSON, and
-        /// decode it only for a caller with the right.
-        json: Vec<u8>,
-    },
-    /// Replies with [`Partitions`](crate::group_call::Partitions), as does `DropPartitions`.
-    AddPartitions(AddPartitions),
-    DropPartitions(DropPartitions),
-    ConfigureGroup(ConfigureGroup),
-    /// Gives this transaction and all later ones higher zxids than this one (rule R3).
-    ImportAdvance(Zxid),
-    /// Creates or changes the nodes that differ. A new node changes the stat of its parent, which
-    /// must therefore be copied again.
-    ImportCopy(Vec<CopiedNode>),
-    /// Deletes those of the nodes that exist and have no children.
-    ImportRemove(Vec<String>),
-    /// Changes nothing, and replies with a [`Difference`](crate::import::Difference) for each node
-    /// that `ImportCopy` would create or change.
-    ImportCompare(Vec<CopiedNode>),
-    /// A call to [`KERNEL`] that names no operation. The leader refuses it in the session's order.
-    Unknown {
-        operation: String,
-        payload: Vec<u8>,
-    },
-    /// A call to [`KERNEL`] whose arguments cannot be decoded. The leader refuses it too.
-    Malformed {
-        operation: String,
-        payload: Vec<u8>,
-    },
-    SkipEvent(SkipEvent),
-    /// Replies with the [`Partitions`](crate::group_call::Partitions) on which it had an effect.
-    DeclinePartitions(DeclinePartitions),
-    CordonMember(CordonMember),
-    /// Replies with false if it must be repeated, because not all members fit into a transaction.
-    RemoveGroup(RemoveGroup),
-    /// Replaces `ImportCopy` and `ImportRemove`. Since feature level 3.
-    ImportApply(Box<Apply>),
-    /// Replies with `null`. Since feature level 3, like the next two.
-    LimitRanges(LimitRanges),
-    /// Replies with the new [`Partitions`](crate::group_call::Partitions).
-    SplitRange(SplitRange),
-    /// Replies with `null` when the merge has begun.
-    MergeRanges(MergeRanges),
-    /// Replies with `null`. Since feature level 4 and protocol 5, like the next one.
-    SetOnLoss(SetOnLoss),
-    /// Replies with the [`Partitions`](crate::group_call::Partitions) that were waiting.
-    AcceptLoss(AcceptLoss),
-    /// Replies with a [`Replaced`](crate::replacement::Replaced). Since protocol 5.
-    ReplacePlugin(Box<ReplacePlugin>),
-    /// Replies with an [`Ensured`](crate::partition::Ensured). Since protocol 5.
-    EnsureMap(Box<EnsureMap>),
-    /// Replies with `null`. Since feature level 4 and protocol 5.
-    AmendCluster(Box<Amendment>),
-    /// Since feature level 4 and protocol 5.
-    TransferSubtree(Box<Transfer>),
+kernel_operations! {
+    /// An operation that the kernel executes itself. The reply is an
+    /// [`Outcome::Invoked`](crate::reply::Outcome::Invoked), because earlier versions of the protocol
+    /// carry these operations as calls.
+    #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+    #[repr(u8)]
+    pub enum KernelOperation {
+        /// A call to [`KERNEL`] that names no operation. The leader refuses it in the session's order.
+        Unknown { operation: String, payload: Vec<u8> } = 11,
+        /// A call to [`KERNEL`] whose arguments cannot be decoded. The leader refuses it too.
+        Malformed { operation: String, payload: Vec<u8> } = 12,
+
+        /// The leader checks the grant first. It then needs feature level 2 to record the revocation.
+        #[row(name = "revoke", arguments = json, protocol = V4, level = 1,
+            sample = Revoke { path: "/a".into(), token: Zxid(7) })]
+        Revoke(Revoke) = 0,
+
+        /// Without `now`, it needs feature level 2.
+        #[row(name = "expire", arguments = json, protocol = V4, level = 1,
+            sample = Expire { session: SessionId(7), now: true })]
+        Expire(Expire) = 1,
+
+        #[row(name = "remove-name", arguments = json, protocol = V4, level = 1,
+            sample = RemoveName { digest: Digest([0x11; 32]), name: "a".into() })]
+        RemoveName(RemoveName) = 2,
+
+        /// Replaces the access document, and replies with an [`Applied`](crate::access::Applied). `json` is a
+        /// [`SetAccess`](crate::access::SetAccess). Servers store and limit a document as JSON, and decode it
+        /// only for a caller with the right.
+        #[row(name = "set-access", arguments = verbatim, protocol = V4, level = 2,
+            sample = b"{}".into())]
+        SetAccess { json: Vec<u8> } = 3,
+
+        /// Replies with [`Partitions`](crate::group_call::Partitions), as does `DropPartitions`.
+        #[row(name = "add-partitions", arguments = json, protocol = V4, level = 2,
+            sample = AddPartitions {
+                group: "g".into(),
+                partitions: vec![NewPartition::named("a").with_label("eu")],
+            })]
+        AddPartitions(AddPartitions) = 4,
+
+        #[row(name = "drop-partitions", arguments = json, protocol = V4, level = 2,
+            sample = DropPartitions { group: "g".into(), names: vec!["a".into()] })]
+        DropPartitions(DropPartitions) = 5,
+
+        #[row(name = "configure-group", arguments = json, protocol = V4, level = 2,
+            sample = ConfigureGroup { group: "g".into(), config: GroupConfig { retention_ms: Some(7) } })]
+        ConfigureGroup(ConfigureGroup) = 6,
+
+        /// Gives this transaction and all later ones higher zxids than this one (rule R3).
+        #[row(name = "import-advance", arguments = compact, protocol = V4, level = 2,
+            sample = Zxid(7))]
+        ImportAdvance(Zxid) = 7,
+
+        /// Creates or changes the nodes that differ. A new node changes the stat of its parent, which
+        /// must therefore be copied again.
+        #[row(name = "import-copy", arguments = items, protocol = V4, level = 2,
+            sample = vec![samples::node(); 2])]
+        ImportCopy(Vec<CopiedNode>) = 8,
+
+        /// Deletes those of the nodes that exist and have no children.
+        #[row(name = "import-remove", arguments = items, protocol = V4, level = 2,
+            sample = vec!["/a".into(), "/b".into()])]
+        ImportRemove(Vec<String>) = 9,
+
+        /// Changes nothing, and replies with a [`Difference`](crate::import::Difference) for each node
+        /// that `ImportCopy` would create or change.
+        #[row(name = "import-compare", arguments = items, protocol = V4, level = 2,
+            sample = vec![samples::node()])]
+        ImportCompare(Vec<CopiedNode>) = 10,
+
+        #[row(name = "skip-event", arguments = json, protocol = V4, level = 1,
+            sample = SkipEvent { mount: "/a".into(), event: "0f".into() })]
+        SkipEvent(SkipEvent) = 13,
+
+        /// Replies with the [`Partitions`](crate::group_call::Partitions) on which it had an effect.
+        #[row(name = "decline-partitions", arguments = json, protocol = V4, level = 3,
+            sample = samples::declines())]
+        DeclinePartitions(DeclinePartitions) = 14,
+
+        #[row(name = "cordon-member", arguments = json, protocol = V4, level = 3,
+            sample = CordonMember { group: "g".into(), member: "a".into(), cordoned: true })]
+        CordonMember(CordonMember) = 15,
+
+        /// Replies with false if it must be repeated, because not all members fit into a transaction.
+        #[row(name = "remove-group", arguments = json, protocol = V4, level = 3,
+            sample = RemoveGroup { group: "g".into() })]
+        RemoveGroup(RemoveGroup) = 16,
+
+        /// Replaces `ImportCopy` and `ImportRemove`.
+        #[row(name = "import-apply", arguments = compact, protocol = V4, level = 3,
+            sample = Box::new(samples::apply()))]
+        ImportApply(Box<Apply>) = 17,
+
+        /// Replies with `null`.
+        #[row(name = "limit-ranges", arguments = json, protocol = V4, level = 3,
+            sample = LimitRanges { group: "g".into(), limits: Some(RangeLimits { min: 2, max: 3 }) })]
+        LimitRanges(LimitRanges) = 18,
+
+        /// Replies with the new [`Partitions`](crate::group_call::Partitions).
+        #[row(name = "split-range", arguments = json, protocol = V4, level = 3,
+            sample = SplitRange { group: "g".into(), partition: PartitionId(3), points: vec![4, 5] })]
+        SplitRange(SplitRange) = 19,
+
+        /// Replies with `null` when the merge has begun.
+        #[row(name = "merge-ranges", arguments = json, protocol = V4, level = 3,
+            sample = MergeRanges { group: "g".into(), partition: PartitionId(3), into: PartitionId(4) })]
+        MergeRanges(MergeRanges) = 20,
+
+        /// Replies with `null`.
+        #[row(name = "set-on-loss", arguments = json, protocol = V5, level = 4,
+            sample = SetOnLoss { group: "g".into(), on_loss: OnLoss::Wait })]
+        SetOnLoss(SetOnLoss) = 21,
+
+        /// Replies with the [`Partitions`](crate::group_call::Partitions) that were waiting.
+        #[row(name = "accept-loss", arguments = json, protocol = V5, level = 4,
+            sample = AcceptLoss { group: "g".into(), partitions: vec![PartitionId(3)], seen: Zxid(9) })]
+        AcceptLoss(AcceptLoss) = 22,
+
+        /// Replies with a [`Replaced`](crate::replacement::Replaced).
+        #[row(name = "replace-plugin", arguments = json, protocol = V5, level = 1,
+            sample = Box::new(samples::replace_plugin()))]
+        ReplacePlugin(Box<ReplacePlugin>) = 23,
+
+        /// Replies with an [`Ensured`](crate::partition::Ensured). A change of the limits for ranges needs
+        /// feature level 3, and one of `on_loss` needs level 4.
+        #[row(name = "ensure-map", arguments = json, protocol = V5, level = 1,
+            sample = Box::new(samples::ensure_map()))]
+        EnsureMap(Box<EnsureMap>) = 24,
+
+        /// Replies with `null`.
+        #[row(name = "amend-cluster", arguments = json, protocol = V5, level = 4,
+            sample = Box::new(Amendment::GatewayTimeout(2)))]
+        AmendCluster(Box<Amendment>) = 25,
+
+        #[row(name = "transfer-subtree", arguments = json, protocol = V5, level = 4,
+            sample = Box::new(samples::transfer()))]
+        TransferSubtree(Box<Transfer>) = 26,
+    }
 }
 
 impl KernelOperation {

@@ -56,6 +56,7 @@ pub enum NotAdmitted {
 /// The reason why a read was refused. Programs get a [`crate::released::ReadRefusal`] instead.
 ///
 /// Servers of all versions exchange this type, so add variants at the end, and none larger than these.
+/// Convert them for earlier versions in [`crate::released`].
 #[derive(
     Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]

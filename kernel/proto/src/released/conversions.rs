@@ -8,6 +8,7 @@ use super::{ReadRefusal, Refusal, WatchEnd};
 use crate::access::Denial;
 use crate::client::{self, Closure, MapRefusal};
 use crate::codec::{Compact, DecodeError, Input};
+use crate::handshake::Version;
 use crate::partition::Breaker;
 use crate::reply::{self, KernelRefusal};
 use crate::{ErrorKind, PathError};
@@ -179,6 +180,15 @@ impl Compact for reply::Refusal {
 
 /// Returns a refusal of the kernel as a rejection, whose details are its facts.
 fn as_rejection(refusal: &KernelRefusal) -> Refusal {
+    Refusal::Rejected {
+        code: refusal.kind().code().to_owned(),
+        message: refusal.to_string(),
+        details: details_of_rejection(refusal),
+    }
+}
+
+/// Returns the kernel's mark, and the facts that are not the whole message.
+fn details_of_rejection(refusal: &KernelRefusal) -> Vec<(String, String)> {
     let message = refusal.to_string();
     let facts = refusal.facts().into_iter();
     let facts = facts.filter(|(_, value)| *value != message);
@@ -186,32 +196,19 @@ fn as_rejection(refusal: &KernelRefusal) -> Refusal {
     let mark = (*refusal != KernelRefusal::UpgradeNeeded).then_some(FROM_KERNEL);
     let mark = mark.map(|(name, value)| (name, value.to_owned()));
     let details = mark.into_iter().chain(facts);
-    Refusal::Rejected {
-        code: refusal.kind().code().to_owned(),
-        details: (details.map(|(name, value)| (name.to_owned(), value))).collect(),
-        message,
-    }
+    (details.map(|(name, value)| (name.to_owned(), value))).collect()
 }
 
 impl reply::Refusal {
-    /// Returns the rejection that stands for this refusal in protocol 4, if that lacks its variant.
-    pub(crate) fn in_protocol_4(&self) -> Option<Self> {
-        use KernelRefusal::{MountChanged, MountInUse};
-        let Self::Kernel(refusal @ (MountInUse { .. } | MountChanged { .. })) = self else {
+    /// Returns the rejection that stands for this refusal, if `version` lacks the variant of its row.
+    pub(super) fn to_former(&self, version: Version) -> Option<Self> {
+        let Self::Kernel(refusal) = self else {
             return None;
         };
-        let Refusal::Rejected {
-            code,
-            message,
-            details,
-        } = as_rejection(refusal)
-        else {
-            return None;
-        };
-        Some(Self::Rejected {
-            code,
-            message,
-            details,
+        (version < refusal.first_version()).then(|| Self::Rejected {
+            code: refusal.kind().code().to_owned(),
+            message: refusal.to_string(),
+            details: details_of_rejection(refusal),
         })
     }
 }

@@ -8,8 +8,11 @@ mod calls;
 mod conversions;
 mod errors;
 mod former;
-pub(crate) mod v1;
-pub(crate) mod v3;
+// The tests of the golden files decode frames into the types of these two modules.
+#[doc(hidden)]
+pub mod v1;
+#[doc(hidden)]
+pub mod v3;
 
 pub use self::calls::malformed_call;
 pub(crate) use self::conversions::{

@@ -43,7 +43,49 @@ former!(enum ServerFrame = client::ServerFrame {
     Closing { reason: String, },
 });
 
-/// A frame that versions 4 and 5 extend only by variants at the ends of enums. Earlier versions use the
+impl client::ServerFrame {
+    /// Returns the frame with former variants in place of those that `version` lacks. Versions 1 to 3
+    /// also need the conversion to [`ServerFrame`].
+    pub(crate) fn to_former(&self, version: Version) -> Cow<'_, Self> {
+        let former_refusal = |reply: &crate::reply::Reply| reply.as_ref().err()?.to_former(version);
+        let former = match self {
+            Self::Reply { id, zxid, reply } => former_refusal(reply).map(|refusal| Self::Reply {
+                id: *id,
+                zxid: *zxid,
+                reply: Err(refusal),
+            }),
+            Self::Completion {
+                ticket,
+                id,
+                zxid,
+                reply,
+            } => former_refusal(reply).map(|refusal| Self::Completion {
+                ticket: *ticket,
+                id: *id,
+                zxid: *zxid,
+                reply: Err(refusal),
+            }),
+            Self::Map(update) if version < Version::V5 => update.without_states().map(Self::Map),
+            // A later variant in these frames only answers a request of the same version.
+            Self::Map(_)
+            | Self::Attached { .. }
+            | Self::AttachRefused(_)
+            | Self::ReadReply { .. }
+            | Self::NotAdmitted { .. }
+            | Self::Rewind { .. }
+            | Self::Events { .. }
+            | Self::WatchSnapshot { .. }
+            | Self::Progress { .. }
+            | Self::WatchEnded { .. }
+            | Self::MapRefused { .. }
+            | Self::SessionEnded { .. }
+            | Self::Closing { .. } => None,
+        };
+        former.map_or(Cow::Borrowed(self), Cow::Owned)
+    }
+}
+
+/// A frame that later versions extend only by variants at the ends of enums. Earlier versions use the
 /// same type, without these variants.
 pub(crate) trait Extended: Clone {
     /// Returns the frame with former variants in place of those that `version` lacks.

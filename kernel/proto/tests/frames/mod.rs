@@ -1,11 +1,19 @@
-//! Golden files with the frames of each supported version of the protocols.
+//! Samples of all frames, and the checks that keep each released protocol as its release has it.
+//!
+//! `docs/internals/formats.md` describes the golden files, and what each check catches.
 
 mod clients;
+mod declarations;
+mod gated;
+mod golden;
+mod nested;
 mod peers;
+mod protocol;
+mod sent;
+mod tokens;
 
 use crate::samples;
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
 use bytes::Bytes;
 use folkmoot_proto::client::{
@@ -15,9 +23,7 @@ use folkmoot_proto::client::{
     ServerStatus, SnapshotNode, Stat, TreeOperation, Watch, WatchEnd, WatchScope,
 };
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::frame::Frame;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
-use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::{Problem, ServerHealth};
 use folkmoot_proto::partition::{
     KeyLoad, KeySample, Layout, LoadsPage, LoadsQuery, MapConfig, MapDetail, MapOperation,
@@ -42,62 +48,44 @@ use folkmoot_proto::{
 
 use clients::*;
 use peers::*;
+use sent::Samples;
 
-/// A changed line breaks connections to servers and clients of the same protocol version. If a
-/// frame has to change, add a version (`docs/internals/design-interfaces.md`). A new line is a frame
-/// that servers and clients of this version do not know yet.
-#[test]
-fn golden_frames() {
-    for version in Version::ALL {
-        let mut lines = Lines {
-            version,
-            lines: Vec::new(),
-        };
-        lines.extend(control_requests());
-        lines.extend(control_replies());
-        lines.extend(client_frames());
-        lines.extend(server_frames());
-        lines.extend([peer_hello()]);
-        lines.extend(consensus_messages().map(PeerMessage::Consensus));
-        lines.extend(execution_messages().map(PeerMessage::Execution));
-        lines.extend(snapshot_frames());
-        if version >= Version::V3 {
-            add_frames_of_sessions(&mut lines);
-            add_frames_of_health(&mut lines);
-            add_frames_of_times_to_live(&mut lines);
-        }
-        if version >= Version::V4 {
-            add_typed_refusals_and_operations(&mut lines);
-            lines.extend([ControlReply::Outage { is_present: true }]);
-            add_frames_of_joins(&mut lines);
-            let refused = folkmoot_proto::intent::Refused::denied(&text());
-            let refusal =
-                LeaderMessage::AnnounceRefusal(Box::new((samples::announcement(), refused)));
-            lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(refusal))]);
-            let (own, revoked) = (Digest([2; 32]), vec![Digest([3; 32])]);
-            lines.extend([ControlReply::ServerKeys(vec![(ServerId(1), own)])]);
-            lines.extend([PeerMessage::Keys { own, revoked }]);
-            lines.extend([PeerMessage::Fitness(FITNESS)]);
-            lines.extend([ClientFrame::FollowMap {
-                group: text(),
-                detail: MapDetail::Full,
-                since: Some(Zxid(4)),
-            }]);
-            add_frames_of_samples(&mut lines);
-            lines.extend(requests_for_ranges());
-        }
-        if version >= Version::V5 {
-            let operations = crate::assignments::operations_on_losses();
-            lines.extend(
-                operations.map(|(it, _)| ClientFrame::Request(crate::released::request(it.into()))),
-            );
-            add_frames_of_slow_disks(&mut lines);
-            add_frames_of_plugin_logs(&mut lines);
-            add_frames_of_services(&mut lines);
-        }
-        let text = lines.lines.join("\n") + "\n";
-        samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
-    }
+/// Returns frames that together have each variant of each enum, at any depth. A test names the missing ones.
+fn all_samples() -> Samples {
+    let mut frames = Samples::default();
+    frames.extend(control_requests());
+    frames.extend(control_replies());
+    frames.extend(client_frames());
+    frames.extend(server_frames());
+    frames.extend([peer_hello()]);
+    frames.extend(consensus_messages().map(PeerMessage::Consensus));
+    frames.extend(execution_messages().map(PeerMessage::Execution));
+    frames.extend(snapshot_frames());
+    add_frames_of_sessions(&mut frames);
+    add_frames_of_health(&mut frames);
+    add_frames_of_times_to_live(&mut frames);
+    add_typed_refusals_and_operations(&mut frames);
+    frames.extend([ControlReply::Outage { is_present: true }]);
+    add_frames_of_joins(&mut frames);
+    let refused = folkmoot_proto::intent::Refused::denied(&text());
+    let refusal = LeaderMessage::AnnounceRefusal(Box::new((samples::announcement(), refused)));
+    frames.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(refusal))]);
+    let (own, revoked) = (Digest([2; 32]), vec![Digest([3; 32])]);
+    frames.extend([ControlReply::ServerKeys(vec![(ServerId(1), own)])]);
+    frames.extend([PeerMessage::Keys { own, revoked }]);
+    frames.extend([PeerMessage::Fitness(FITNESS)]);
+    frames.extend([ClientFrame::FollowMap {
+        group: text(),
+        detail: MapDetail::Full,
+        since: Some(Zxid(4)),
+    }]);
+    add_frames_of_samples(&mut frames);
+    frames.extend(requests_for_ranges());
+    add_frames_of_slow_disks(&mut frames);
+    add_frames_of_plugin_logs(&mut frames);
+    add_frames_of_services(&mut frames);
+    nested::add_frames(&mut frames);
+    frames
 }
 
 const FITNESS: folkmoot_proto::peer::Fitness = folkmoot_proto::peer::Fitness {
@@ -107,7 +95,7 @@ const FITNESS: folkmoot_proto::peer::Fitness = folkmoot_proto::peer::Fitness {
     is_loading: true,
 };
 
-fn add_frames_of_slow_disks(lines: &mut Lines) {
+fn add_frames_of_slow_disks(frames: &mut Samples) {
     let latencies = folkmoot_proto::peer::Latencies {
         delay_ms: Some(1),
         latest_ms: 2,
@@ -118,12 +106,12 @@ fn add_frames_of_slow_disks(lines: &mut Lines) {
         term: folkmoot_proto::Term(1),
         sessions: vec![(folkmoot_proto::SessionId(2), 3)],
     };
-    lines.extend([
+    frames.extend([
         PeerMessage::Health(Box::new((FITNESS, latencies, vec![ServerId(5)]))),
         PeerMessage::Execution(ExecutionMessage::ToLeader(ceilings)),
     ]);
-    lines.extend([ControlReply::Unfit { is_present: true }]);
-    lines.extend([ControlReply::ServerLinks(vec![ServerId(5)])]);
+    frames.extend([ControlReply::Unfit { is_present: true }]);
+    frames.extend([ControlReply::ServerLinks(vec![ServerId(5)])]);
 }
 
 fn requests_for_ranges() -> [ClientFrame; 3] {
@@ -183,8 +171,8 @@ fn samples_and_read_of_loads() -> [ClientFrame; 2] {
     ]
 }
 
-fn add_frames_of_samples(lines: &mut Lines) {
-    lines.extend(samples_and_read_of_loads());
+fn add_frames_of_samples(frames: &mut Samples) {
+    frames.extend(samples_and_read_of_loads());
     let messages = [
         LeaderMessage::Samples {
             session: SESSION,
@@ -193,7 +181,7 @@ fn add_frames_of_samples(lines: &mut Lines) {
         },
         LeaderMessage::ReadLoads(Box::new((READER, loads_query()))),
     ];
-    lines.extend(messages.map(|it| PeerMessage::Execution(ExecutionMessage::ToLeader(it))));
+    frames.extend(messages.map(|it| PeerMessage::Execution(ExecutionMessage::ToLeader(it))));
     let loads = vec![RangeLoad {
         partition: PARTITION,
         load: 1,
@@ -201,7 +189,7 @@ fn add_frames_of_samples(lines: &mut Lines) {
         hottest: Some(KeyLoad { hash: 3, load: 4 }),
     }];
     let next = Some(PARTITION);
-    lines.extend([ServerFrame::ReadReply {
+    frames.extend([ServerFrame::ReadReply {
         id: ReadId(6),
         zxid: Zxid(7),
         result: Ok(ReadOutcome::Loads(Box::new(LoadsPage { loads, next }))),
@@ -217,7 +205,7 @@ fn an_earlier_server_gets_no_samples_and_no_read_of_loads() {
     assert!(matches!(read, ClientFrame::Read(it) if matches!(it.query, Query::Get { .. })));
 }
 
-fn add_frames_of_plugin_logs(lines: &mut Lines) {
+fn add_frames_of_plugin_logs(frames: &mut Samples) {
     use folkmoot_proto::client::{PluginLine, PluginLineKind, PluginLogPage, PluginLogQuery};
     let (mut query, mut page) = (PluginLogQuery::default(), PluginLogPage::default());
     let digest = Digest([1; 32]);
@@ -225,7 +213,7 @@ fn add_frames_of_plugin_logs(lines: &mut Lines) {
     let line = PluginLine::new(WallTime(4), (path(), digest), PluginLineKind::Fault, text());
     (page.lines, page.end, page.last) = (vec![(5, line)], (Term(2), 6), 7);
     let forwarded = LeaderMessage::ReadPluginLog(Box::new((READER, query.clone())));
-    lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(
+    frames.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(
         forwarded,
     ))]);
     for (query, outcome) in [
@@ -239,23 +227,23 @@ fn add_frames_of_plugin_logs(lines: &mut Lines) {
         ),
     ] {
         let (id, zxid, result) = (ReadId(6), Zxid(7), Ok(outcome));
-        lines.extend([ClientFrame::Read(Read {
+        frames.extend([ClientFrame::Read(Read {
             id,
             after: RequestId(7),
             linearizable: false,
             query,
         })]);
-        lines.extend([ServerFrame::ReadReply { id, zxid, result }]);
+        frames.extend([ServerFrame::ReadReply { id, zxid, result }]);
     }
 }
 
-fn add_frames_of_services(lines: &mut Lines) {
+fn add_frames_of_services(frames: &mut Samples) {
     use folkmoot_proto::client::KernelOperation;
     use folkmoot_proto::cluster::Amendment;
     use folkmoot_proto::expected::Service;
     use folkmoot_proto::import::{Original, Side, Transfer};
     let report = LeaderMessage::Services(Service::ALL.to_vec());
-    lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(report))]);
+    frames.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(report))]);
     let frame = |it: KernelOperation| ClientFrame::Request(crate::released::request(it.into()));
     let amendments = [
         Amendment::Retire(Service::Http),
@@ -266,8 +254,8 @@ fn add_frames_of_services(lines: &mut Lines) {
             value: 3,
         },
     ];
-    lines.extend(amendments.map(|it| frame(KernelOperation::AmendCluster(Box::new(it)))));
-    lines.extend(
+    frames.extend(amendments.map(|it| frame(KernelOperation::AmendCluster(Box::new(it)))));
+    frames.extend(
         [None, Some(Side::Cluster), Some(Side::ZooKeeper)].map(|to| {
             let mut transfer = Transfer::new("/zk/a", to);
             transfer.except.push("/zk/a/b".to_owned());
@@ -277,7 +265,7 @@ fn add_frames_of_services(lines: &mut Lines) {
     );
 }
 
-fn add_frames_of_joins(lines: &mut Lines) {
+fn add_frames_of_joins(frames: &mut Samples) {
     use folkmoot_proto::join::{Certify, Deposit, JoinReply, JoinRequest};
     let server = folkmoot_proto::ServerId(4);
     let requests = [
@@ -293,15 +281,15 @@ fn add_frames_of_joins(lines: &mut Lines) {
             secret: vec![7],
         }),
     ];
-    lines.extend(requests.map(|request| ControlRequest::Join(Box::new(request))));
+    frames.extend(requests.map(|request| ControlRequest::Join(Box::new(request))));
     let certified = JoinReply::Certified {
         certificates: "c".to_owned(),
         sealed_key: None,
     };
-    lines.extend([ControlReply::Join(Box::new(Ok(certified)))]);
+    frames.extend([ControlReply::Join(Box::new(Ok(certified)))]);
 }
 
-fn add_frames_of_sessions(lines: &mut Lines) {
+fn add_frames_of_sessions(frames: &mut Samples) {
     let process = samples::process();
     let queries = [
         SessionQuery::After,
@@ -313,7 +301,7 @@ fn add_frames_of_sessions(lines: &mut Lines) {
             limit: 9,
         },
     ];
-    lines.extend(queries.map(|query| {
+    frames.extend(queries.map(|query| {
         ClientFrame::Read(Read {
             id: ReadId(6),
             after: RequestId(7),
@@ -321,7 +309,7 @@ fn add_frames_of_sessions(lines: &mut Lines) {
             query: Query::Sessions(Box::new(query(SESSION))),
         })
     }));
-    lines.extend([ClientFrame::OpenFor {
+    frames.extend([ClientFrame::OpenFor {
         secret: SECRET,
         timeout_ms: 10_000,
         process: Box::new(process.clone()),
@@ -331,12 +319,12 @@ fn add_frames_of_sessions(lines: &mut Lines) {
     (info.opened, info.process) = (Some(WallTime(3)), process.clone());
     (info.ephemerals, info.waits, info.expiring) = (4, 5, true);
     (info.revoked, info.paths) = (vec![text()], Some(vec![path()]));
-    lines.extend([ServerFrame::ReadReply {
+    frames.extend([ServerFrame::ReadReply {
         id: ReadId(6),
         zxid: Zxid(7),
         result: Ok(ReadOutcome::Sessions(vec![info])),
     }]);
-    lines.extend(samples::end_causes().into_iter().map(|cause| {
+    frames.extend(samples::end_causes().into_iter().map(|cause| {
         let mut ended = folkmoot_proto::ended::EndedSession::default();
         (ended.id, ended.server, ended.timeout_ms) = (SESSION, ServerId(1), 2);
         (ended.opened, ended.ended, ended.zxid) = (Some(WallTime(3)), WallTime(4), Zxid(5));
@@ -364,12 +352,12 @@ fn add_frames_of_sessions(lines: &mut Lines) {
         LeaderMessage::IdentifySession(Box::new((session, epoch, credential))),
         LeaderMessage::Announce(Box::new(samples::announcement())),
     ];
-    lines.extend(
+    frames.extend(
         messages.map(|message| PeerMessage::Execution(ExecutionMessage::ToLeader(message))),
     );
 }
 
-fn add_frames_of_health(lines: &mut Lines) {
+fn add_frames_of_health(frames: &mut Samples) {
     let mut problem = Problem::default();
     (problem.code, problem.message) = (path(), text());
     (problem.count, problem.age_ms, problem.is_present) = (1, 2, true);
@@ -379,24 +367,24 @@ fn add_frames_of_health(lines: &mut Lines) {
     (health.problems, health.bootstrap) = (vec![problem], text().into());
     let token = folkmoot_proto::access::BearerToken([11; 32]);
     let with_token = ControlRequest::HelloWithToken(Box::new((None, token)));
-    lines.extend([ControlRequest::Health, with_token]);
-    lines.extend([ControlReply::Health(Box::new(health.clone()))]);
-    lines.extend([
+    frames.extend([ControlRequest::Health, with_token]);
+    frames.extend([ControlReply::Health(Box::new(health.clone()))]);
+    frames.extend([
         PeerMessage::Room { state_bytes_max: 8 },
         PeerMessage::AskReport { round: 12 },
         PeerMessage::Report(Box::new((12, clients::server_status(), health))),
     ]);
-    lines.extend([PeerProcess { starts: 9, run: 10 }]);
+    frames.extend([PeerProcess { starts: 9, run: 10 }]);
 }
 
-fn add_frames_of_times_to_live(lines: &mut Lines) {
+fn add_frames_of_times_to_live(frames: &mut Samples) {
     use folkmoot_proto::client::{NodeTtl, TtlPage, TtlQuery, WriteMode};
     let modes = [
         WriteMode::Create(NodeKind::PERSISTENT_SEQUENTIAL),
         WriteMode::Restore,
         WriteMode::Set { expected: Some(4) },
     ];
-    lines.extend(modes.map(|mode| {
+    frames.extend(modes.map(|mode| {
         ClientFrame::Request(Request {
             id: RequestId(1),
             acked_up_to: RequestId(2),
@@ -409,7 +397,7 @@ fn add_frames_of_times_to_live(lines: &mut Lines) {
         recursive: true,
         after: Some(text()),
     };
-    lines.extend([ClientFrame::Read(Read {
+    frames.extend([ClientFrame::Read(Read {
         id: ReadId(6),
         after: RequestId(7),
         linearizable: true,
@@ -421,46 +409,32 @@ fn add_frames_of_times_to_live(lines: &mut Lines) {
         ttl_ms: 2,
     }];
     let next = Some(text());
-    lines.extend([ServerFrame::ReadReply {
+    frames.extend([ServerFrame::ReadReply {
         id: ReadId(6),
         zxid: Zxid(7),
         result: Ok(ReadOutcome::Ttl(Box::new(TtlPage { nodes, next }))),
     }]);
 }
 
-fn add_typed_refusals_and_operations(lines: &mut Lines) {
+fn add_typed_refusals_and_operations(frames: &mut Samples) {
     use crate::released;
-    lines.extend(
+    use folkmoot_proto::client::KernelOperation;
+    use folkmoot_proto::reply::KernelRefusal;
+    let refusals = KernelRefusal::samples().into_iter();
+    frames.extend(refusals.map(|it| released::reply(it.into())));
+    let operations = KernelOperation::samples().into_iter();
+    frames.extend(operations.map(|it| ClientFrame::Request(released::request(it.into()))));
+    frames.extend(
         released::refusals()
             .into_iter()
             .map(|(refusal, _)| released::reply(refusal)),
     );
-    lines.extend(released::other_refusals());
-    lines.extend(
+    frames.extend(released::other_refusals());
+    frames.extend(
         released::operations()
             .into_iter()
             .map(|(operation, _)| ClientFrame::Request(released::request(operation.into()))),
     );
-}
-
-struct Lines {
-    version: Version,
-    lines: Vec<String>,
-}
-
-impl Lines {
-    fn extend<T: Frame + Debug + PartialEq>(&mut self, frames: impl IntoIterator<Item = T>) {
-        for frame in frames {
-            let payload = frame.to_payload(self.version).expect("encodes");
-            let decoded = T::from_payload(&payload, self.version).expect("decodes");
-            if self.version == Version::NEWEST {
-                assert_eq!(decoded, frame);
-            }
-            // Shows what an older version lacks.
-            self.lines
-                .push(samples::line(&format!("{decoded:?}"), &payload));
-        }
-    }
 }
 
 const SESSION: SessionId = SessionId(300);

@@ -12,12 +12,20 @@ pub(crate) fn line(name: &str, bytes: &[u8]) -> String {
     format!("{hex}  {name}")
 }
 
+pub(crate) fn golden_path(file: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/golden")
+        .join(file)
+}
+
+pub(crate) fn writes_golden_files() -> bool {
+    std::env::var_os("FOLKMOOT_GOLDEN").is_some_and(|value| value == "write")
+}
+
 /// Compares `text` with a golden file, or writes the file if `FOLKMOOT_GOLDEN=write` is set.
 pub(crate) fn compare_with_golden(file: &str, text: &str) {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(file);
-    if std::env::var_os("FOLKMOOT_GOLDEN").is_some_and(|value| value == "write") {
+    let path = golden_path(file);
+    if writes_golden_files() {
         let written = std::fs::write(&path, text);
         assert!(written.is_ok(), "{path:?}: {written:?}");
     }
@@ -104,7 +112,7 @@ pub(crate) fn every_reply() -> Vec<Reply> {
     replies
 }
 
-fn every_refusal() -> Vec<Refusal> {
+pub(crate) fn every_refusal() -> Vec<Refusal> {
     let path = || "/a".to_owned();
     let text = || "x".to_owned();
     let mut refusals: Vec<_> = [

@@ -14,7 +14,7 @@ use crate::execution::leader::Leader;
 use crate::execution::leader::jobs::hidden_maps::KEYS_PER_PARTITION;
 use crate::execution::properties::{Properties, properties};
 use crate::execution::quotas;
-use crate::execution::request::{check_former_leases, least_growth};
+use crate::execution::request::{check_feature_level, check_former_leases, least_growth};
 use crate::mutation::{self, Mutation};
 use crate::partitions::requests::creation::{self, Creation};
 use crate::plugin::PluginRuntime;
@@ -62,6 +62,8 @@ impl Leader {
         let mut builder = self.turn(cx).begin_above(floor.unwrap_or_default());
         let mark = builder.mark();
         let admitted = permitted.and_then(|it| self.admit(cx, &builder, session, &it).map(|()| it));
+        let admitted =
+            admitted.and_then(|it| check_feature_level(builder.view(), &it.operation).map(|()| it));
         let admitted = admitted
             .and_then(|it| configurations::check(&builder, &it.operation, plugins).map(|()| it));
         let mut reply = match admitted {
@@ -86,6 +88,13 @@ impl Leader {
 
         match &mut reply {
             Err(refusal) => {
+                if let Refusal::Kernel(refusal) = refusal {
+                    let level = builder.view().feature_level();
+                    assert!(
+                        refusal.feature_level() <= level,
+                        "the row of {refusal:?} does not permit it at feature level {level}"
+                    );
+                }
                 access::conceal(builder.view(), session, refusal);
                 builder.roll_back(mark);
             }

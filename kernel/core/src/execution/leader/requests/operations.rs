@@ -12,10 +12,7 @@ use folkmoot_proto::{MountId, RequestId, SessionId, Ticket};
 use crate::access::Permitted;
 use crate::mutation::{self, Mutation};
 use crate::partitions;
-use crate::state::{
-    LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_RANGES, LEVEL_OF_REMOVALS,
-    LEVEL_OF_REPLICA_STATES, View,
-};
+use crate::state::View;
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
@@ -23,8 +20,8 @@ use crate::transaction::{
     policies, previous, revocations, succession, zookeeper,
 };
 
-/// Executes an operation that needs no guest, and whose guards hold. After a refusal, the caller
-/// rolls the transaction back.
+/// Executes an operation that needs no guest, and whose guards hold, and whose feature level the cluster has.
+/// After a refusal, the caller rolls the transaction back.
 pub(in crate::execution::leader) fn execute(
     builder: &mut TransactionBuilder,
     session: SessionId,
@@ -122,15 +119,12 @@ fn kernel_operation(
             groups::configure(builder, &new.group, new.config).map(|()| new.config)
         }),
         KernelOperation::DeclinePartitions(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_FAILURES)?;
             partitions::requests::declines::execute(builder, session, &call)
         }),
         KernelOperation::CordonMember(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_FAILURES)?;
             groups::cordon(builder, &call).map(|()| call.cordoned)
         }),
         KernelOperation::RemoveGroup(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_REMOVALS)?;
             partitions::remove_group(builder, &call.group)
         }),
         KernelOperation::ImportAdvance(floor) => import::advance(builder, floor),
@@ -140,23 +134,18 @@ fn kernel_operation(
         KernelOperation::ImportRemove(paths) => import::remove_nodes(builder, &paths),
         KernelOperation::ImportCompare(nodes) => import::compare(builder, &nodes),
         KernelOperation::LimitRanges(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_RANGES)?;
             partitions::ranges::limit(builder, &call)
         }),
         KernelOperation::SplitRange(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_RANGES)?;
             partitions::ranges::request_split(builder, &call)
         }),
         KernelOperation::MergeRanges(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_RANGES)?;
             partitions::ranges::merges::request(builder, &call)
         }),
         KernelOperation::SetOnLoss(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_REPLICA_STATES)?;
             partitions::requests::loss::set(builder, &call)
         }),
         KernelOperation::AcceptLoss(call) => change_group(builder, &call.group, |builder| {
-            revocations::check_level(builder.view(), LEVEL_OF_REPLICA_STATES)?;
             partitions::requests::loss::accept(builder, &call)
         }),
         KernelOperation::EnsureMap(call) => {
@@ -178,7 +167,6 @@ fn change_group<T: serde::Serialize>(
     group: &str,
     change: impl FnOnce(&mut TransactionBuilder) -> Result<T, Refusal>,
 ) -> Result<Outcome, Refusal> {
-    revocations::check_level(builder.view(), LEVEL_OF_GROUP_CHANGES)?;
     check_name("group", group).map_err(groups::bad_member)?;
     let reply = Ok(Outcome::Invoked(groups::json(&change(builder)?)));
     builder.check_reply(&reply).and(reply)
