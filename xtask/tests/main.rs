@@ -7,6 +7,7 @@ mod conventions;
 mod documents;
 mod monitoring;
 mod packages;
+mod sentences;
 mod signatures;
 mod targets;
 

@@ -26,7 +26,7 @@ pub(crate) use self::change::check_change;
 use self::files::Files;
 pub(crate) use self::port::Port;
 use self::port::Question;
-pub(crate) use self::running::{advise, run};
+pub(crate) use self::running::{advise_discarding, run};
 pub(crate) use self::settings::Settings;
 use crate::failure::Failure;
 use crate::ui::log::PROBLEMS;

@@ -133,13 +133,11 @@ async fn provide_plugins(port: &Port, entrance: &Entrance) -> Result<(), Failure
     files::remove(&mark)
 }
 
-/// Adds the step that works in a pod, to an error whose advice needs a shell on the server.
-pub(crate) fn advise(failure: Failure) -> Failure {
-    match failure.message.contains("folkmoot rebuild") {
-        true => failure.and(
-            "With [auto], you can discard a damaged or outdated volume instead, if the others have a leader: see \
-             docs/operate/kubernetes.md",
-        ),
-        false => failure,
-    }
+/// Adds the step that works in a pod, to a failure whose remedy is `folkmoot rebuild`. That command needs a
+/// shell on the server.
+pub(crate) fn advise_discarding(failure: Failure) -> Failure {
+    failure.and(
+        "With [auto], you can discard a damaged or outdated volume instead, if the others have a leader: see \
+         docs/operate/kubernetes.md",
+    )
 }

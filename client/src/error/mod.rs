@@ -77,10 +77,10 @@ pub enum ConfigError {
 
 /// The reason a request has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}{}", self.cause_text(), self.warning())]
 #[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum NoResponse {
     /// The session ended before the reply arrived. Open a new session.
-    #[error("the session {}{}", if *.expired { "expired" } else { "was closed" }, unknown(*.sent))]
     SessionEnded {
         /// True if the session expired, false if it was closed.
         expired: bool,
@@ -90,41 +90,64 @@ pub enum NoResponse {
     /// No reply arrived within
     /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout). The request keeps
     /// its place in the session's order, and may still take effect.
-    #[error("no reply within {} ms{}", .after.as_millis(), unknown(true))]
     TimedOut {
         /// How long the client waited.
         after: Duration,
     },
     /// The request was not sent, because 8,192 earlier requests and reads of the session had no
     /// reply for this long. Retry later, with fewer requests at the same time.
-    #[error("not sent within {} ms, because too many earlier requests have no reply yet", .after.as_millis())]
     HeldBack {
         /// How long the client waited.
         after: Duration,
     },
     /// The session's background task was stopped, because its Tokio runtime was shut down.
-    #[error("the session's runtime was shut down{}", unknown(true))]
     RuntimeStopped,
     /// The reply does not match the request, or says that a read has met a bug. This is a bug in the
     /// server or in the client: please report it.
-    #[error("a bug has caused the reply {reply}: report this, with the server's log")]
     UnexpectedReply {
         /// The reply, in Rust's debug format.
         reply: String,
     },
 }
 
-const UNKNOWN: &str = ": check whether the request took effect before you repeat it";
-
-fn unknown(sent: bool) -> &'static str {
-    if sent {
-        UNKNOWN
-    } else {
-        " before the request was sent"
-    }
-}
-
 impl NoResponse {
+    /// Returns the message without its warning, which does not apply to a read.
+    fn cause_text(&self) -> String {
+        match self {
+            Self::SessionEnded { expired, sent } => {
+                let end = if *expired { "expired" } else { "was closed" };
+                let time = if *sent {
+                    ""
+                } else {
+                    " before the request was sent"
+                };
+                format!("the session {end}{time}")
+            }
+            Self::TimedOut { after } => format!("no reply within {} ms", after.as_millis()),
+            Self::HeldBack { after } => format!(
+                "not sent within {} ms, because too many earlier requests have no reply yet",
+                after.as_millis()
+            ),
+            Self::RuntimeStopped => "the session's runtime was shut down".to_owned(),
+            Self::UnexpectedReply { reply } => {
+                format!("a bug has caused the reply {reply}: report this, with the server's log")
+            }
+        }
+    }
+
+    const fn warning(&self) -> &'static str {
+        match self {
+            Self::SessionEnded { sent: true, .. }
+            | Self::TimedOut { .. }
+            | Self::RuntimeStopped => {
+                ": check whether the request took effect before you repeat it"
+            }
+            Self::SessionEnded { sent: false, .. }
+            | Self::HeldBack { .. }
+            | Self::UnexpectedReply { .. } => "",
+        }
+    }
+
     /// Returns whether the request may have taken effect.
     #[must_use]
     pub fn outcome_is_unknown(&self) -> bool {
@@ -281,14 +304,8 @@ pub enum ReadError {
     #[error(transparent)]
     Refused(#[from] ReadRefusal),
     /// No reply arrived.
-    #[error("{}", without_warning(.0))]
+    #[error("{}", .0.cause_text())]
     NoResponse(NoResponse),
-}
-
-/// Removes the warning about an unknown outcome: a read has no effect.
-fn without_warning(unanswered: &NoResponse) -> String {
-    let text = unanswered.to_string();
-    text.strip_suffix(UNKNOWN).unwrap_or(&text).to_owned()
 }
 
 impl From<NoResponse> for ReadError {

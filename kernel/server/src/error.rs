@@ -236,7 +236,11 @@ pub enum RunError {
         "the server stopped because it lacks memory ({reason}): give it more, raise \
          memory.state_bytes_max if that is set, or delete nodes, and then start it again"
     )]
-    Memory { reason: String },
+    Memory {
+        reason: String,
+        /// Whether a former state, which `folkmoot rebuild` drops, takes the room of a snapshot.
+        has_former_state: bool,
+    },
     /// A thread was still running when the time for stopping had passed.
     #[error(
         "the server did not stop in time, probably because a write to its disk hangs: check the disk"
@@ -258,6 +262,29 @@ pub enum RunError {
         "the server stopped because its {thread} thread ended: this is a bug, please report it"
     )]
     Ended { thread: &'static str },
+}
+
+impl RunError {
+    /// Returns whether the message names `folkmoot rebuild` as a remedy.
+    #[must_use]
+    pub const fn advises_rebuild(&self) -> bool {
+        match self {
+            Self::DataGone { .. } | Self::WrongState { .. } | Self::Copied { .. } => true,
+            Self::Memory {
+                has_former_state, ..
+            } => *has_former_state,
+            Self::Disk { .. }
+            | Self::Outdated { .. }
+            | Self::Removed
+            | Self::KeyRevoked { .. }
+            | Self::Replaced
+            | Self::DataLost { .. }
+            | Self::Stuck
+            | Self::Socket { .. }
+            | Self::Panicked { .. }
+            | Self::Ended { .. } => false,
+        }
+    }
 }
 
 /// The reason certificates or keys are rejected.

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use folkmoot_admin::access::{files, first_document};
-use folkmoot_proto::Zxid;
 use folkmoot_proto::access::Exported;
+use folkmoot_proto::{ErrorKind, Zxid};
 use folkmoot_server::{AuditPoint, Progress, UnknownDocument};
 
 use super::{Files, wall_time};
@@ -49,7 +49,7 @@ pub(super) async fn run(
         UnknownDocument::Flawed { .. } | UnknownDocument::Differing { .. } => {
             Code::AuditFlawed.because(error)
         }
-        _ => Code::from("not-audited").because(error),
+        _ => Code::from(ErrorKind::NotAudited).because(error),
     })?;
     for flaw in &found.flaws {
         note(format!("warning: {}", flaw.message));
@@ -57,7 +57,7 @@ pub(super) async fn run(
     let access = found
         .document
         .decode()
-        .map_err(|error| Code::from("not-audited").because(error))?;
+        .map_err(|error| Code::from(ErrorKind::NotAudited).because(error))?;
     let had = match &access {
         Some(access) => format!("version {} of the access document", access.version()),
         None => "no access document: this one permits the same".to_owned(),

@@ -129,7 +129,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
             );
             return Err(Code::BadName.because(text));
         }
-        Err(failure) if failure.code == Code::from(Rejection::BAD_ARGUMENTS) => {
+        Err(failure) if failure.code == Code::BadArguments => {
             let sent = json(&Acquire { name, shared });
             return Err(failure.and(format!(
                 "`lock` sends {sent}: if the plugin needs other arguments, use `folkmoot hold \

@@ -245,7 +245,7 @@ async fn configure(
     let remark = match &breaker {
         Some(None) => String::new(),
         Some(Some(breaker)) if breaker.awaits_approval => {
-            let moves = breaker.reason.split(':').next().unwrap_or_default();
+            let moves = folkmoot_proto::released::without_advice(breaker);
             format!("; the policy waits for approval, because {moves}: see {plan}, then {approve}")
         }
         Some(Some(breaker)) => format!(

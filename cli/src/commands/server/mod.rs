@@ -48,9 +48,14 @@ pub(crate) async fn run(file: &ConfigFile, never_started: Vec<u64>) -> Result<()
         let services = services(&config, port.is_some() && auto::has_history());
         let never_started = never_started.into_iter().map(ServerId).collect();
         let started = start(config, never_started, Some(services), file.source()).await;
-        match port {
-            Some(port) => Ok((started.map_err(auto::advise)?, Some(port))),
-            None => started.map(|started| (started, None)),
+        // The data directory is damaged, or an earlier run has marked it as a copy or as lost.
+        let needs_other_data = |it: &Failure| matches!(it.code, Code::Damaged | Code::Refused);
+        match started {
+            Ok(started) => Ok((started, port)),
+            Err(failure) if port.is_some() && needs_other_data(&failure) => {
+                Err(auto::advise_discarding(failure))
+            }
+            Err(failure) => Err(failure),
         }
     };
     // The handlers come first: process 1 of a container receives no signal without one. The data
@@ -93,9 +98,12 @@ pub(crate) async fn run(file: &ConfigFile, never_started: Vec<u64>) -> Result<()
         notify("STOPPING=1");
         stop_http(http).await;
     };
-    match server.run(stopped).await.map_err(ended) {
-        Err(failure) if is_auto => Err(auto::advise(failure)),
-        result => failure.map_or(result, Err),
+    match server.run(stopped).await {
+        Ok(()) => failure.map_or(Ok(()), Err),
+        Err(error) if is_auto && error.advises_rebuild() => {
+            Err(auto::advise_discarding(ended(error)))
+        }
+        Err(error) => Err(ended(error)),
     }
 }
 

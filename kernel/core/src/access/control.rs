@@ -11,6 +11,7 @@ use folkmoot_proto::access::{
 use folkmoot_proto::client::{CalledPlugin, ControlRequest, ServerStatus};
 use folkmoot_proto::health::{CLIENT_EXPIRY, ServerHealth};
 use folkmoot_proto::join::JoinRequest;
+use folkmoot_proto::released::expiry_in;
 use folkmoot_proto::servers::ServerChange;
 use folkmoot_proto::{ConnEpoch, MountId, ServerId, SessionId};
 
@@ -208,9 +209,8 @@ impl Gate {
                 false => ClusterPart::Servers,
             });
             if !rights.has(Right::Read, needed) {
-                let is_own =
-                    |part: &&str| names_clients && part.starts_with(&format!("{identity:?} uses "));
-                problem.message = match problem.message.split("; ").find(is_own) {
+                let own = expiry_in(&problem.message, identity).filter(|_| names_clients);
+                problem.message = match own {
                     Some(own) => own.to_owned(),
                     None => format!(
                         "the problem {code}: its details need read on {}",

@@ -264,6 +264,27 @@ pub fn denial_in(text: &str) -> Option<&str> {
     text.get(text.find(DENIED)?..)
 }
 
+/// Returns the reason of a breaker that awaits approval, without the advice at its end. The record of a map
+/// has the numbers of partitions only in that sentence.
+#[must_use]
+pub fn without_advice(breaker: &Breaker) -> &str {
+    breaker.reason.split(':').next().unwrap_or_default()
+}
+
+/// Returns the beginning of an identity's part in the message of the problem `client-expiry`. The frame of
+/// a problem has no field for identities, and a server filters the reports of its peers too.
+#[must_use]
+pub fn expiry_subject(identity: &str) -> String {
+    format!("{identity:?} uses ")
+}
+
+/// Returns the part of such a message that concerns this identity.
+#[must_use]
+pub fn expiry_in<'a>(message: &'a str, identity: &str) -> Option<&'a str> {
+    let subject = expiry_subject(identity);
+    message.split("; ").find(|part| part.starts_with(&subject))
+}
+
 fn denial(text: &str, prefix: &str) -> Option<Denial> {
     text.strip_prefix(prefix).map(Denial::new)
 }

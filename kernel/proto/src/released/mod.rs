@@ -18,7 +18,10 @@ pub use self::calls::malformed_call;
 pub(crate) use self::conversions::{
     AWAITS_APPROVAL, DENIED, NOT_CAUGHT_UP, OTHER_CLUSTER, split_rejection,
 };
-pub use self::conversions::{denial_in, is_kernel_mark, is_long_path, rejection_kind};
+pub use self::conversions::{
+    denial_in, expiry_in, expiry_subject, is_kernel_mark, is_long_path, rejection_kind,
+    without_advice,
+};
 pub use self::errors::{ReadRefusal, Refusal, Reply, WatchEnd};
 
 /// Returns whether a problem shows that its server could not start again, although that server does not

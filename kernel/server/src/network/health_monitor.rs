@@ -242,14 +242,18 @@ impl HealthMonitor {
             .filter(|voter| **voter != self.own && serves(**voter));
         let refused = self.services.refused_snapshots.load(Ordering::Relaxed);
         if refused >= SNAPSHOTS_MAX && 2 * others.count() > known.len() {
-            let reason = match self.has_state || size > 1 << 20 {
+            let has_former_state = self.has_state || size > 1 << 20;
+            let reason = match has_former_state {
                 true => {
                     "a snapshot does not fit beside its former state, which `folkmoot rebuild` drops"
                 }
                 false => "a snapshot of the state does not fit",
             };
             let reason = reason.to_owned();
-            self.services.fatal.ended(RunError::Memory { reason });
+            self.services.fatal.ended(RunError::Memory {
+                reason,
+                has_former_state,
+            });
         }
         // Below the reserve, the limit holds back growth, but the server still has room to work.
         let size_that_counts = if self.own_limit.is_hard() { size } else { 0 };
@@ -258,7 +262,10 @@ impl HealthMonitor {
             let reason = format!(
                 "the state takes {size} MiB, and it has room for {limit} MiB, whereas a majority has enough"
             );
-            self.services.fatal.ended(RunError::Memory { reason });
+            self.services.fatal.ended(RunError::Memory {
+                reason,
+                has_former_state: false,
+            });
         }
     }
 }

@@ -120,7 +120,6 @@ impl Expiring {
 }
 
 impl Used {
-    /// `Gate::filter_health` finds an identity's own part by its beginning.
     fn describe(&self, identity: &str, now: SystemTime) -> String {
         let kind = match self.proof {
             Proof::Token(_) => "token",
@@ -132,7 +131,8 @@ impl Used {
             0 => "a day".to_owned(),
             days => format!("{} days", days + 1),
         };
-        format!("{identity:?} uses a {kind} that expires within {time}: replace it")
+        let subject = folkmoot_proto::released::expiry_subject(identity);
+        format!("{subject}a {kind} that expires within {time}: replace it")
     }
 }
 

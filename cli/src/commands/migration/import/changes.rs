@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use folkmoot_core::import_plan::{Conflict, Plan};
+use folkmoot_proto::ErrorKind;
 use folkmoot_proto::import::Step;
 use serde::Serialize;
 
@@ -137,7 +138,9 @@ impl Changes {
         }
         let text = "the import would undo changes in the cluster: choose other nodes with --subtree or \
                     --to, or pass --overwrite to replace them";
-        let failure = Code::from("import-conflicts").because(text).and(&last.text);
+        let failure = Code::from(ErrorKind::ImportConflicts)
+            .because(text)
+            .and(&last.text);
         let mut failure = failure.and_all(self.conflict_lines("conflict"));
         if self.dry_run {
             failure = failure

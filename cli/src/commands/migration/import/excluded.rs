@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use folkmoot_client::{Session, WatchOptions};
 use folkmoot_core::import_sides::{SIDES, closing_at, decode_sides};
 use folkmoot_core::state::is_within;
+use folkmoot_proto::ErrorKind;
 use folkmoot_proto::import::{IMPORTS, Record, Transfer};
 use folkmoot_zookeeper::saved::export::excluded::exclusion;
 
@@ -44,7 +45,7 @@ pub(super) async fn records(
             && closing_at(&sides, path).is_none()
             && !moved.iter().any(|it| it.overlaps(path))
     }) {
-        return Err(Code::from("import-conflicts").because(format!(
+        return Err(Code::from(ErrorKind::ImportConflicts).because(format!(
             "--exclude leaves {} to ZooKeeper, but the cluster has it too: discard the cluster's \
              nodes with `folkmoot delete --recursive {path}`, or pass each of the other subtrees \
              in --subtree",

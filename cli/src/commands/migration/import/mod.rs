@@ -27,7 +27,7 @@ use folkmoot_core::import_plan::{Conflict, Fate, Plan};
 use folkmoot_core::state::is_within;
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::import::Transfer;
-use folkmoot_proto::split_last;
+use folkmoot_proto::{ErrorKind, split_last};
 use folkmoot_zookeeper::saved::Kind;
 use folkmoot_zookeeper::saved::export::excluded::arrival;
 use futures_util::FutureExt as _;
@@ -300,7 +300,7 @@ impl Copier<'_> {
         }
         self.returning = closed;
         if lacks_export && !self.options.load.overwrite {
-            let failure = Code::from("import-conflicts").because(returning::NOT_INSTALLED);
+            let failure = Code::from(ErrorKind::ImportConflicts).because(returning::NOT_INSTALLED);
             let findings = &pass.checked.findings;
             return Err(findings.refusal(failure.and(&last.text), &last, self.out));
         }
@@ -446,7 +446,7 @@ impl Copier<'_> {
             pass.checked.ancestors = scope::missing_ancestors(self.session, ancestors).await?;
         }
         let text = "clients keep changing the nodes of the copy: stop them, and repeat the command";
-        Err(Code::from("import-conflicts").because(text))
+        Err(Code::from(ErrorKind::ImportConflicts).because(text))
     }
 
     /// Copies all nodes, and then each change, until an interrupt.

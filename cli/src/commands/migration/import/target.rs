@@ -7,13 +7,13 @@ use folkmoot_admin::inspect::sessions::upgrade_needed;
 use folkmoot_client::access::{AccessControl, Right};
 use folkmoot_client::{Call, CallError, ClientConfig, Refusal, Session, WatchError, WatchOptions};
 use folkmoot_core::state::{copied_bytes, is_within};
-use folkmoot_proto::Zxid;
 use folkmoot_proto::client::KernelOperation::{self, ImportApply, ImportCompare};
 use folkmoot_proto::import::{
     CopiedNode, Difference, IMPORTS, ITEMS_MAX, Present, Transfer, decode_items,
 };
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::zookeeper::GATEWAY_NODES;
+use folkmoot_proto::{ErrorKind, Zxid};
 
 use crate::failure::{Code, Failure, kernel_call_failure};
 use crate::ui::progress::Progress;
@@ -107,7 +107,7 @@ pub(super) async fn is_wider(session: &Session, parent: &CopiedNode) -> Result<b
 pub(super) fn call_failure(error: CallError) -> Failure {
     match error {
         CallError::Refused(Refusal::NodeExists { path }) if is_within(&path, IMPORTS) => {
-            Code::from("import-conflicts").because(
+            Code::from(ErrorKind::ImportConflicts).because(
                 "another import is writing to these nodes: repeat the command after its end",
             )
         }
