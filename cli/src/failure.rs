@@ -4,6 +4,7 @@ pub(crate) use folkmoot_admin::errors::exit::*;
 use folkmoot_admin::inspect::sessions::upgrade_needed;
 pub(crate) use folkmoot_admin::{Code, Failure};
 use folkmoot_client::{CallError, ReadError, ReadRefusal, Refusal};
+use folkmoot_core::state::kernel_nodes::BadNode;
 use folkmoot_io::escape;
 use folkmoot_server::StartError;
 use folkmoot_server::tls::CertificateError;
@@ -42,6 +43,11 @@ pub(crate) fn help() -> String {
          Results go to stdout, errors and notes to stderr.\n\
          With --output json, an error is one line of JSON."
     )
+}
+
+/// Returns the failure that the leader's refusal for the same node gives.
+pub(crate) fn bad_node(bad: BadNode) -> Failure {
+    Code::BadArguments.because(bad)
 }
 
 pub(crate) fn no_node(path: &str) -> Failure {

@@ -144,6 +144,30 @@ fn modules_import_in_one_direction() {
     assert_none(&problems.concat());
 }
 
+/// A second decoder would bring a second answer to a bad value (rule R76).
+#[test]
+fn only_kernel_node_decodes_the_values_of_nodes() {
+    // The last two decode a plugin's reply and a client's request.
+    let decoders = [
+        "state/kernel_nodes/",
+        "inspection/done.rs",
+        "transaction/access.rs",
+    ];
+    let calls = [
+        "serde_json::from_slice",
+        "Revocations::parse",
+        "GroupConfig::from_node",
+    ];
+    let mut problems = Vec::new();
+    for (path, text) in files("kernel/core/src/", ".rs") {
+        let decodes = code(&path, &text).any(|line| calls.iter().any(|call| line.contains(call)));
+        if decodes && !decoders.iter().any(|it| path.contains(it)) {
+            problems.push(format!("{path} decodes JSON itself: use a `KernelNode`"));
+        }
+    }
+    assert_none(&problems);
+}
+
 #[test]
 fn the_move_from_zookeeper_imports_in_one_direction() {
     let cli = files("cli/src/", ".rs");

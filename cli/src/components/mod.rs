@@ -10,6 +10,7 @@ pub(crate) use folkmoot_admin::inspect::plugins::{
     describes_itself_as, label, names_of, with_digest,
 };
 use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Replacement, Session, Zxid};
+use folkmoot_core::state::kernel_nodes;
 use folkmoot_proto::limits::Limits;
 use serde_json::Value;
 use wasmparser::{Parser, Payload};
@@ -39,8 +40,10 @@ pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
 
 /// Does the same as [`read`], with the size limit of a cluster.
 pub(crate) async fn read_for(session: &Session, file: &Path) -> Result<Vec<u8>, Failure> {
-    let node = session.get("/folkmoot/limits").await.ok();
-    match node.and_then(|node| serde_json::from_slice::<Limits>(&node.data).ok()) {
+    let limits = kernel_nodes::limits();
+    // The leader checks the size too, so the upload can go on without the limit.
+    let node = session.get(limits.path()).await.ok();
+    match node.and_then(|node| limits.decode(&node.data).ok()) {
         Some(limits) => read_at_most(file, limits.component_bytes_max.into()),
         None => read(file),
     }

@@ -12,6 +12,7 @@ use folkmoot_proto::{LogTime, Tick};
 pub use self::work::Work;
 use crate::policy::client::Asker;
 use crate::policy::{PolicyCall, PolicyCallId};
+use crate::state::kernel_nodes::BadNode;
 use crate::state::{Speculative, Stamp};
 use crate::transaction::TransactionBuilder;
 
@@ -34,6 +35,9 @@ pub(crate) trait Turn {
 
     /// Returns whether this work must be left undone, because it has met a bug (rule R63).
     fn is_suspended(&self, work: &Work) -> bool;
+
+    /// Suspends work that needs a bad value, until an operator resumes it (rule R76).
+    fn suspend(&mut self, work: Work, bad: BadNode);
 
     /// Begins a piece of work, to which a panic from now on is attributed. Returns false instead if
     /// it is suspended.

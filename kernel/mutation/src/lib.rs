@@ -108,6 +108,10 @@ mutations! {
     ImportIgnoresRival = "R65",
     /// Clients can write to a subtree that an export has closed.
     ClosedSubtreeWritable = "R75",
+    /// Every subtree is open if the node with the closings has a bad value.
+    BadSidesAreOpen = "R76",
+    /// A session keeps its revoked grants if the node with the demands on it has a bad value.
+    BadDemandsIgnored = "R76",
     /// An export takes any subtree of ZooKeeper for the one that was imported.
     ExportIgnoresHash = "R75",
     /// The marker of an earlier export counts for a subtree that was opened and closed again.

@@ -4,6 +4,7 @@
 mod access;
 mod audit;
 mod auto;
+mod bad_values;
 mod bugs;
 mod calls;
 mod client;
@@ -122,6 +123,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R75" => exports::a_marker_proves_only_its_own_closing,
     "R75" => exports::an_export_tells_writers_from_possible_ones,
     "R75" => transfers::a_closed_subtree_refuses_clients_until_it_returns,
+    "R76" => bad_values::a_bad_value_opens_no_subtree,
+    "R76" => bad_values::a_bad_value_keeps_no_revoked_grant,
     "R3" => execution::a_refused_batch_discards_the_overlay,
     "R6" => execution::a_deletion_shows_in_the_parent,
     "R3" => execution::an_applied_transaction_leaves_the_overlay,

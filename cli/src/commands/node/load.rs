@@ -10,9 +10,9 @@ use folkmoot_admin::inspect::unless_missing;
 use folkmoot_admin::multi::{present, value};
 use folkmoot_client::{NodeKind, NodePath, Session, Zxid};
 use folkmoot_core::state::PathKey;
-use folkmoot_core::state::kernel_nodes::is_reserved;
+use folkmoot_core::state::kernel_nodes::{self, is_reserved};
 use folkmoot_proto::client::{TreeOperation, WriteMode, sequence_of};
-use folkmoot_proto::limits::{Limits, TTL_MS_MAX};
+use folkmoot_proto::limits::TTL_MS_MAX;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ use crate::args::Global;
 use crate::commands::migration::files::is_config;
 use crate::commands::migration::import::Load;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, bad_node};
 use crate::input::Bound;
 use crate::ui::progress::Progress;
 use crate::ui::{Output, nodes};
@@ -190,8 +190,10 @@ impl Tree {
 
     /// Checks the nodes against the limits and the mounts of the cluster.
     async fn check(&self, session: &Session) -> Result<(), Failure> {
-        let limits = session.get("/folkmoot/limits").await?.data;
-        let limits: Limits = serde_json::from_slice(&limits).unwrap_or_default();
+        let node = kernel_nodes::limits();
+        let limits = node
+            .decode(&session.get(node.path()).await?.data)
+            .map_err(bad_node)?;
         let limit = limits.value_bytes_max;
         let large = self.nodes.iter().filter(|(_, content)| {
             (content.as_ref()).is_some_and(|content| content.data.len() > limit as usize)

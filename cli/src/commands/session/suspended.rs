@@ -3,7 +3,7 @@
 use folkmoot_admin::inspect::unless_missing;
 use folkmoot_client::{ReadError, Session};
 use folkmoot_core::execution::Work;
-use folkmoot_core::state::kernel_nodes::SUSPENDED;
+use folkmoot_core::state::kernel_nodes::{self, SUSPENDED};
 
 use crate::ui::note;
 
@@ -31,8 +31,10 @@ async fn read(session: &Session) -> Result<Vec<Work>, ReadError> {
     let page = unless_missing(session.children_page(SUSPENDED, None, EXAMINED_MAX).await)?;
     let mut all = Vec::new();
     for name in page.map(|page| page.names).unwrap_or_default() {
-        let node = unless_missing(session.get(&format!("{SUSPENDED}/{name}")).await)?;
-        all.extend(node.and_then(|node| serde_json::from_slice::<Work>(&node.data).ok()));
+        let work = kernel_nodes::suspension(name).holding::<Work>();
+        let node = unless_missing(session.get(work.path()).await)?;
+        // The servers can have a later release, with other kinds of work.
+        all.extend(node.and_then(|node| work.decode(&node.data).ok()));
     }
     Ok(all)
 }

@@ -277,8 +277,10 @@ impl Detection {
                 .retain_verdicts(|zxid| detectors.contains_key(&zxid));
         }
         for (group, zxid) in &chosen {
+            // A bad choice starts no detector. As with one that fails, sessions then expire by their
+            // timeouts, and the default detector does not take its place (rule R76).
             if !self.detectors.contains_key(zxid)
-                && let Some(choice) = detectors::choice(view, group)
+                && let Ok(Some(choice)) = detectors::choice(view, group)
             {
                 let detector = Detector {
                     choice,

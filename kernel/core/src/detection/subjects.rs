@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::group::{
-    MemberRecord, MemberSpec, member_of_live_path, member_of_record_path, members_path,
-};
+use folkmoot_proto::group::{MemberRecord, member_of_live_path, member_of_record_path};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
 use super::{CEILING_TIMEOUTS, History};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
+use crate::state::kernel_nodes;
 
 /// The key in a member's metadata that names the class of client.
 const CLASS: &str = "class";
@@ -339,9 +338,10 @@ fn pause_ms(view: &impl View, memberships: &[Membership]) -> u64 {
     pauses.max().unwrap_or_default()
 }
 
+/// Returns none for a bad value too. These facts only describe a session to its detector, and no verdict
+/// ends a session within its lease (rule R76).
 fn member_record(view: &impl View, group: &str, member: &str) -> Option<MemberRecord> {
-    let record = view.node(&format!("{}/{member}", members_path(group)))?;
-    serde_json::from_slice(record.data).ok()
+    kernel_nodes::member(group, member).read(view).ok()?
 }
 
 fn read_placement(view: &impl View, session: SessionId) -> Placement {
@@ -350,8 +350,11 @@ fn read_placement(view: &impl View, session: SessionId) -> Placement {
         let Some((group, member)) = member_of_live_path(&path) else {
             continue;
         };
-        let spec = view.node(&path);
-        let spec = spec.and_then(|node| serde_json::from_slice::<MemberSpec>(node.data).ok());
+        // A bad value gives no zone and no class, for the same reason as in `member_record`.
+        let spec = kernel_nodes::live_member(group, member)
+            .read(view)
+            .ok()
+            .flatten();
         let zone = spec.as_ref().and_then(|spec| spec.zone.split('/').next());
         let class = spec.as_ref().and_then(|spec| spec.meta.get(CLASS));
         let record = member_record(view, group, member);

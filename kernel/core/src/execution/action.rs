@@ -18,6 +18,7 @@ use folkmoot_replication::consensus::ProposedBatch;
 use super::ListenerId;
 use crate::detection::DetectorStanding;
 use crate::policy::{PolicyCall, PolicyCallId};
+use crate::state::kernel_nodes::BadNode;
 use crate::state::{Miscount, NodeChange, ZooKeeperCounters};
 use crate::turn::Work;
 
@@ -270,6 +271,9 @@ pub enum Bug {
     /// The leader has panicked, and has undone what it had not finished (rule R63).
     #[error("{work}: {message}")]
     Panic { work: Work, message: String },
+    /// The leader has suspended work, because that needs a node with a bad value (rule R76).
+    #[error("{work}: {bad}")]
+    BadValue { work: Work, bad: BadNode },
     /// The server has panicked while it answered a read, and has refused that read.
     #[error("{message}")]
     PanicInRead { message: String },

@@ -36,10 +36,17 @@ pub(super) fn collect(view: &impl View, txns: &[AppliedTxn], losses: &mut Vec<Da
                     .map(*map)
                     .map(|it| it.group.clone())
                     .unwrap_or_default();
+                // Each server reports the loss, also if the setting is bad. It only labels the report, and a
+                // map that waits loses data only if an operator accepts that (rule R76).
+                let implied = if *accepted {
+                    OnLoss::Wait
+                } else {
+                    OnLoss::Continue
+                };
                 losses.push(DataLoss {
                     zxid: txn.zxid,
                     at: txn.wall_time,
-                    on_loss: loss::setting(view, &group),
+                    on_loss: loss::setting(view, &group).unwrap_or(implied),
                     group,
                     partitions: partitions.clone(),
                     holder: holder.clone(),

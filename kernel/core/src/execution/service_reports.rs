@@ -26,8 +26,10 @@ impl ServiceReports {
         {
             self.due = cx.tick().plus_millis(COMPARE_EVERY_MS);
             self.leader = Some(leader);
-            let expected = cx.state().cluster_record().expected;
-            if expected.provided_by(cx.server()) != own.as_slice() {
+            // The leader does not change a bad record, so a report would be of no use (rule R76).
+            if let Ok(record) = cx.state().cluster_record()
+                && record.expected.provided_by(cx.server()) != own.as_slice()
+            {
                 cx.send_to_leader(leader, LeaderMessage::Services(own));
             }
         }

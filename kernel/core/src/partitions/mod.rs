@@ -17,6 +17,7 @@
 //! - `roster` and `assignment`: the facts about members and partitions that steps and plans share.
 //! - `loads`: the measurements that owners report.
 //! - [`invariants`]: the conditions that every plan must keep.
+//! - `readable`: the check that a map's nodes can be decoded.
 //! - `walks`: visits of many partitions, over several turns.
 //! - `retention`: the removal of members that are gone, and of unused groups.
 //!
@@ -34,6 +35,7 @@ mod loads;
 mod moves;
 mod plan;
 pub(crate) mod ranges;
+mod readable;
 pub(crate) mod requests;
 mod retention;
 mod roster;
@@ -60,12 +62,13 @@ pub(crate) use self::plan::comparison::PlanQuestion;
 pub(crate) use self::plan::preview::Preview;
 use self::ranges::births::Births;
 pub use self::ranges::{merged_weight, weight_of_part};
+pub(crate) use self::readable::check_map;
+use self::readable::checked;
 pub(crate) use self::requests::operations::{execute, remove_group};
 pub(crate) use self::retention::Retention;
 use self::roster::avoided_until;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
-use crate::transaction::maps::read_note;
 use crate::turn::{Turn, Work};
 
 /// Maximum number of partitions that one transaction examines, and of moves that it begins, so that
@@ -125,13 +128,18 @@ struct Controller {
 impl Controller {
     /// Creates a controller that still has to examine all partitions, and to ask for a first plan.
     fn new(view: &impl View, record: MapRecord) -> Self {
-        let pause = |name: &String| Some((avoided_until(view, &record.group, name)?, name.clone()));
+        let pause = |name: &String| {
+            Some((
+                checked(avoided_until(view, &record.group, name))?,
+                name.clone(),
+            ))
+        };
         // The number of a removed member has an empty name.
         let names = record.members.iter().filter(|name| !name.is_empty());
         Self {
             pauses: names.filter_map(pause).collect(),
-            declined: read_note(view, &declined_path(&record.group)),
-            on_loss: requests::loss::setting(view, &record.group),
+            declined: checked(requests::declines::read(view, &record.group)),
+            on_loss: checked(requests::loss::setting(view, &record.group)),
             record,
             is_record_outdated: false,
             agenda: Agenda::with_all_partitions(),
@@ -164,7 +172,7 @@ impl Controller {
         let new = before.next_partition.0..record.next_partition.0;
         self.agenda.due.extend(new.map(PartitionId));
 
-        let on_loss = requests::loss::setting(view, &record.group);
+        let on_loss = checked(requests::loss::setting(view, &record.group));
         let former_on_loss = core::mem::replace(&mut self.on_loss, on_loss);
         // Examining a large map takes many turns. Other changes, such as freezing it, cause no step.
         let affects_steps = on_loss != former_on_loss
@@ -267,19 +275,25 @@ impl Maps {
     }
 
     /// Creates controllers for new maps, and removes those of removed maps. A map is suspended after
-    /// a panic in its turn, and gets a new controller when it continues (rule R63).
-    fn update_controllers(&mut self, turn: &impl Turn) {
-        let view = turn.view();
-        let mut maps = view.maps();
+    /// a panic in its turn or for a bad value, and gets a new controller when it continues (rules R63, R76).
+    fn update_controllers(&mut self, turn: &mut impl Turn) {
+        let mut maps = turn.view().maps();
         maps.retain(|&map| !turn.is_suspended(&Work::Map { map }));
         self.controllers
             .retain(|map, _| maps.binary_search(map).is_ok());
         for map in maps {
+            let view = turn.view();
             if !self.controllers.contains_key(&map)
                 && let Some(record) = view.map(map)
             {
-                let controller = Controller::new(view, record.clone());
-                self.controllers.insert(map, controller);
+                match check_map(view.base(), &record.group) {
+                    Ok(()) => {
+                        _ = self
+                            .controllers
+                            .insert(map, Controller::new(view, record.clone()))
+                    }
+                    Err(bad) => turn.suspend(Work::Map { map }, bad),
+                }
             }
         }
     }
@@ -360,10 +374,14 @@ impl Maps {
             .strip_prefix(GROUPS)
             .and_then(|below| below.split('/').nth(1));
         let group = group.filter(|group| path == declined_path(group));
-        if let Some((map, _)) = group.and_then(|group| view.map_of(group))
+        if let Some((map, record)) = group.and_then(|group| view.map_of(group))
             && let Some(controller) = self.controllers.get_mut(&map)
         {
-            controller.declined = read_note(view, path);
+            // A panic here would stop the server. The next turn checks the map instead.
+            let Ok(declined) = requests::declines::read(view, &record.group) else {
+                return self.forget(map);
+            };
+            controller.declined = declined;
             controller.planner.changed_by(zxid, "member");
         }
     }
@@ -391,7 +409,10 @@ impl Maps {
         controller
             .loads
             .member_changed(member, view.incarnation(group, member));
-        let pause = avoided_until(view, group, member);
+        // A panic here would stop the server. The next turn checks the map instead.
+        let Ok(pause) = avoided_until(view, group, member) else {
+            return self.forget(map);
+        };
         controller
             .pauses
             .extend(pause.map(|until| (until, member.to_owned())));

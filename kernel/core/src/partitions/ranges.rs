@@ -14,16 +14,17 @@ use folkmoot_proto::group_call::{LimitRanges, Partitions, SplitRange};
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 use folkmoot_proto::partition::{
     MapRecord, MoveReason, Origin, Owner, PartitionId, PartitionKey, PartitionRecord, RangeLimits,
-    SPLIT_POINTS_MAX, WEIGHT_MAX, range_limits_path,
+    SPLIT_POINTS_MAX, WEIGHT_MAX,
 };
 use folkmoot_proto::reply::Refusal;
 
 use super::requests::declines;
 use super::requests::operations::{bad, busy, check_partitions, known_map, known_partition};
 use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes;
 use crate::state::{AppliedTxn, Key, Notice, Value, View};
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::{put_json, put_map};
+use crate::transaction::maps::put_map;
 use crate::transaction::tree::{check_count, check_limit};
 
 /// Sets or removes the limits of a map.
@@ -57,7 +58,7 @@ pub(super) fn put_limits(
     } else {
         notes::forget_hot_keys(builder, group)?;
     }
-    put_json(builder, &range_limits_path(group), limits.as_ref())
+    kernel_nodes::range_limits(group).update(builder, limits.as_ref())
 }
 
 pub(super) fn has_ranges(view: &impl View, map: MapId) -> bool {

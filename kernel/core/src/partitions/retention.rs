@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::LogTime;
 use folkmoot_proto::detector::DETECTORS;
-use folkmoot_proto::group::{GROUPS, GroupConfig, group_path, live_path, members_path};
+use folkmoot_proto::group::{GROUPS, live_path, members_path};
 use folkmoot_proto::limits::GROUP_MEMBERS_MAX;
 use folkmoot_proto::partition::MemberIndex;
 use folkmoot_proto::reply::Refusal;
 
 use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes::{BadNode, group_config};
 use crate::state::{AppliedTxn, LEVEL_OF_GROUP_CHANGES, Notice, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::group_pool::{count, is_unused, remove_nodes};
@@ -134,8 +135,23 @@ impl Retention {
             return;
         }
         let again = match search.is_removing {
-            true => search.remove(turn),
+            true => Ok(search.remove(turn)),
             false => search.examine(turn.view(), now),
+        };
+        // A bad configuration can have kept all members, and a bad record can have a fence or an
+        // operator's drain. So the group keeps its members (rule R76).
+        let again = match again {
+            Ok(again) => again,
+            Err(bad) => {
+                turn.suspend(
+                    Work::Members {
+                        group: search.group,
+                    },
+                    bad,
+                );
+                self.search = self.begin(turn.view(), now);
+                return;
+            }
         };
         if let Some(again) = again {
             let earliest = now.plus_millis(pause_ms(turn.view(), &search.group));
@@ -171,7 +187,7 @@ impl Retention {
 
 impl Search {
     /// Examines the next members. Returns when one of those that stay can be removed.
-    fn examine(&mut self, view: &impl View, now: LogTime) -> Option<LogTime> {
+    fn examine(&mut self, view: &impl View, now: LogTime) -> Result<Option<LogTime>, BadNode> {
         let members = members_path(&self.group);
         let ids = view.children(&members, self.after.as_deref(), MEMBERS_PER_TURN);
         self.is_removing = ids.len() < MEMBERS_PER_TURN;
@@ -179,7 +195,7 @@ impl Search {
         let is_crowded = count(view, &members) > CROWDED;
         let mut times = Vec::new();
         for id in ids {
-            let Some(gone) = Gone::find(view, &self.group, &id) else {
+            let Some(gone) = Gone::find(view, &self.group, &id)? else {
                 continue;
             };
             let at = gone.removal(is_crowded);
@@ -190,7 +206,7 @@ impl Search {
                 self.found.insert((gone, id));
             }
         }
-        times.into_iter().min()
+        Ok(times.into_iter().min())
     }
 
     /// Removes the next members. Returns when a permit ends that names one of them.
@@ -208,24 +224,27 @@ impl Search {
 
 impl Gone {
     /// Returns none if the member is alive, or its group keeps all members.
-    fn find(view: &impl View, group: &str, id: &str) -> Option<Self> {
-        let retention_ms =
-            GroupConfig::from_node(view.node(&group_path(group))?.data).retention_ms?;
+    fn find(view: &impl View, group: &str, id: &str) -> Result<Option<Self>, BadNode> {
+        let Some(retention_ms) = group_config(view, group)?.and_then(|it| it.retention_ms) else {
+            return Ok(None);
+        };
         if view.incarnation(group, id).is_some() {
-            return None;
+            return Ok(None);
         }
-        let path = format!("{}/{id}", members_path(group));
-        let StoredMember {
+        let Some(StoredMember {
             record, own_drain, ..
-        } = StoredMember::at(view, &path)?;
+        }) = StoredMember::read(view, group, id)?
+        else {
+            return Ok(None);
+        };
         let awaited = record.offline_until.max(record.fenced_until);
         let awaited = awaited.filter(|_| !mutation::is_on(Mutation::RemoveWithinDelay));
         let awaited_until = awaited.unwrap_or(LogTime::ZERO);
-        Some(Self {
+        Ok(Some(Self {
             is_drained: record.draining && !own_drain && !mutation::is_on(Mutation::RemoveDrained),
             due: awaited_until.plus_millis(retention_ms),
             awaited_until,
-        })
+        }))
     }
 
     /// Returns the time from which the member can be removed, if there is one.
@@ -270,7 +289,7 @@ fn remove(
     for (id, number) in ids {
         let view = builder.view();
         let is_crowded = count(view, &members_path(group)) > CROWDED;
-        let at = Gone::find(view, group, id).and_then(|gone| gone.removal(is_crowded));
+        let at = Gone::find(view, group, id)?.and_then(|gone| gone.removal(is_crowded));
         if at.is_none_or(|at| at > now) {
             continue;
         }

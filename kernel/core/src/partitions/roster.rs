@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::group::{live_path, members_path};
+use folkmoot_proto::group::live_path;
 use folkmoot_proto::partition::{
     Assignment, MapRecord, MemberIndex, OnLoss, PartitionId, PartitionRecord, Replica,
 };
@@ -16,6 +16,7 @@ use super::requests::loss;
 use super::transition::{Presence, Situation};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
+use crate::state::kernel_nodes::BadNode;
 use crate::transaction::failures::FailureHistory;
 use crate::transaction::groups::StoredMember;
 
@@ -80,6 +81,8 @@ pub(super) struct MemberCache {
     /// Whether a member without recent failures accepts partitions.
     has_healthy: Option<bool>,
     on_loss: Option<OnLoss>,
+    /// The first bad value that a lookup has met. See [`MemberCache::check`].
+    bad: Option<BadNode>,
     /// Only plans know these two: the members that must not have a partition, and those that are late.
     decliners: BTreeMap<PartitionId, Vec<MemberIndex>>,
     late: BTreeSet<MemberIndex>,
@@ -99,6 +102,12 @@ impl MemberCache {
         }
         roster.decliners = decliners::for_plan(view, map, record, &roster.facts);
         roster
+    }
+
+    /// Checks that no lookup has met a bad value. A lookup returns a placeholder for one, on which nothing
+    /// may be decided. A request cannot afford to check all members first, as a controller does (rule R76).
+    pub(super) fn check(&self) -> Result<(), BadNode> {
+        self.bad.clone().map_or(Ok(()), Err)
     }
 
     pub(super) fn decliners(&self, partition: PartitionId) -> &[MemberIndex] {
@@ -158,9 +167,12 @@ impl MemberCache {
             members: members
                 .map(|it| (it, self.member(view, map, it).presence))
                 .collect(),
-            on_loss: *self
-                .on_loss
-                .get_or_insert_with(|| loss::setting(view, &map.group)),
+            on_loss: *self.on_loss.get_or_insert_with(|| {
+                loss::setting(view, &map.group).unwrap_or_else(|bad| {
+                    self.bad.get_or_insert(bad);
+                    OnLoss::Wait
+                })
+            }),
             config: &map.config,
             feature_level: view.feature_level(),
             zxid,
@@ -180,11 +192,16 @@ impl MemberCache {
         map: &MapRecord,
         member: MemberIndex,
     ) -> &MemberView {
-        let look_up = |name: &String| look_up(view, &map.group, name);
+        let mut look_up = |name: &String| {
+            look_up(view, &map.group, name).unwrap_or_else(|bad| {
+                self.bad.get_or_insert(bad);
+                MemberView::default()
+            })
+        };
         self.facts.entry(member).or_insert_with(|| {
             let name = map.members.get(member.0 as usize);
             let name = name.filter(|name| !name.is_empty());
-            let mut facts = name.map_or_else(MemberView::default, look_up);
+            let mut facts = name.map_or_else(MemberView::default, &mut look_up);
             let is_healthy = |it: MemberView| {
                 it.accepts_partitions() && it.failure_history.is_sound(view.log_time())
             };
@@ -220,7 +237,7 @@ impl MemberCache {
     }
 }
 
-fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
+fn look_up(view: &impl View, group: &str, name: &str) -> Result<MemberView, BadNode> {
     let live = view.node(&format!("{}/{name}", live_path(group)));
     let session = live.and_then(|node| node.stat.ephemeral_owner);
     let timeout_ms = session.and_then(|session| view.session(session));
@@ -234,7 +251,7 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
         timeout_ms: timeout_ms.map_or(0, |session| session.timeout_ms),
         ..MemberView::default()
     };
-    let stored = StoredMember::at(view, &format!("{}/{name}", members_path(group)));
+    let stored = StoredMember::read(view, group, name)?;
     let Some(StoredMember {
         record,
         failure_history,
@@ -242,7 +259,7 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
         ..
     }) = stored
     else {
-        return facts;
+        return Ok(facts);
     };
     facts.failure_history = failure_history;
     facts.presence = Presence {
@@ -258,11 +275,15 @@ fn look_up(view: &impl View, group: &str, name: &str) -> MemberView {
     };
     facts.zone = record.zone;
     facts.capacity = record.capacity;
-    facts
+    Ok(facts)
 }
 
 /// Returns the end of a member's pause after a failure.
-pub(super) fn avoided_until(view: &impl View, group: &str, name: &str) -> Option<LogTime> {
-    let stored = StoredMember::at(view, &format!("{}/{name}", members_path(group)))?;
-    stored.failure_history.avoided_until()
+pub(super) fn avoided_until(
+    view: &impl View,
+    group: &str,
+    name: &str,
+) -> Result<Option<LogTime>, BadNode> {
+    let stored = StoredMember::read(view, group, name)?;
+    Ok(stored.and_then(|stored| stored.failure_history.avoided_until()))
 }

@@ -246,7 +246,10 @@ impl State {
     }
 
     pub(super) fn load_limits(&mut self) {
-        self.limits = kernel_nodes::recorded_limits(&*self);
+        // A bad value must not stop each server that applies or loads it (rule R76). Limits are only
+        // raised, so those of the bootstrap entry permit nothing new, and all servers agree on them.
+        let recorded = kernel_nodes::recorded_limits(&*self);
+        self.limits = recorded.unwrap_or_else(|_| self.bootstrap.limits.clone());
     }
 
     pub(super) fn move_to(&mut self, position: Position) {

@@ -4,9 +4,9 @@ use folkmoot_proto::access::shown_identity;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::ended::{ENDED_PATHS_MAX, EndCause, EndedSession, shortened};
-use folkmoot_proto::session::Revocations;
 
 use super::apply::Stamp;
+use super::kernel_nodes;
 use super::key::Key;
 use super::value::Value;
 use super::view::View;
@@ -34,8 +34,9 @@ pub(super) fn ended_by(view: &impl View, stamp: Stamp, txn: &Txn) -> Option<Box<
     ended.paths = paths.iter().map(|path| shortened(path)).collect();
     // Only two requests end another session: an operator's `expire`, and a successor's `join`.
     let is_by_other = txn.origin.as_ref().is_some_and(|by| by.session != id);
-    let demands = view.node(&Revocations::path(id));
-    let is_demanded = demands.is_some_and(|node| Revocations::parse(node.data).expiring);
+    // The leader lets a session expire whose demands are bad, so they count as that demand (rule R76).
+    let demands = kernel_nodes::revocations(id).read(view);
+    let is_demanded = demands.map_or(true, |demands| demands.is_some_and(|it| it.expiring));
     ended.cause = match (expired, is_by_other) {
         // A client that sees the demand stops its work, and closes the session itself.
         (false, false) if is_demanded => EndCause::Operator { now: false },

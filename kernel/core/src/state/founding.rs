@@ -5,7 +5,7 @@ use core::time::Duration;
 use folkmoot_proto::LogTime;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 
-use super::{State, View};
+use super::{State, View, kernel_nodes};
 use crate::mutation::{self, Mutation};
 
 /// The founder's facts about the clients of the former cluster, besides those in its state.
@@ -54,13 +54,23 @@ pub fn found(
     Ok((state, Duration::from_millis(leases_ms)))
 }
 
+/// Returns the longest timeout with which a session can be opened.
+#[must_use]
+pub fn permitted_timeout_ms(state: &State) -> u32 {
+    match (kernel_nodes::recorded_limits(state), state.cluster_record()) {
+        (Ok(limits), Ok(record)) => limits.session_timeout_max_ms.max(record.gateway_timeout_ms),
+        // A bad value can have permitted any timeout, and too short a wait gives a lock two holders.
+        // The operator can state the real timeout, or end the wait (rule R76).
+        _ => u32::MAX,
+    }
+}
+
 /// Returns the longest timeout of any session that is open, or that can be opened later.
 #[must_use]
 pub fn longest_timeout_ms(state: &State) -> u32 {
-    let gateway_ms = state.cluster_record().gateway_timeout_ms;
     let permitted_ms = match mutation::is_on(Mutation::AwaitOnlyKnownSessions) {
         true => 0,
-        false => state.limits().session_timeout_max_ms.max(gateway_ms),
+        false => permitted_timeout_ms(state),
     };
     // Below feature level 4, only its sessions show that a gateway exceeds the limit.
     let open = state
@@ -77,7 +87,9 @@ pub fn remaining_wait_ms(view: &impl View, now: LogTime) -> u64 {
     let file = view.bootstrap();
     let millis = file.grants_from.unwrap_or_default().0.saturating_sub(now.0);
     let is_own = |cluster| cluster == file.cluster || mutation::is_on(Mutation::InheritEndOfWait);
-    match millis > 0 && view.cluster_record().wait_ended_in.is_some_and(is_own) {
+    // A bad record does not prove that an operator has ended the wait (rule R76).
+    let ended_in = || view.cluster_record().ok()?.wait_ended_in;
+    match millis > 0 && ended_in().is_some_and(is_own) {
         true => 0,
         false => millis,
     }

@@ -1,20 +1,22 @@
-//! The kernel's own nodes under `/folkmoot`. Clients read and watch them (rule R54); only the
-//! kernel writes them. Servers, limits, mounts and plugins are JSON nodes, written from the typed records
-//! in the same transaction, and therefore replicated and hashed like all others. The nodes of
-//! groups, failure detectors, revocations and suspended work are written by ordinary effects, and so
-//! are those of servers and limits once these have changed.
+//! The kernel's own nodes under `/folkmoot`. Clients read and watch them (rule R54); only the kernel
+//! writes them. `list` has all kinds, and [`KernelNode`] reads and encodes their values (rule R76).
+//!
+//! Most are written by ordinary effects. This file derives the others from typed records: the nodes of
+//! mounts and components, and the tree of a new cluster. That happens in the same transaction, so they
+//! are replicated and hashed like all others.
+
+mod list;
+mod node;
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::ChangeKind;
-use folkmoot_proto::cluster::CLUSTER;
 use folkmoot_proto::detector::DETECTORS;
-use folkmoot_proto::group::GROUPS;
-use folkmoot_proto::import::IMPORTS;
+use folkmoot_proto::group::{GROUPS, GroupConfig};
 use folkmoot_proto::limits::{LIMITS, Limits};
-use folkmoot_proto::plugin_history::PREVIOUS;
-use folkmoot_proto::session::REVOCATIONS;
-use folkmoot_proto::{Digest, MountId, WallTime, Zxid, split_last};
+use folkmoot_proto::{Digest, MountId, ServerId, WallTime, Zxid, split_last};
 
+pub use self::list::*;
+pub use self::node::{BadNode, KernelNode, Kind, Repair};
 use super::applied::NodeChange;
 use super::apply::Stamp;
 use super::key::is_within;
@@ -57,39 +59,84 @@ pub fn is_reserved(path: &str) -> bool {
     is_within(path, ROOT)
 }
 
-/// Returns whether the node is derived from a record and therefore has no effects of its own. This
-/// holds for all of the kernel's nodes except those of the cluster, servers, groups, failure detectors,
-/// imports, limits, previous plugins, installations, revocations, removed mounts and suspended work.
+/// Returns the kind of the node at a path. A directory has none.
+#[must_use]
+pub fn kind_at(path: &str) -> Option<&'static Kind> {
+    if !is_reserved(path) {
+        return None;
+    }
+    KINDS.iter().find(|kind| kind.matches(path))
+}
+
+/// Returns whether the node is derived from a record and therefore has no effects of its own. Effects
+/// write only in the directories of the other kinds, so that no log can create an unlisted one.
 #[must_use]
 pub(super) fn mirrors_records(path: &str) -> bool {
-    let is_of_groups = path != GROUPS && is_within(path, GROUPS);
-    let is_below = |directory| path != directory && is_within(path, directory);
-    let is_of_servers = is_below(SERVERS) || is_below(MEMBERS);
-    let is_of_operators = [
-        CLUSTER,
-        DETECTORS,
-        IMPORTS,
-        LIMITS,
-        PREVIOUS,
-        REVOCATIONS,
-        SUSPENDED,
-        UNMOUNTED,
-    ]
-    .iter()
-    .any(|top| is_within(path, top));
-    let is_below_component =
-        is_below(PLUGINS) && split_last(path).is_some_and(|(parent, _)| parent != PLUGINS);
-    is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators && !is_below_component
+    fn directory(path: &str) -> Option<&str> {
+        path.split('/').nth(2)
+    }
+    if !is_reserved(path) {
+        return false;
+    }
+    let is_derived = |kind: &Kind| kind.repair == Repair::Derived;
+    let exists_from_the_start = [GROUPS, MEMBERS, PLUGINS, SERVERS].contains(&path);
+    let mut neighbours = KINDS
+        .iter()
+        .filter(|kind| directory(kind.pattern) == directory(path));
+    exists_from_the_start
+        || neighbours.clone().all(is_derived)
+        || neighbours.any(|kind| is_derived(kind) && kind.matches(path))
+}
+
+/// Checks that the node at any path has a value of its kind, if something depends on that value.
+///
+/// # Errors
+///
+/// The value is bad.
+pub fn check(view: &impl View, path: &str) -> Result<(), BadNode> {
+    let is_needed = |kind: &&Kind| matches!(kind.repair, Repair::Delete | Repair::Replace(_));
+    let Some(kind) = kind_at(path).filter(is_needed) else {
+        return Ok(());
+    };
+    if let Some((GROUPS, name)) = split_last(path) {
+        return group_config(view, name).map(drop);
+    }
+    match view.node(path) {
+        Some(node) if !(kind.decodes)(node.data) => Err(BadNode::new(kind, path)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the bad values among the settings of the whole cluster. They suspend no work, so an operator
+/// would otherwise not learn of them.
+#[must_use]
+pub fn bad_settings(view: &impl View) -> Vec<BadNode> {
+    let mut found = Vec::from_iter(cluster().read(view).err());
+    found.extend(recorded_limits(view).err());
+    found.extend(sides().read(view).err());
+    for name in view.children(DETECTORS, None, usize::MAX) {
+        found.extend(detector(name).read(view).err());
+    }
+    found
+}
+
+/// Returns the configuration of a group, or none if the group does not exist.
+pub(crate) fn group_config(view: &impl View, name: &str) -> Result<Option<GroupConfig>, BadNode> {
+    let node = group(name);
+    match view.node(node.path()) {
+        None => Ok(None),
+        // The first member of a group creates its node without a value.
+        Some(stored) if stored.data.is_empty() => Ok(Some(GroupConfig::default())),
+        Some(stored) => node.decode(stored.data).map(Some),
+    }
 }
 
 /// Returns the limits of the last raise, or else those of the bootstrap entry. In a restored cluster,
 /// an unchanged node is that of the former bootstrap entry.
-pub(crate) fn recorded_limits(view: &impl View) -> Limits {
-    let raised = view.node(LIMITS).filter(|node| node.stat.version > 0);
-    match raised.map(|node| serde_json::from_slice(node.data)) {
-        None => view.bootstrap().limits.clone(),
-        Some(Ok(limits)) => limits,
-        Some(Err(error)) => panic!("cannot decode {LIMITS}: {error}"),
+pub(crate) fn recorded_limits(view: &impl View) -> Result<Limits, BadNode> {
+    match view.node(LIMITS).filter(|node| node.stat.version > 0) {
+        None => Ok(view.bootstrap().limits.clone()),
+        Some(raised) => limits().decode(raised.data),
     }
 }
 
@@ -101,7 +148,13 @@ pub(super) fn make_first<S: Store>(store: &mut S, bootstrap: &Bootstrap, servers
     for directory in [ROOT, MOUNTS, PLUGINS, GROUPS] {
         put(store, stamp, directory, Vec::new(), ignored);
     }
-    put(store, stamp, LIMITS, json(&bootstrap.limits), ignored);
+    put(
+        store,
+        stamp,
+        LIMITS,
+        limits().encode(&bootstrap.limits),
+        ignored,
+    );
     put_servers(store, bootstrap, servers);
 }
 
@@ -112,8 +165,16 @@ pub(super) fn put_servers<S: Store>(store: &mut S, bootstrap: &Bootstrap, direct
     let mut servers: Vec<_> = bootstrap.servers.iter().collect();
     servers.sort_by_key(|server| server.id);
     for server in servers {
-        let path = format!("{directory}/{}", server.id);
-        put(store, stamp, &path, json(server), ignored);
+        let node = server_in(directory, server.id);
+        put(store, stamp, node.path(), node.encode(server), ignored);
+    }
+}
+
+/// Returns the node of a server in [`SERVERS`] or in [`MEMBERS`].
+pub(crate) fn server_in<T>(directory: &str, id: ServerId) -> KernelNode<T> {
+    match directory {
+        MEMBERS => first_server(id).holding(),
+        _ => server(id).holding(),
     }
 }
 
@@ -134,17 +195,18 @@ pub fn mount_bytes(mount: &Mount) -> usize {
 /// Returns the size of an installed component's node.
 #[must_use]
 pub fn component_bytes(name: &str, aliases: &[String], size: u32, description: &str) -> usize {
-    json(&PluginNode {
+    let value = PluginNode {
         name,
         size,
         description,
         aliases,
-    })
-    .len()
+    };
+    // The digest is only in the path.
+    component("").holding().encode(&value).len()
 }
 
 fn mount_value(mount: &Mount) -> Vec<u8> {
-    json(&MountNode {
+    list::mount(mount.id).holding().encode(&MountNode {
         path: &mount.path,
         digest: mount.digest,
         config: &String::from_utf8_lossy(&mount.config),
@@ -158,8 +220,13 @@ pub(super) fn put_mount<S: Store>(
     mount: &Mount,
     changes: &mut Vec<NodeChange>,
 ) {
-    let path = format!("{MOUNTS}/{}", mount.id);
-    put(store, stamp, &path, mount_value(mount), changes);
+    put(
+        store,
+        stamp,
+        list::mount(mount.id).path(),
+        mount_value(mount),
+        changes,
+    );
 }
 
 pub(super) fn remove_mount<S: Store>(
@@ -168,7 +235,7 @@ pub(super) fn remove_mount<S: Store>(
     mount: MountId,
     changes: &mut Vec<NodeChange>,
 ) {
-    remove(store, stamp, format!("{MOUNTS}/{mount}"), changes);
+    remove(store, stamp, list::mount(mount).path().to_owned(), changes);
 }
 
 pub(super) fn put_component<S: Store>(
@@ -178,14 +245,14 @@ pub(super) fn put_component<S: Store>(
     component: &Component,
     changes: &mut Vec<NodeChange>,
 ) {
-    let node = PluginNode {
+    let value = PluginNode {
         name: &component.name,
         size: component.size,
         description: &component.description,
         aliases: &component.aliases,
     };
-    let path = format!("{PLUGINS}/{digest}");
-    put(store, stamp, &path, json(&node), changes);
+    let node = list::component(digest).holding();
+    put(store, stamp, node.path(), node.encode(&value), changes);
 }
 
 pub(super) fn remove_component<S: Store>(
@@ -194,7 +261,7 @@ pub(super) fn remove_component<S: Store>(
     digest: Digest,
     changes: &mut Vec<NodeChange>,
 ) {
-    remove(store, stamp, format!("{PLUGINS}/{digest}"), changes);
+    remove(store, stamp, component(digest).path().to_owned(), changes);
 }
 
 fn fixed(zxid: Zxid, wall_time: WallTime) -> NodeFixed {
@@ -202,14 +269,6 @@ fn fixed(zxid: Zxid, wall_time: WallTime) -> NodeFixed {
         czxid: zxid,
         ctime: wall_time,
         owner: None,
-    }
-}
-
-/// Encodes a value as JSON, with its fields in the order of the type.
-fn json(value: &impl serde::Serialize) -> Vec<u8> {
-    match serde_json::to_vec(value) {
-        Ok(bytes) => bytes,
-        Err(error) => panic!("cannot encode a kernel node as JSON: {error}"),
     }
 }
 
@@ -265,4 +324,43 @@ fn count_child<S: Store>(store: &mut S, stamp: Stamp, path: &str, created: bool)
         sequence: parent.sequence,
     };
     store.set_directory(parent_path, directory);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn effects_write_the_listed_nodes_and_their_directories_but_no_derived_one() {
+        for kind in KINDS {
+            assert_eq!(
+                mirrors_records(kind.pattern),
+                kind.repair == Repair::Derived,
+                "{}",
+                kind.name
+            );
+        }
+        for path in [
+            ROOT,
+            GROUPS,
+            SERVERS,
+            MEMBERS,
+            MOUNTS,
+            PLUGINS,
+            "/folkmoot/mounts/1/a",
+            "/folkmoot/other",
+        ] {
+            assert!(mirrors_records(path), "{path}");
+        }
+        for path in [
+            "/",
+            "/folkmoot-a",
+            DETECTORS,
+            SUSPENDED,
+            "/folkmoot/groups/g/live",
+            "/folkmoot/imports/originals",
+        ] {
+            assert!(!mirrors_records(path), "{path}");
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use folkmoot_proto::access::{Access, Credential};
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::cluster::{CLUSTER, ClusterRecord};
+use folkmoot_proto::cluster::ClusterRecord;
 use folkmoot_proto::effect::{MountEvent, SessionEnd};
 use folkmoot_proto::group::{GROUPS, live_path};
 use folkmoot_proto::limits::{Limits, UPLOAD_IDLE_MS_MAX};
@@ -18,6 +18,7 @@ use folkmoot_proto::{
     Digest, LogTime, MapId, MountId, RequestId, SecretHash, SessionId, Ticket, Zxid,
 };
 
+use super::kernel_nodes::{self, BadNode};
 use super::key::{Due, Key, PathKey, is_within};
 use super::value::{
     Component, Counters, EventQueue, Mount, Node, Session, StoredCompletion, StoredReply, Timer,
@@ -59,13 +60,17 @@ pub trait View {
 
     /// Returns the cluster's record, which is the default until its first change. Each call decodes a
     /// small node.
-    fn cluster_record(&self) -> ClusterRecord {
-        let node = self.node(CLUSTER);
-        match node.map(|node| serde_json::from_slice(node.data)) {
-            None => ClusterRecord::default(),
-            Some(Ok(record)) => record,
-            Some(Err(error)) => panic!("cannot decode {CLUSTER}: {error}"),
-        }
+    ///
+    /// # Errors
+    ///
+    /// Its value is bad.
+    fn cluster_record(&self) -> Result<ClusterRecord, BadNode> {
+        let record = kernel_nodes::cluster();
+        let node = self.node(record.path());
+        node.map_or_else(
+            || Ok(ClusterRecord::default()),
+            |node| record.decode(node.data),
+        )
     }
 
     /// Returns the attributes of a node, if it has any.

@@ -15,6 +15,7 @@ use super::shares::Demand;
 use super::tree::{check_count, check_limit};
 use super::{TransactionBuilder, detectors, installations, previous};
 use crate::access::rights_of;
+use crate::state::kernel_nodes::BadNode;
 use crate::state::{Component, LEVEL_OF_REMOVALS, View};
 
 /// The beginning of an abandoned component's name. Twelve digits of its digest follow.
@@ -109,7 +110,10 @@ pub(super) fn release(
     digest: Digest,
 ) -> Result<(), Refusal> {
     let view = builder.view();
-    let users = users(view, |used| used == digest);
+    // A detector with a bad value can be a user, which must not lose its component (rule R76).
+    let users: Vec<_> = users(view, |used| used == digest)
+        .into_iter()
+        .collect::<Result<_, _>>()?;
     let rights = rights_of(view, session);
     let may_abandon = view.feature_level() >= LEVEL_OF_REMOVALS
         && !rights.has(Right::Manage, Target::Plugin(&abandoned_name(digest)));
@@ -153,7 +157,11 @@ pub(super) fn sweep(builder: &mut TransactionBuilder) -> Result<(), Refusal> {
     let abandoned = all.filter(|(digest, it)| is_abandoned(*digest, it));
     let mut unused: BTreeSet<Digest> = abandoned.map(|(digest, _)| digest).collect();
     if !unused.is_empty() {
-        for (used, _) in users(builder.view(), |used| unused.contains(&used)) {
+        for user in users(builder.view(), |used| unused.contains(&used)) {
+            // A detector with a bad value can use any of them. They stay, and the request goes on.
+            let Ok((used, _)) = user else {
+                return Ok(());
+            };
             unused.remove(&used);
         }
         for (needed, _) in previous::components(builder.view()) {
@@ -201,10 +209,14 @@ impl User {
     }
 }
 
-/// Returns a user of the component, as text for a message.
+/// Returns a user of the component, as text for a message. A detector with a bad value runs none.
 pub(crate) fn user_of(view: &impl View, digest: Digest) -> Option<String> {
     let users = users(view, |used| used == digest);
-    users.first().map(|(_, user)| user.describe())
+    users
+        .into_iter()
+        .flatten()
+        .next()
+        .map(|(_, user)| user.describe())
 }
 
 /// Returns the users whose previous plugin is this component.
@@ -221,7 +233,10 @@ fn former_users(view: &impl View, digest: Digest) -> Vec<User> {
     )
 }
 
-fn users(view: &impl View, wanted: impl Fn(Digest) -> bool) -> Vec<(Digest, User)> {
+fn users(
+    view: &impl View,
+    wanted: impl Fn(Digest) -> bool,
+) -> Vec<Result<(Digest, User), BadNode>> {
     let mounts = view.mounts().into_iter().filter(|it| wanted(it.digest));
     let mounts = mounts.map(|mount| (mount.digest, User::Mount(mount.path.clone())));
     let maps = view.maps().into_iter().filter_map(|map| {
@@ -231,9 +246,13 @@ fn users(view: &impl View, wanted: impl Fn(Digest) -> bool) -> Vec<(Digest, User
     });
     let detectors = detectors::chosen(view)
         .into_iter()
-        .filter_map(|(group, _)| {
-            let digest = detectors::choice(view, &group)?.digest;
-            wanted(digest).then_some((digest, User::Detector(group)))
-        });
-    mounts.chain(maps).chain(detectors).collect()
+        .filter_map(
+            |(group, _)| match detectors::choice(view, &group).transpose()? {
+                Ok(choice) => {
+                    wanted(choice.digest).then_some(Ok((choice.digest, User::Detector(group))))
+                }
+                Err(bad) => Some(Err(bad)),
+            },
+        );
+    mounts.chain(maps).map(Ok).chain(detectors).collect()
 }

@@ -83,19 +83,22 @@ fn find_idle(builder: &TransactionBuilder, new: &str) -> Option<(String, bool)> 
             && is_plain(view, &group)
             && count(view, &members) <= EARLY_MEMBERS_MAX
             && (view.children(&members, None, usize::MAX).iter())
-                .all(|id| budget.next().is_some() && is_dispensable(builder, &members, id));
+                .all(|id| budget.next().is_some() && is_dispensable(builder, &group, id));
         is_idle.then_some((group, !is_foreign))
     })
 }
 
 /// Returns whether the record of a gone member has neither a fence nor an operator's decision. Its
-/// offline delay does not matter, because the group has no partitions.
-fn is_dispensable(builder: &TransactionBuilder, members: &str, id: &str) -> bool {
-    StoredMember::at(builder.view(), &format!("{members}/{id}")).is_some_and(|stored| {
-        (stored.own_drain || !stored.record.draining)
-            && !stored.cordoned
-            && check_unfenced(builder, id, &stored.record).is_ok()
-    })
+/// offline delay does not matter, because the group has no partitions. A bad record can have either.
+fn is_dispensable(builder: &TransactionBuilder, group: &str, id: &str) -> bool {
+    StoredMember::read(builder.view(), group, id)
+        .ok()
+        .flatten()
+        .is_some_and(|stored| {
+            (stored.own_drain || !stored.record.draining)
+                && !stored.cordoned
+                && check_unfenced(builder, id, &stored.record).is_ok()
+        })
 }
 
 /// Returns whether a group exists, and the kernel may remove it with its last member.
@@ -124,7 +127,7 @@ pub(crate) fn check_removable(builder: &TransactionBuilder, group: &str) -> Resu
         return Err(Refusal::MemberInUse { group, member });
     }
     for id in view.children(&members, None, usize::MAX) {
-        if let Some(stored) = StoredMember::at(view, &format!("{members}/{id}")) {
+        if let Some(stored) = StoredMember::read(view, group, &id)? {
             check_unfenced(builder, &id, &stored.record)?;
         }
     }

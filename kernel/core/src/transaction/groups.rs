@@ -6,8 +6,8 @@
 
 use folkmoot_proto::access::Target;
 use folkmoot_proto::group::{
-    GroupConfig, GroupOperation, MemberRecord, MemberSpec, MemberState, check_name, group_path,
-    live_path, member_of_live_path, members_path,
+    GroupConfig, GroupOperation, MemberRecord, MemberSpec, MemberState, check_name, live_path,
+    member_of_live_path, members_path,
 };
 use folkmoot_proto::group_call::CordonMember;
 use folkmoot_proto::limits::{
@@ -24,9 +24,10 @@ use super::maps::{member_forgotten, member_joined};
 use super::sessions::end_session;
 use super::shares::Demand;
 use super::tree::{
-    check_children, check_count, check_limit, check_owner, check_value, delete_unchecked, put,
+    check_children, check_count, check_limit, check_owner, check_value, delete_unchecked,
 };
 use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes::{self, BadNode, KernelNode};
 use crate::state::{LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, View};
 
 /// Default time for which the partitions of an offline member wait for it, in milliseconds. A
@@ -66,14 +67,14 @@ pub(crate) fn configure(
 ) -> Result<(), Refusal> {
     config.validate().map_err(bad_member)?;
     make_group(builder, group)?;
-    put(builder, &group_path(group), json(&config), None)
+    kernel_nodes::group(group).write(builder, &config)
 }
 
 /// Lets a member keep its partitions and get no new ones, or ends that.
 pub(crate) fn cordon(builder: &mut TransactionBuilder, call: &CordonMember) -> Result<(), Refusal> {
     check_name("member", &call.member).map_err(bad_member)?;
     let member = Member::new(&call.group, &call.member);
-    let stored = StoredMember::at(builder.view(), &member.record);
+    let stored = member.record.read(builder.view())?;
     let mut stored = stored.ok_or_else(|| member.unknown())?;
     if core::mem::replace(&mut stored.cordoned, call.cordoned) == call.cordoned {
         return Ok(());
@@ -98,7 +99,10 @@ pub(crate) fn change_offline_delay(
         .children(&members_path(group), None, usize::MAX);
     let _ = builder.as_far_as_fits(ids, |builder, id| {
         let member = Member::new(group, &id);
-        let mut record = member.known(builder)?;
+        // A bad record keeps its deadline, and must not keep those of the members after it.
+        let Ok(Some(mut record)) = member.record(builder) else {
+            return Ok(());
+        };
         let until = record.offline_until.filter(|until| *until > now);
         let Some(until) = until.filter(|_| record.restart_delay_ms.is_none()) else {
             return Ok(());
@@ -129,12 +133,23 @@ pub(crate) struct StoredMember {
 }
 
 impl StoredMember {
-    pub(crate) fn at(view: &impl View, path: &str) -> Option<Self> {
-        match serde_json::from_slice(view.node(path)?.data) {
-            Ok(stored) => Some(stored),
-            Err(error) => panic!("cannot decode {path}, which only the kernel writes: {error}"),
-        }
+    pub(crate) fn read(view: &impl View, group: &str, id: &str) -> Result<Option<Self>, BadNode> {
+        kernel_nodes::member(group, id).holding().read(view)
     }
+}
+
+/// Removes a member whose record is bad (rule R76). A live member can own partitions, and needs a record.
+pub(super) fn discard_record(
+    builder: &mut TransactionBuilder,
+    group: &str,
+    id: &str,
+) -> Result<(), Refusal> {
+    let member = Member::new(group, id);
+    if member.lives_with(builder).is_some() {
+        return Err(member.lives());
+    }
+    remove_record(builder, group, id)?;
+    member_forgotten(builder, group, id)
 }
 
 /// Deletes the record of a member that is gone. The caller frees its number in the group's map.
@@ -143,7 +158,7 @@ pub(crate) fn remove_record(
     group: &str,
     member: &str,
 ) -> Result<(), Refusal> {
-    delete_unchecked(builder, &Member::new(group, member).record)
+    delete_unchecked(builder, Member::new(group, member).record.path())
 }
 
 /// Records that a member is offline, if this path was its live node.
@@ -156,8 +171,12 @@ pub(crate) fn live_node_removed(
         return Ok(());
     };
     let member = Member::new(group, member);
-    let Some(mut record) = member.record(builder) else {
-        panic!("live node {path} has no member record");
+    let mut record = match member.record(builder) {
+        Ok(Some(record)) => record,
+        Ok(None) => panic!("live node {path} has no member record"),
+        // The session must end, or it would keep its locks. The bad record stays, so the map remains
+        // suspended, and gives the member's partitions to nobody (rule R76).
+        Err(_) => return Ok(()),
     };
     let stamp = builder.stamp();
     let map = builder.view().map_of(group);
@@ -239,7 +258,8 @@ pub(crate) fn set_suspect(
     why: &str,
 ) -> Result<(), Refusal> {
     let member = Member::new(group, member);
-    let Some(mut record) = member.record(builder) else {
+    // A bad record gets no mark. A refusal would hold back the marks of other members (rule R76).
+    let Ok(Some(mut record)) = member.record(builder) else {
         return Ok(());
     };
     if record.session != Some(session) || record.suspect == suspect {
@@ -253,8 +273,8 @@ pub(crate) fn set_suspect(
 struct Member<'a> {
     group: &'a str,
     id: &'a str,
-    live: String,
-    record: String,
+    live: KernelNode<MemberSpec>,
+    record: KernelNode<StoredMember>,
 }
 
 impl<'a> Member<'a> {
@@ -262,8 +282,8 @@ impl<'a> Member<'a> {
         Self {
             group,
             id,
-            live: format!("{}/{id}", live_path(group)),
-            record: format!("{}/{id}", members_path(group)),
+            live: kernel_nodes::live_member(group, id),
+            record: kernel_nodes::member(group, id).holding(),
         }
     }
 
@@ -280,7 +300,7 @@ impl<'a> Member<'a> {
         }
         self.end_predecessor(builder, predecessor)?;
         make_group(builder, self.group)?;
-        if builder.view().node(&self.record).is_none() {
+        if builder.view().node(self.record.path()).is_none() {
             check_children(
                 "members of a group",
                 builder,
@@ -295,10 +315,10 @@ impl<'a> Member<'a> {
             memberships,
             SESSION_MEMBERSHIPS_MAX,
         )?;
-        check_owner(builder, session, &self.live)?;
+        check_owner(builder, session, self.live.path())?;
         self.put_spec(builder, spec, Some(session))?;
         let stamp = builder.stamp();
-        let before = self.record(builder);
+        let before = self.record(builder)?;
         let record =
             MemberRecord::joined(before.as_ref(), spec, session, stamp.zxid, stamp.wall_time);
         self.put_with(builder, &record, |failure_history, _| {
@@ -351,7 +371,7 @@ impl<'a> Member<'a> {
 
     fn leave(&self, builder: &mut TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
         self.check_own(builder, session)?;
-        delete_unchecked(builder, &self.live)?;
+        delete_unchecked(builder, self.live.path())?;
         let mut record = self.known(builder)?;
         let stamp = builder.stamp();
         record.end("left", stamp.log_time, stamp.wall_time);
@@ -366,7 +386,7 @@ impl<'a> Member<'a> {
         session: SessionId,
         drain: bool,
     ) -> Result<(), Refusal> {
-        let stored = StoredMember::at(builder.view(), &self.record);
+        let stored = self.record.read(builder.view())?;
         let mut stored = stored.ok_or_else(|| self.unknown())?;
         let is_of_operator = stored.record.draining && !stored.own_drain;
         stored.own_drain = drain
@@ -408,13 +428,13 @@ impl<'a> Member<'a> {
             return Err(self.lives());
         }
         check_unfenced(builder, self.id, &self.known(builder)?)?;
-        delete_unchecked(builder, &self.record)?;
+        delete_unchecked(builder, self.record.path())?;
         member_forgotten(builder, self.group, self.id)
     }
 
     /// Returns the session with which the member lives.
     fn lives_with(&self, builder: &TransactionBuilder) -> Option<SessionId> {
-        builder.view().node(&self.live)?.stat.ephemeral_owner
+        builder.view().node(self.live.path())?.stat.ephemeral_owner
     }
 
     fn check_own(&self, builder: &TransactionBuilder, session: SessionId) -> Result<(), Refusal> {
@@ -426,7 +446,7 @@ impl<'a> Member<'a> {
     }
 
     fn known(&self, builder: &TransactionBuilder) -> Result<MemberRecord, Refusal> {
-        self.record(builder).ok_or_else(|| self.unknown())
+        self.record(builder)?.ok_or_else(|| self.unknown())
     }
 
     fn lives(&self) -> Refusal {
@@ -443,8 +463,11 @@ impl<'a> Member<'a> {
         }
     }
 
-    fn record(&self, builder: &TransactionBuilder) -> Option<MemberRecord> {
-        StoredMember::at(builder.view(), &self.record).map(|stored| stored.record)
+    fn record(&self, builder: &TransactionBuilder) -> Result<Option<MemberRecord>, BadNode> {
+        Ok(self
+            .record
+            .read(builder.view())?
+            .map(|stored| stored.record))
     }
 
     /// The spec comes from the client, so the limit for values applies.
@@ -454,9 +477,9 @@ impl<'a> Member<'a> {
         spec: &MemberSpec,
         owner: Option<SessionId>,
     ) -> Result<(), Refusal> {
-        let bytes = json(spec);
+        let bytes = self.live.encode(spec);
         check_value(builder, &bytes)?;
-        put(builder, &self.live, bytes, owner)
+        self.live.write_encoded(builder, bytes, owner)
     }
 
     fn put_record(
@@ -474,7 +497,7 @@ impl<'a> Member<'a> {
         record: &MemberRecord,
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> Result<(), Refusal> {
-        let before = StoredMember::at(builder.view(), &self.record);
+        let before = self.record.read(builder.view())?;
         let (own_drain, cordoned, failure_history) = before
             .map(|it| (it.own_drain, it.cordoned, it.failure_history))
             .unwrap_or_default();
@@ -508,7 +531,7 @@ impl<'a> Member<'a> {
         builder: &mut TransactionBuilder,
         change: impl FnOnce(&mut FailureHistory, &MapConfig),
     ) -> Result<(), Refusal> {
-        let Some(mut stored) = StoredMember::at(builder.view(), &self.record) else {
+        let Some(mut stored) = self.record.read(builder.view())? else {
             return Ok(());
         };
         let failure_history = self.changed(builder, stored.failure_history, change);
@@ -537,11 +560,11 @@ impl<'a> Member<'a> {
         {
             why.clone_into(&mut stored.record.why);
         }
-        let mut bytes = json(&stored);
+        let mut bytes = self.record.encode(&stored);
         // Only a zone that consists of quotes leaves no room.
         if bytes.len() > MEMBER_RECORD_BYTES_MAX {
             stored.failure_history = FailureHistory::default();
-            bytes = json(&stored);
+            bytes = self.record.encode(&stored);
         }
         assert!(
             bytes.len() <= MEMBER_RECORD_BYTES_MAX,
@@ -549,7 +572,7 @@ impl<'a> Member<'a> {
             stored.record,
             bytes.len()
         );
-        put(builder, &self.record, bytes, None)
+        self.record.write_encoded(builder, bytes, None)
     }
 }
 
@@ -596,6 +619,7 @@ pub(crate) fn bad_member(reason: impl ToString) -> Refusal {
     Refusal::BadMember { reason }
 }
 
+/// Encodes a reply.
 pub(crate) fn json(value: &impl serde::Serialize) -> Vec<u8> {
     match serde_json::to_vec(value) {
         Ok(bytes) => bytes,

@@ -103,7 +103,8 @@ fn check_unrecorded<'a>(
     view: &impl View,
     mut paths: impl Iterator<Item = &'a String>,
 ) -> Result<(), Refusal> {
-    let roots = Vec::from_iter(apply::records(view).map(|(record, _)| record.root));
+    let roots = apply::records(view).map(|read| read.map(|(record, _)| record.root));
+    let roots: Vec<String> = roots.collect::<Result<_, _>>()?;
     let recorded = paths.find(|path| roots.iter().any(|root| is_within(path, root)));
     recorded.map_or(Ok(()), |path| {
         Err(needs_later_command(tree::parse(path)?.as_str()))

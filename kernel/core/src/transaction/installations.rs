@@ -3,11 +3,11 @@
 
 use folkmoot_proto::Digest;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::plugin_history::{Installation, Installations, installations_path};
+use folkmoot_proto::plugin_history::Installation;
 use folkmoot_proto::reply::Refusal;
 
 use super::TransactionBuilder;
-use super::maps::{put_json, read_json};
+use crate::state::kernel_nodes;
 use crate::state::{LEVEL_OF_PLUGIN_HISTORY, View};
 
 /// Records that a component is installed once more, if it has this name.
@@ -22,7 +22,10 @@ pub(super) fn record(
         return Ok(());
     }
     let now = Installation::new(builder.stamp().zxid, builder.stamp().wall_time);
-    change(builder, digest, |all| _ = all.insert(name, now))
+    let node = kernel_nodes::installations(digest);
+    let mut all = node.read(builder.view())?.unwrap_or_default();
+    all.insert(name, now);
+    node.update(builder, Some(&all))
 }
 
 /// Gives a component exactly these names, and drops the installations of others. Without a name, the
@@ -32,22 +35,18 @@ pub(super) fn set_names(
     digest: Digest,
     names: Vec<String>,
 ) -> Result<(), Refusal> {
-    change(builder, digest, |all| {
-        all.retain(|name, _| names.contains(name))
-    })?;
+    let node = kernel_nodes::installations(digest);
+    let kept = match node.read(builder.view()) {
+        // A removal does not need the value, so a bad one cannot keep the component (rule R76).
+        _ if names.is_empty() => None,
+        read => read?.map(|mut all| {
+            all.retain(|name, _| names.contains(name));
+            all
+        }),
+    };
+    node.update(builder, kept.filter(|all| !all.is_empty()).as_ref())?;
     builder.effect(match names.is_empty() {
         true => Effect::RemoveComponent { digest },
         false => Effect::NameComponent { digest, names },
     })
-}
-
-fn change(
-    builder: &mut TransactionBuilder,
-    digest: Digest,
-    edit: impl FnOnce(&mut Installations),
-) -> Result<(), Refusal> {
-    let path = installations_path(digest);
-    let mut all: Installations = read_json(builder.view(), &path).unwrap_or_default();
-    edit(&mut all);
-    put_json(builder, &path, (!all.is_empty()).then_some(&all))
 }

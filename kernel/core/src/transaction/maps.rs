@@ -127,39 +127,3 @@ pub(crate) fn visit_partitions<'a>(
         _ => ControlFlow::Break(()),
     });
 }
-
-/// Returns the entries of one of a map's notes.
-pub(crate) fn read_note<T: serde::de::DeserializeOwned>(view: &impl View, path: &str) -> Vec<T> {
-    read_json(view, path).unwrap_or_default()
-}
-
-/// Returns the value of a node that [`put_json`] has written.
-pub(crate) fn read_json<T: serde::de::DeserializeOwned>(view: &impl View, path: &str) -> Option<T> {
-    match serde_json::from_slice(view.node(path)?.data) {
-        Ok(value) => Some(value),
-        Err(error) => panic!("cannot decode {path}, which only the kernel writes: {error}"),
-    }
-}
-
-/// Replaces the entries of a note, if they differ. Without entries, its node is deleted.
-pub(crate) fn put_note<T: serde::Serialize>(
-    builder: &mut TransactionBuilder,
-    path: &str,
-    entries: &[T],
-) -> Result<(), Refusal> {
-    put_json(builder, path, (!entries.is_empty()).then_some(&entries))
-}
-
-/// Replaces the value of a node of the kernel, if it differs. Without a value, the node is deleted.
-pub(crate) fn put_json<T: serde::Serialize>(
-    builder: &mut TransactionBuilder,
-    path: &str,
-    value: Option<&T>,
-) -> Result<(), Refusal> {
-    match (builder.view().node(path), value.map(super::groups::json)) {
-        (None, None) => Ok(()),
-        (Some(_), None) => super::tree::delete_unchecked(builder, path),
-        (Some(node), Some(bytes)) if *node.data == *bytes => Ok(()),
-        (_, Some(bytes)) => super::tree::put(builder, path, bytes, None),
-    }
-}

@@ -7,6 +7,7 @@
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
 //! - [`shares`]: the part of a pool that a team can hold. `component_pool`: the room for components.
 //! - [`group_pool`]: the creation and the removal of groups.
+//! - `kernel_nodes`: the writes of the kernel's JSON nodes, and the deletion of a bad one.
 //! - [`succession`]: the recipes that can take over a mount.
 //! - `ttl`: writes with a time to live.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
@@ -28,6 +29,7 @@ pub(crate) mod group_pool;
 pub(crate) mod groups;
 pub(crate) mod import;
 mod installations;
+mod kernel_nodes;
 pub(crate) mod maps;
 pub(crate) mod policies;
 pub(crate) mod previous;

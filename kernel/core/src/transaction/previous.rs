@@ -8,6 +8,7 @@ use folkmoot_proto::reply::Refusal;
 use super::TransactionBuilder;
 use super::tree::{delete_unchecked, put};
 use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes;
 use crate::state::{LEVEL_OF_PLUGIN_HISTORY, Mount, View};
 
 /// Records the plugin of a mount that is about to become `next`.
@@ -55,7 +56,8 @@ fn remember(
         .map(|it| PreviousPlugin::decode(it.data));
     builder.restores_plugin =
         recorded == Some(next) && !mutation::is_on(Mutation::QuotaRefusesRollback);
-    put(builder, &path, present.encode(), None)
+    let name = path.rsplit('/').next().unwrap_or_default();
+    kernel_nodes::previous_plugin(name).write_encoded(builder, present.encode(), None)
 }
 
 /// Deletes the record of a user that ends. A mount must still exist, because its path decides the quota.

@@ -14,6 +14,7 @@ use super::sessions::end_session;
 use super::tree::{check_guards, check_value, delete_unchecked, put, writable};
 use super::{TransactionBuilder, below_mounts};
 use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes::{self, BadNode};
 use crate::state::{LEVEL_OF_REVOCATIONS, State, View};
 
 /// Returns the reply that names the session which an operation concerns.
@@ -38,7 +39,7 @@ pub(crate) fn revoke(
     };
     let session = holder.id;
     let due = builder.clock().plus_millis(u64::from(holder.timeout_ms));
-    let mut revocations = demands_on(builder.view(), session);
+    let mut revocations = read_demands(builder.view(), session)?;
     // A repeated revocation does not give the holder more time.
     if !revocations.covers(&path, token) {
         revocations.grants.push(Revocation { path, token, due });
@@ -93,10 +94,11 @@ impl LastDeadline {
 
 fn last_deadline(view: &impl View) -> Option<LogTime> {
     let names = view.children(REVOCATIONS, None, usize::MAX);
-    let nodes = names
+    // A session with a bad value is cut off at once, so no deadline is pending for it.
+    let demands = names
         .iter()
-        .filter_map(|name| view.node(&format!("{REVOCATIONS}/{name}")));
-    let grants = nodes.flat_map(|node| Revocations::parse(node.data).grants);
+        .filter_map(|name| kernel_nodes::revocations(name).read(view).ok()?);
+    let grants = demands.flat_map(|demands| demands.grants);
     grants.map(|grant| grant.due).max()
 }
 
@@ -121,22 +123,34 @@ fn store(
     if builder.view().node(REVOCATIONS).is_none() {
         put(builder, REVOCATIONS, Vec::new(), None)?;
     }
-    let value = json(revocations);
+    let node = kernel_nodes::revocations(session);
+    let value = node.encode(revocations);
     check_value(builder, &value)?;
     // The node is not ephemeral, because the session may have no room for another one.
-    put(builder, &Revocations::path(session), value, None)
+    node.write_encoded(builder, value, None)
 }
 
 /// Returns the demands on a session, without the grants that have ended.
+///
+/// If their value is bad, an operator has demanded something, but it is unknown what. A session that
+/// went on could keep a revoked grant for ever, so it expires, which meets any demand (rule R76).
 pub(crate) fn demands_on(view: &impl View, session: SessionId) -> Revocations {
-    let Some(path) = node_of(view, session) else {
-        return Revocations::default();
-    };
-    let value = view.node(&path).map_or(&[][..], |node| node.data);
-    let mut revocations = Revocations::parse(value);
+    read_demands(view, session).unwrap_or_else(|_| Revocations {
+        expiring: !mutation::is_on(Mutation::BadDemandsIgnored),
+        grants: Vec::new(),
+    })
+}
+
+fn read_demands(view: &impl View, session: SessionId) -> Result<Revocations, BadNode> {
+    if node_of(view, session).is_none() {
+        return Ok(Revocations::default());
+    }
+    let mut revocations = kernel_nodes::revocations(session)
+        .read(view)?
+        .unwrap_or_default();
     let lasts = |grant: &Revocation| view.grant(&grant.path) == Some(grant.token);
     revocations.grants.retain(lasts);
-    revocations
+    Ok(revocations)
 }
 
 /// Returns whether the leader must let the lease of a session run out.

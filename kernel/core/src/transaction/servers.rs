@@ -8,9 +8,8 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 
 use super::TransactionBuilder;
-use super::groups::json;
-use super::tree::{delete_unchecked, put};
-use crate::state::kernel_nodes::{MEMBERS, SERVERS};
+use super::tree::delete_unchecked;
+use crate::state::kernel_nodes::{MEMBERS, SERVERS, server_in};
 use crate::state::{LEVEL_OF_CLUSTER_RECORD, View};
 
 /// The value of a server's node.
@@ -24,13 +23,15 @@ struct ServerNode<'a> {
     role: Option<&'static str>,
 }
 
-fn node(server: &ServerRecord) -> Vec<u8> {
-    json(&ServerNode {
-        id: server.id,
-        peer_address: &server.peer_address,
-        client_address: &server.client_address,
-        role: (server.role != ServerRole::Voter).then(|| server.role.name()),
-    })
+impl<'a> From<&'a ServerRecord> for ServerNode<'a> {
+    fn from(server: &'a ServerRecord) -> Self {
+        Self {
+            id: server.id,
+            peer_address: &server.peer_address,
+            client_address: &server.client_address,
+            role: (server.role != ServerRole::Voter).then(|| server.role.name()),
+        }
+    }
 }
 
 /// Writes the nodes that differ from the servers of the cluster.
@@ -50,7 +51,11 @@ pub(crate) fn record_services(
     if builder.view().feature_level() < LEVEL_OF_CLUSTER_RECORD {
         return Ok(());
     }
-    let mut record = builder.view().cluster_record();
+    // A refusal would undo the nodes of the servers too, and a new record would forget the timeout of
+    // the gateway. The servers report again once an operator has deleted the bad one (rule R76).
+    let Ok(mut record) = builder.view().cluster_record() else {
+        return Ok(());
+    };
     record.expected.update(servers, reports);
     super::cluster::store(builder, &record)
 }
@@ -67,11 +72,7 @@ fn publish_in(
         }
     }
     for server in &servers.servers {
-        let (path, value) = (format!("{directory}/{}", server.id), node(server));
-        let node = builder.view().node(&path);
-        if node.is_none_or(|node| node.data != value) {
-            put(builder, &path, value, None)?;
-        }
+        server_in(directory, server.id).update(builder, Some(&ServerNode::from(server)))?;
     }
     Ok(())
 }

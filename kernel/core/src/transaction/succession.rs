@@ -2,31 +2,29 @@
 
 use folkmoot_proto::Digest;
 use folkmoot_proto::reply::{KernelRefusal, Refusal};
-use serde::{Deserialize, Serialize};
 
 use super::TransactionBuilder;
-use super::groups::json;
 use super::tree::{delete_unchecked, put};
 use crate::mutation::{self, Mutation};
-use crate::state::kernel_nodes::UNMOUNTED;
+use crate::state::kernel_nodes::{self, BadNode, KernelNode, RemovedRecipe, UNMOUNTED};
 use crate::state::{Component, LEVEL_OF_UNMOUNTED, Mount, View, progress};
 
 /// The number of removed mounts that are recorded. A further one replaces the oldest.
 const REMOVALS_MAX: usize = 1024;
 
-/// The recipe that has written the nodes which a removed mount leaves behind.
-#[derive(Serialize, Deserialize)]
-struct Removed {
-    name: String,
-    state_version: u64,
-}
-
-impl Removed {
-    /// Returns the record of a path, unless those nodes are gone.
-    fn at(view: &impl View, path: &str) -> Option<Self> {
-        let (record, node) = (view.node(&record_path(path))?, view.node(path)?);
-        let remain = node.stat.czxid < record.stat.mzxid && has_nodes(view, path);
-        serde_json::from_slice(record.data).ok().filter(|_| remain)
+impl RemovedRecipe {
+    /// Returns the record of a path, unless those nodes are gone. A bad record refuses the mount: any
+    /// recipe could otherwise take over the nodes, and ignore their holders (rule R76).
+    fn at(view: &impl View, path: &str) -> Result<Option<Self>, BadNode> {
+        let unmounted = record_of(path);
+        let Some(record) = view.node(unmounted.path()) else {
+            return Ok(None);
+        };
+        let is_older = view
+            .node(path)
+            .is_some_and(|node| node.stat.czxid < record.stat.mzxid);
+        let remain = is_older && has_nodes(view, path);
+        remain.then(|| unmounted.decode(record.data)).transpose()
     }
 
     /// Refuses a related recipe with another layout, because only an existing mount migrates.
@@ -49,7 +47,10 @@ impl Removed {
 
 /// Checks that a mount's next recipe honours the grants at its path, or that there are none.
 pub(crate) fn check(view: &impl View, next: &Mount) -> Result<(), Refusal> {
-    let (present, removed) = (recipe_at(view, &next.path), Removed::at(view, &next.path));
+    let (present, removed) = (
+        recipe_at(view, &next.path),
+        RemovedRecipe::at(view, &next.path)?,
+    );
     let former = present.map(Component::described_name);
     let former = former.or_else(|| Some(removed.as_ref()?.name.clone()));
     let (Some(former), Some(recipe)) = (former, view.component(next.digest)) else {
@@ -115,7 +116,7 @@ pub(crate) fn record_removal(builder: &mut TransactionBuilder, path: &str) -> Re
     let Some(recipe) = recipe_at(view, path).filter(|_| is_needed) else {
         return Ok(());
     };
-    let removed = Removed {
+    let removed = RemovedRecipe {
         name: recipe.described_name(),
         state_version: recipe.layout().state_version,
     };
@@ -128,22 +129,18 @@ pub(crate) fn record_removal(builder: &mut TransactionBuilder, path: &str) -> Re
     if builder.view().node(UNMOUNTED).is_none() {
         put(builder, UNMOUNTED, Vec::new(), None)?;
     }
-    put(builder, &record_path(path), json(&removed), None)
+    record_of(path).write(builder, &removed)
 }
 
 /// Deletes that record, when the path gets a mount again.
 pub(crate) fn forget_removal(builder: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
-    let record = record_path(path);
-    if builder.view().node(&record).is_some() {
-        delete_unchecked(builder, &record)?;
-    }
-    Ok(())
+    record_of(path).remove(builder)
 }
 
 fn recipe_at<'a>(view: &'a impl View, path: &str) -> Option<&'a Component> {
     view.component(view.mount_at(path)?.digest)
 }
 
-fn record_path(mount: &str) -> String {
-    format!("{UNMOUNTED}/{}", Digest::sha256(mount.as_bytes()))
+fn record_of(mount: &str) -> KernelNode<RemovedRecipe> {
+    kernel_nodes::unmounted(Digest::sha256(mount.as_bytes()))
 }

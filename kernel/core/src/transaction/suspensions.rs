@@ -7,18 +7,20 @@ use folkmoot_proto::split_last;
 use super::TransactionBuilder;
 use super::tree::{check, delete_unchecked, put};
 use crate::state::View;
-use crate::state::kernel_nodes::SUSPENDED;
+use crate::state::kernel_nodes::{self, SUSPENDED};
 
 /// Creates the node with this name.
 pub(crate) fn add(
     builder: &mut TransactionBuilder,
     name: &str,
-    value: Vec<u8>,
+    value: &impl serde::Serialize,
 ) -> Result<(), Refusal> {
     if builder.view().node(SUSPENDED).is_none() {
         put(builder, SUSPENDED, Vec::new(), None)?;
     }
-    put(builder, &format!("{SUSPENDED}/{name}"), value, None)
+    kernel_nodes::suspension(name)
+        .holding()
+        .write(builder, &value)
 }
 
 pub(super) fn is_suspension(path: &str) -> bool {

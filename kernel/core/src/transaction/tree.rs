@@ -13,7 +13,7 @@ use folkmoot_proto::{NodePath, PathError, SessionId, split_last};
 
 use super::below_mounts::check_not_waiting;
 use super::bounds::deletion_bytes;
-use super::{TransactionBuilder, access, suspensions};
+use super::{TransactionBuilder, access, kernel_nodes, suspensions};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::is_reserved;
 use crate::state::{LEVEL_OF_LARGE_WRITES, View, ephemeral_bytes, progress};
@@ -233,6 +233,12 @@ pub(crate) fn execute(
         }
         TreeOperation::Delete { path, expected } if suspensions::is_suspension(&path) => {
             suspensions::lift(builder, parse(&path)?.as_str(), expected)?;
+            Ok(TreeOutcome::Deleted)
+        }
+        TreeOperation::Delete { path, expected }
+            if kernel_nodes::is_discardable(builder.view(), &path) =>
+        {
+            kernel_nodes::discard(builder, session, parse(&path)?.as_str(), expected)?;
             Ok(TreeOutcome::Deleted)
         }
         TreeOperation::Delete { path, expected } => {

@@ -14,6 +14,9 @@ pub(super) fn report(problems: &Problems, bug: &Bug) {
         }
         Bug::Miscount(_) => "a record of the state had a wrong sum",
         Bug::Panic { .. } => "the leader panicked, and undid its unfinished work",
+        Bug::BadValue { .. } => {
+            "a node of the kernel has a bad value, so the leader suspended work"
+        }
         Bug::PanicInRead { .. } => "this server panicked, and refused a read",
     };
     tracing::error!("{what}: {bug}");

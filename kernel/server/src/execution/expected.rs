@@ -11,7 +11,10 @@ use crate::problems::ProblemKind;
 pub(super) fn review(state: &State, is_overdue: bool) -> Vec<((ProblemKind, String), String)> {
     let voters = review_voters(state.servers(), is_overdue);
     let mut found = Vec::from_iter(voters.map(|text| ((ProblemKind::Voters, String::new()), text)));
-    let expected = state.cluster_record().expected;
+    // `conditions` reports a bad record.
+    let Ok(expected) = state.cluster_record().map(|record| record.expected) else {
+        return found;
+    };
     for (service, wanted) in expected.missing() {
         let (name, (what, setting)) = (service.name(), describe(service));
         let lacking = expected.lacking(state.servers(), service);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use folkmoot_core::audit::Auditor;
 use folkmoot_core::execution::Execution;
 use folkmoot_core::state::chronicle::{FormerHolder, MoveStep};
+use folkmoot_core::state::founding::permitted_timeout_ms;
 use folkmoot_core::state::{Delta, Span, State, UnsortedDelta, View as _, ViewId, ViewRecords};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
@@ -100,10 +101,7 @@ impl StateRequest {
             }
             Self::Auditor(answer) => _ = answer.send(Auditor::after(state)),
             Self::Limits(answer) => _ = answer.send(vec![state.limits().clone()]),
-            Self::PermittedTimeout(answer) => {
-                let gateway_ms = state.cluster_record().gateway_timeout_ms;
-                let _ = answer.send(vec![state.limits().session_timeout_max_ms.max(gateway_ms)]);
-            }
+            Self::PermittedTimeout(answer) => _ = answer.send(vec![permitted_timeout_ms(state)]),
             Self::Holders(mount, name, answer) => {
                 let mount = state.mount_at(&mount).map(|mount| mount.id);
                 let holders = mount.map(|mount| execution.chronicle().holders(mount, name));

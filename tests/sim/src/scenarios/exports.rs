@@ -76,7 +76,8 @@ pub(super) fn a_marker_proves_only_its_own_closing() -> Result<(), String> {
         (Side::ZooKeeper, 1),
     ] {
         leader.call_ok(&mut client, give(side))?;
-        let missing = closed::missing_exports(leader.state(), "/zk/b", &tree);
+        let missing = closed::missing_exports(leader.state(), "/zk/b", &tree)
+            .map_err(|bad| bad.to_string())?;
         if missing.len() != count {
             return Err(format!("expected {count} missing exports: {missing:?}"));
         }
@@ -99,7 +100,7 @@ pub(super) fn an_export_tells_writers_from_possible_ones() -> Result<(), String>
         ("a last write within", "/zk/b", after, 1),
         ("a change during the export", "/zk/a", before, 1),
     ] {
-        let used = closed::in_use(leader.state(), top, own);
+        let used = closed::in_use(leader.state(), top, own).map_err(|bad| bad.to_string())?;
         if used.written.len() != count || !used.is_possible {
             return Err(format!("{case} gives {used:?}"));
         }

@@ -202,7 +202,9 @@ impl Cluster {
         };
         let mut ledger = ImportLedger::default();
         for name in self.leader.state().children(IMPORTS, None, usize::MAX) {
-            ledger.add(&self.list(&format!("{IMPORTS}/{name}")));
+            ledger
+                .add(&self.list(&format!("{IMPORTS}/{name}")))
+                .map_err(|bad| bad.to_string())?;
         }
         ledger.recognise(&survey);
         Ok(survey.plan(&ledger))

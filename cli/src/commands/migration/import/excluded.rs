@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use folkmoot_client::{Session, WatchOptions};
-use folkmoot_core::import_sides::{SIDES, closing_at, decode_sides};
+use folkmoot_core::ImportLedger;
+use folkmoot_core::import_sides::{closing_at, sides_among};
 use folkmoot_core::state::is_within;
 use folkmoot_proto::ErrorKind;
 use folkmoot_proto::import::{IMPORTS, Record, Transfer};
 use folkmoot_zookeeper::saved::export::excluded::exclusion;
 
 use super::pass::Pass;
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, bad_node};
 
 /// Returns the records that leave the excluded subtrees to ZooKeeper. A subtree that has moved in an
 /// import of its own is only skipped, and any other open copy is refused.
@@ -31,11 +32,10 @@ pub(super) async fn records(
     }
     let all = WatchOptions::children(IMPORTS).with_data();
     let nodes = session.snapshot(all).await?.nodes;
-    let sides = nodes.iter().find(|node| node.path == SIDES);
-    let sides = decode_sides(sides.map(|node| &node.data[..]));
-    let (moved, discarded): (Vec<Record>, Vec<Record>) = nodes
-        .iter()
-        .filter_map(|node| serde_json::from_slice::<Record>(&node.data).ok())
+    let sides = sides_among(&nodes).map_err(bad_node)?;
+    let records = ImportLedger::records_among(&nodes).map_err(bad_node)?;
+    let (moved, discarded): (Vec<Record>, Vec<Record>) = records
+        .into_iter()
         .filter(|it| scope.excludes(&it.root))
         .partition(|it| target.nodes.contains_key(&it.root));
     if let Some(path) = pass.extra().find(|path| {

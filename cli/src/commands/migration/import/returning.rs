@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use folkmoot_client::{Session, WatchOptions};
-use folkmoot_core::import_sides::{SIDES, closing_at, decode_sides};
+use folkmoot_core::import_sides::{closing_at, sides_among};
 use folkmoot_proto::import::IMPORTS;
 use folkmoot_zookeeper::saved::export::closed::Markers;
 
 use super::pass::Pass;
-use crate::failure::Failure;
+use crate::failure::{Failure, bad_node};
 
 pub(super) const NOT_INSTALLED: &str = "the subtree is closed, and the source does not continue from its export: \
     install that export in ZooKeeper, keep the cluster's nodes with `folkmoot export --reopen`, \
@@ -24,8 +24,7 @@ pub(super) async fn closed(
     let records = session
         .snapshot(WatchOptions::children(IMPORTS).with_data())
         .await?;
-    let sides = records.nodes.iter().find(|node| node.path == SIDES);
-    let sides = decode_sides(sides.map(|node| &node.data[..]));
+    let sides = sides_among(&records.nodes).map_err(bad_node)?;
     let (mut returning, mut lacks_export) = (BTreeSet::new(), false);
     let copies = pass.checked.nodes.iter().map(|node| &node.path);
     for path in pass.target.nodes.keys().chain(copies) {

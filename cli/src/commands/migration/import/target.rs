@@ -6,7 +6,7 @@ use std::time::Duration;
 use folkmoot_admin::inspect::sessions::upgrade_needed;
 use folkmoot_client::access::{AccessControl, Right};
 use folkmoot_client::{Call, CallError, ClientConfig, Refusal, Session, WatchError, WatchOptions};
-use folkmoot_core::state::{copied_bytes, is_within};
+use folkmoot_core::state::{copied_bytes, is_within, kernel_nodes};
 use folkmoot_proto::client::KernelOperation::{self, ImportApply, ImportCompare};
 use folkmoot_proto::import::{
     CopiedNode, Difference, IMPORTS, ITEMS_MAX, Present, Transfer, decode_items,
@@ -15,7 +15,7 @@ use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::zookeeper::GATEWAY_NODES;
 use folkmoot_proto::{ErrorKind, Zxid};
 
-use crate::failure::{Code, Failure, kernel_call_failure};
+use crate::failure::{Code, Failure, bad_node, kernel_call_failure};
 use crate::ui::progress::Progress;
 
 /// The size of a call's transaction, unless it has only one node. It fits in every cluster.
@@ -118,10 +118,10 @@ pub(super) fn call_failure(error: CallError) -> Failure {
 impl Target {
     pub(super) async fn read(session: &Session, top: &str) -> Result<Self, Failure> {
         let zxid = session.sync().await?;
-        let limits = session.get("/folkmoot/limits").await?.data;
-        let limits = serde_json::from_slice(&limits).map_err(|error| {
-            Code::BadReply.because(format!("cannot read the cluster's limits: {error}"))
-        })?;
+        let node = kernel_nodes::limits();
+        let limits = node
+            .decode(&session.get(node.path()).await?.data)
+            .map_err(bad_node)?;
         let mounts = session.mounts().await?.into_iter();
         let (snapshot, _) = match session.watch_and_read(WatchOptions::recursive(top)).await {
             Err(error @ WatchError::TimedOut { .. }) => {

@@ -13,7 +13,7 @@ use folkmoot_proto::{WallTime, Zxid, split_last};
 use super::check::Checked;
 use super::target::{Calls, Target, compare};
 use super::tree::find;
-use crate::failure::{Code, Failure, kernel_call_failure};
+use crate::failure::{Code, Failure, bad_node, kernel_call_failure};
 use crate::ui::progress::Progress;
 
 /// Returns whether the leader has refused a step because a node has changed since the survey.
@@ -55,10 +55,12 @@ impl<'a> Writer<'a> {
                 .snapshot(WatchOptions::children(path).with_data())
         };
         let mut ledger = ImportLedger::default();
-        for node in read(IMPORTS).await?.nodes {
-            let record = serde_json::from_slice::<Record>(&node.data);
-            if record.is_ok_and(|record| record.overlaps(&self.root)) {
-                ledger.add(&read(&node.path).await?.nodes);
+        let nodes = read(IMPORTS).await?.nodes;
+        for record in ImportLedger::records_among(&nodes).map_err(bad_node)? {
+            if record.overlaps(&self.root) {
+                ledger
+                    .add(&read(&record.path()).await?.nodes)
+                    .map_err(bad_node)?;
             }
         }
         Ok(ledger)

@@ -23,7 +23,7 @@ use super::import::transfer;
 use crate::args::Global;
 use crate::commands::backup;
 use crate::commands::session::time;
-use crate::failure::{Code, Failure, no_node};
+use crate::failure::{Code, Failure, bad_node, no_node};
 use crate::ui::progress::noting;
 use crate::ui::{Output, nodes, note};
 
@@ -156,12 +156,12 @@ async fn prepare<'a>(
     let (zxid, merged_zxid) = (state.zxid(), zookeeper.as_ref().map(|tree| tree.zxid));
     let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
     if let Some(tree) = &zookeeper {
-        for top in closed::missing_exports(&state, route.from, tree) {
+        for top in closed::missing_exports(&state, route.from, tree).map_err(bad_node)? {
             findings.add_for_all(Kind::MissingExport).paths.push(top);
         }
     }
     if !options.close {
-        let used = closed::in_use(&state, route.from, session.id());
+        let used = closed::in_use(&state, route.from, session.id()).map_err(bad_node)?;
         if used.is_possible && used.written.is_empty() {
             note(POSSIBLE_WRITER);
         }
@@ -283,6 +283,7 @@ fn failure(error: ExportError) -> Failure {
     match error {
         ExportError::NoNode(path) => no_node(&path),
         ExportError::Owned(_) => Code::Reserved.because(error),
+        ExportError::BadNode(bad) => bad_node(bad),
         ExportError::NoEpoch(_) => Code::Zookeeper.because(error),
         ExportError::BadSource(_) | ExportError::BadTarget(_) => Failure::configuration(error),
     }

@@ -7,14 +7,15 @@ use folkmoot_proto::{LogIndex, LogTime, Term, Tick, Zxid};
 
 use super::batch::{Batches, Unproposable};
 use super::suspensions::Suspensions;
-use crate::execution::ExecutionAction;
 use crate::execution::clock::{ActiveClock, Health, LogClock};
 use crate::execution::context::Context;
+use crate::execution::{Bug, ExecutionAction};
 use crate::inspection::Recorder;
 use crate::mutation::{self, Mutation};
 use crate::policy::client::{Asker, Question};
 use crate::policy::scheduler::PolicyScheduler;
 use crate::policy::{PolicyCall, PolicyCallId};
+use crate::state::kernel_nodes::BadNode;
 use crate::state::{Savepoint, Speculative, Stamp, View};
 use crate::transaction::TransactionBuilder;
 use crate::turn::{Turn, Work};
@@ -349,6 +350,11 @@ impl Turn for LeaderTurn<'_> {
 
     fn is_suspended(&self, work: &Work) -> bool {
         self.executor.suspensions.contains(work)
+    }
+
+    fn suspend(&mut self, work: Work, bad: BadNode) {
+        self.executor.suspensions.suspend(work.clone());
+        self.cx.report(Bug::BadValue { work, bad });
     }
 
     fn attempt(&mut self, work: Work) -> bool {

@@ -29,8 +29,9 @@ impl Leader {
             self.discard_overlay(cx);
         }
         self.mounts.publish_usage(cx.tick());
-        let has_work =
-            core::mem::take(&mut self.has_restarted) || Jobs::are_ready(self, cx, plugins);
+        let has_work = core::mem::take(&mut self.has_restarted)
+            || self.executor.suspensions.has_unreviewed()
+            || Jobs::are_ready(self, cx, plugins);
         (has_work && self.executor.may_execute(cx))
             || (!self.requests.is_empty() && self.executor.may_execute_requests(cx))
     }

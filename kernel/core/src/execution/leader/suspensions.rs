@@ -6,7 +6,7 @@ use folkmoot_proto::Tick;
 use folkmoot_proto::reply::Refusal;
 
 use crate::mutation::{self, Mutation};
-use crate::state::kernel_nodes::SUSPENDED;
+use crate::state::kernel_nodes::{self, SUSPENDED};
 use crate::state::{LEVEL_OF_SUSPENSIONS, View};
 use crate::transaction::{TransactionBuilder, revocations, suspensions};
 use crate::turn::Work;
@@ -64,9 +64,18 @@ impl Suspensions {
     /// second one suspends the work.
     pub(super) fn strike(&mut self, work: &Work, now: Tick) {
         if *work != Work::Connection && self.strikes.insert(work.clone(), now).is_some() {
-            self.unlogged.insert(work.clone());
-            self.review_soon();
+            self.suspend(work.clone());
         }
+    }
+
+    pub(super) fn suspend(&mut self, work: Work) {
+        self.unlogged.insert(work);
+        self.review_soon();
+    }
+
+    /// Returns whether work was suspended since the last review, which gives it a node.
+    pub(super) fn has_unreviewed(&self) -> bool {
+        self.reviewed.is_none() && !self.unlogged.is_empty()
     }
 
     pub(super) fn review_soon(&mut self) {
@@ -87,11 +96,13 @@ impl Suspensions {
     pub(super) fn review(&mut self, view: &impl View, now: Tick) -> Vec<Work> {
         self.reviewed = Some(now);
         let names = view.children(SUSPENDED, None, usize::MAX).into_iter();
-        let paths = names.map(|name| format!("{SUSPENDED}/{name}"));
-        // A later release can have other kinds of work.
-        let read =
-            |path: String| Some((serde_json::from_slice(view.node(&path)?.data).ok()?, path));
-        let former = core::mem::replace(&mut self.logged, paths.filter_map(read).collect());
+        // A later release can have other kinds of work, so a value that cannot be decoded is no error.
+        // If it stood for work of this release, that work meets its bug again, and is suspended anew.
+        let read = |name: String| {
+            let node = kernel_nodes::suspension(name).holding::<Work>();
+            Some((node.read(view).ok()??, node.path().to_owned()))
+        };
+        let former = core::mem::replace(&mut self.logged, names.filter_map(read).collect());
         (self.unlogged).retain(|work| !self.logged.contains_key(work) && work.has_subject(view));
         self.forget_old_strikes(now);
         let lifted = former.into_keys();
@@ -132,7 +143,7 @@ impl Change {
                 if let Work::Request { session, .. } = work {
                     revocations::let_expire(builder, session)?;
                 }
-                suspensions::add(builder, &work.name(), work.to_string().into_bytes())
+                suspensions::add(builder, &work.name(), &work)
             }
             Self::Remove(path) => suspensions::lift(builder, &path, None),
         }

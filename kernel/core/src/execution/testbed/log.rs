@@ -1,14 +1,16 @@
 //! The consensus of a testbed: it elects, appends, refuses and confirms as the test requires.
 
 use bytes::Bytes;
+use folkmoot_proto::batch::{Batch, Txn};
+use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::servers::Servers;
-use folkmoot_proto::{LogIndex, ServerId, Term, Zxid};
+use folkmoot_proto::{LogIndex, ServerId, Term, Zxid, split_last};
 use folkmoot_replication::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch};
 
 use super::{Plugins, Testbed};
 use crate::mutation::{self, Mutation};
-use crate::state::FEATURE_LEVEL;
+use crate::state::{FEATURE_LEVEL, View};
 
 /// The treatment of proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +110,47 @@ impl<P: Plugins> Testbed<P> {
             feature_level: Some(FEATURE_LEVEL),
             ..self.state(ServerId(1)).servers().clone()
         });
+    }
+
+    /// Commits any value for a node, as a leader with a bug would, and elects `leader` after it.
+    /// That server must have applied the whole log.
+    ///
+    /// # Panics
+    ///
+    /// If the node's parent does not exist.
+    pub fn overwrite(&mut self, leader: ServerId, path: &str, value: &[u8]) {
+        self.depose();
+        let state = self.state(leader);
+        let parent = split_last(path).and_then(|(parent, _)| state.node(parent));
+        let (node, path, data) = (state.node(path), path.to_owned(), value.to_vec());
+        let effects = vec![match (node, parent) {
+            (Some(node), _) => Effect::SetNode {
+                path,
+                data,
+                version: node.stat.version + 1,
+            },
+            (None, Some(parent)) => Effect::CreateNode {
+                path,
+                data,
+                owner: None,
+                parent_cversion: parent.stat.cversion + 1,
+                parent_sequence: None,
+            },
+            (None, None) => panic!("{path} has no parent"),
+        }];
+        let batch = Batch {
+            term: self.term,
+            base_zxid: state.zxid(),
+            first_zxid: state.zxid().next(),
+            log_time: state.log_time(),
+            wall_time: self.now().wall,
+            txns: vec![Txn {
+                effects,
+                ..Txn::default()
+            }],
+        };
+        self.append(EntryKind::Batch, batch.last_zxid(), batch.encode().into());
+        self.change_leader(leader);
     }
 
     pub(super) fn propose(&mut self, id: ServerId, batch: ProposedBatch) {

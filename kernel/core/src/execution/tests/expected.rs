@@ -14,7 +14,12 @@ fn configure(cluster: &mut Cluster, id: u64, services: &[Service]) {
 }
 
 fn missing(cluster: &Cluster) -> Vec<(Service, usize)> {
-    cluster.state(server(1)).cluster_record().expected.missing()
+    cluster
+        .state(server(1))
+        .cluster_record()
+        .unwrap()
+        .expected
+        .missing()
 }
 
 fn change(cluster: &mut Cluster, edit: impl FnOnce(&mut Servers)) {

@@ -25,6 +25,7 @@ mod expected;
 mod expiry_under_load;
 mod groups;
 mod imports;
+mod kernel_nodes;
 mod large_writes;
 mod listeners;
 mod log;

@@ -1,6 +1,6 @@
 //! Switches off each rule in turn, and checks that its test fails.
 
-use super::partitions::{merges, moves, names, plans, proposals, retention, updates};
+use super::partitions::{bad_values, merges, moves, names, plans, proposals, retention, updates};
 use super::{
     bounds, detectors::verdicts, expiry_under_load as load, log, outages, sessions, streams, waits,
 };
@@ -242,6 +242,10 @@ const TESTS: &[(Mutation, fn())] = &[
     (
         Mutation::SuspensionUnlogged,
         super::panics::r63_no_later_leader_repeats_a_deletion_that_panics,
+    ),
+    (
+        Mutation::BadSidesAreOpen,
+        bad_values::r76_a_bad_value_of_any_kind_stops_only_what_needs_it_until_its_repair,
     ),
 ];
 

@@ -157,6 +157,7 @@ impl Run {
         for (member, presence) in &mut situation.members {
             presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
         }
+        self.roster.check()?;
         let step = transition(before, event, &situation);
 
         // These two come before the write, which stops counting a move that has timed out. A member's
@@ -258,6 +259,7 @@ impl Run {
         self,
         builder: &mut TransactionBuilder,
     ) -> Result<(), Refusal> {
+        self.roster.check()?;
         if !self.removed.is_empty() {
             builder.effect(Effect::RemovePartitions {
                 map: self.map,

@@ -20,6 +20,7 @@ use super::preview::{Preview, scores};
 use super::{Plan, Planned, check, fallback};
 use crate::partitions::Maps;
 use crate::partitions::assignment::owner_first;
+use crate::partitions::check_map;
 use crate::partitions::moves::urgency::Members;
 use crate::partitions::ranges::notes::RangeNotes;
 use crate::partitions::ranges::proposals;
@@ -73,6 +74,8 @@ impl Maps {
         group: &str,
         trigger: &'static str,
     ) -> Option<(PlanQuestion, Vec<Table>)> {
+        // A map with a bad value makes no plans, so there is nothing to compare.
+        check_map(turn.view().base(), group).ok()?;
         let (Preview { map, rows }, tables) = self.preview(turn, group, trigger)?;
         let record = turn.view().map(map)?;
         let roster = MemberCache::for_plan(turn.view(), (map, record), turn.log_time());

@@ -12,15 +12,16 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::partition::{
-    Declined, MapRecord, MemberIndex, PartitionId, PartitionRecord, Replica, declined_path,
+    Declined, MapRecord, MemberIndex, PartitionId, PartitionRecord, Replica,
 };
 
 use super::counts::Counts;
 use crate::mutation::{self, Mutation};
 use crate::partitions::assignment::replica_on;
+use crate::partitions::readable::checked;
+use crate::partitions::requests::declines;
 use crate::partitions::roster::MemberView;
 use crate::state::View;
-use crate::transaction::maps::read_note;
 
 /// The way in which a member has declined a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub(in crate::partitions) fn for_plan(
     facts: &BTreeMap<MemberIndex, MemberView>,
 ) -> BTreeMap<PartitionId, Vec<MemberIndex>> {
     let mut decliners = BTreeMap::new();
-    let note: Vec<Declined> = read_note(view, &declined_path(&record.group));
+    let note = checked(declines::read(view, &record.group));
     let flapping = facts.iter().filter(|(_, it)| it.flaps && it.lives());
     let flapping = Vec::from_iter(flapping.map(|(member, _)| *member));
     // This is the usual case, which must not pay for the count of capacities below.

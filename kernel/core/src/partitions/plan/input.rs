@@ -26,6 +26,7 @@ use crate::partitions::loads::{LoadRows, sample_table};
 use crate::partitions::moves::outcomes::{FAILED_MOVE_MS, FailedMoves, UnderWay};
 use crate::partitions::ranges::loads::{RangeLoads, Sample};
 use crate::partitions::ranges::notes;
+use crate::partitions::readable::checked;
 use crate::partitions::roster::{MemberCache, MemberView};
 use crate::policy::{Cells, Table};
 use crate::state::{Key, Value, View};
@@ -109,7 +110,7 @@ impl PlanInput {
     ) -> Self {
         let roster = MemberCache::for_plan(view, (map, record), now);
         let member_rows = roster.known().keys().copied().zip(0..).collect();
-        let merges = notes::merging(view, &record.group);
+        let merges = checked(notes::merging(view, &record.group));
         Self {
             map,
             group: record.group.clone(),
@@ -121,7 +122,7 @@ impl PlanInput {
             roster,
             member_rows,
             failed_moves: failed_moves.clone(),
-            limits: notes::limits(view, &record.group),
+            limits: checked(notes::limits(view, &record.group)),
             merging: merges
                 .iter()
                 .flat_map(|it| [it.partition, it.into])

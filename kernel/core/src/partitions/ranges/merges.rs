@@ -8,7 +8,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group_call::MergeRanges;
 use folkmoot_proto::partition::{
     Assignment, Declined, MapRecord, Merging, Move, MovePhase, MoveReason, Origin, PartitionId,
-    PartitionKey, PartitionRecord, abandoned_merges_path, merging_path,
+    PartitionKey, PartitionRecord,
 };
 use folkmoot_proto::reply::Refusal;
 
@@ -22,9 +22,9 @@ use crate::partitions::moves::urgency::Members;
 use crate::partitions::plan::check::same_members;
 use crate::partitions::requests::operations::{bad, busy, known_map, known_partition, run};
 use crate::partitions::transition::Event;
+use crate::state::kernel_nodes;
 use crate::state::{LEVEL_OF_REPLICA_STATES, View};
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::{put_note, read_note};
 use crate::transaction::tree::check_count;
 
 /// The most merges that wait in one map. One transaction can end them all.
@@ -164,10 +164,10 @@ impl<'a> Pair<'a> {
         if self.is_aligned() {
             return self.complete(builder, group);
         }
-        let mut merging = notes::merging(builder.view(), group);
+        let mut merging = notes::merging(builder.view(), group)?;
         merging.push(self.merge.clone());
         check_count("waiting merges of a map", merging.len(), MERGING_MAX)?;
-        put_note(builder, &merging_path(group), &merging)?;
+        kernel_nodes::merging(group).update_entries(builder, merging)?;
         let (partition, reason) = (self.merge.partition, move_reason(self.merge));
         let target = owner_first(&self.kept.assignment);
         run.explain(
@@ -259,7 +259,7 @@ pub(crate) fn request(builder: &mut TransactionBuilder, call: &MergeRanges) -> R
     pair.union().ok_or_else(|| no_neighbours(merge))?;
     let (mut run, notes) = (
         run(builder, map),
-        RangeNotes::read(builder.view(), &call.group),
+        RangeNotes::try_read(builder.view(), &call.group)?,
     );
     let checked = pair.check_new(&mut run.members(builder.view()), &notes);
     checked.map_err(|(id, reason)| busy(&record, id, reason))?;
@@ -276,11 +276,11 @@ pub(in crate::partitions) fn forget(
     group: &str,
     partition: PartitionId,
 ) -> Result<(), Refusal> {
-    let mut merging = notes::merging(builder.view(), group);
+    let mut merging = notes::merging(builder.view(), group)?;
     let ended = merging.extract_if(.., |it| it.partition == partition);
     let ended = ended.map(|it| (it, format!("an operator has moved partition {partition}")));
     note_abandoned(builder, group, ended.collect());
-    put_note(builder, &merging_path(group), &merging)
+    kernel_nodes::merging(group).update_entries(builder, merging)
 }
 
 /// Records the causes of abandoned merges, and forgets the oldest ones.
@@ -288,12 +288,13 @@ fn note_abandoned(builder: &mut TransactionBuilder, group: &str, ended: Vec<(Mer
     if ended.is_empty() || builder.view().feature_level() < LEVEL_OF_REPLICA_STATES {
         return;
     }
-    let path = abandoned_merges_path(group);
-    let mut note: Vec<(Merging, String)> = read_note(builder.view(), &path);
+    let node = kernel_nodes::abandoned_merges(group);
+    // The note only explains the past, so a bad one is replaced (rule R76).
+    let mut note = node.read(builder.view()).ok().flatten().unwrap_or_default();
     note.extend(ended);
     note.drain(..note.len().saturating_sub(MERGING_MAX));
     // A merge must end even if there is no room for its cause.
-    let _ = builder.as_far_as_fits([note], |builder, note| put_note(builder, &path, &note));
+    let _ = builder.as_far_as_fits([note], |builder, note| node.update_entries(builder, note));
 }
 
 /// Completes the merges whose moves have arrived, and abandons those that cannot succeed. The moves have ended in
@@ -341,7 +342,7 @@ pub(in crate::partitions) fn advance(
             (Ok(pair), Some(it))
                 if same_members(&it.target, &owner_first(&pair.kept.assignment)) =>
             {
-                waiting.push(merge);
+                waiting.push(merge.clone());
                 continue;
             }
             (Ok(_), Some(_)) => format!("the replicas of partition {} have changed", merge.into),
@@ -353,7 +354,7 @@ pub(in crate::partitions) fn advance(
         }
         abandoned.push((merge.clone(), cause));
     }
-    put_note(builder, &merging_path(group), &waiting)?;
+    kernel_nodes::merging(group).update_entries(builder, waiting)?;
     run.finish(builder)?;
     note_abandoned(builder, group, abandoned);
     Ok(())

@@ -1,17 +1,16 @@
 //! The nodes that record the limits, the waiting merges and the origins of a map's ranges (rule R66).
 
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
-use folkmoot_proto::partition::{
-    Declined, Merging, Origin, PartitionId, RangeLimits, abandoned_merges_path, declined_path,
-    hot_keys_path, merging_path, origins_path, range_limits_path,
-};
+use folkmoot_proto::partition::{Declined, Merging, Origin, PartitionId, RangeLimits};
 use folkmoot_proto::reply::Refusal;
 
 use crate::mutation::{self, Mutation};
+use crate::partitions::readable::checked;
+use crate::partitions::requests::declines;
+use crate::state::kernel_nodes::{self, BadNode};
 use crate::state::{LEVEL_OF_RANGES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::group_pool::count;
-use crate::transaction::maps::{put_json, read_json, read_note};
 
 /// The most origins of one map. Watchers of the group receive them, and one transaction removes them.
 const ORIGINS_MAX: u64 = 1024;
@@ -27,29 +26,40 @@ pub(in crate::partitions) struct RangeNotes {
 }
 
 impl RangeNotes {
+    /// Returns the notes of a map whose nodes were checked.
     pub(in crate::partitions) fn read(view: &impl View, group: &str) -> Self {
+        checked(Self::try_read(view, group))
+    }
+
+    pub(in crate::partitions) fn try_read(view: &impl View, group: &str) -> Result<Self, BadNode> {
         let (min, max) = (1, MAP_PARTITIONS_MAX as u32);
-        let limits = match limits(view, group) {
+        let limits = match limits(view, group)? {
             None if mutation::is_on(Mutation::RangesWithoutOptIn) => Some(RangeLimits { min, max }),
             Some(_) if mutation::is_on(Mutation::RangesBeyondLimits) => {
                 Some(RangeLimits { min, max })
             }
             limits => limits,
         };
-        Self {
+        Ok(Self {
             limits,
-            merging: merging(view, group),
-            declined: read_note(view, &declined_path(group)),
-        }
+            merging: merging(view, group)?,
+            declined: declines::read(view, group)?,
+        })
     }
 }
 
-pub(in crate::partitions) fn limits(view: &impl View, group: &str) -> Option<RangeLimits> {
-    read_json(view, &range_limits_path(group))
+pub(in crate::partitions) fn limits(
+    view: &impl View,
+    group: &str,
+) -> Result<Option<RangeLimits>, BadNode> {
+    kernel_nodes::range_limits(group).read(view)
 }
 
-pub(in crate::partitions) fn merging(view: &impl View, group: &str) -> Vec<Merging> {
-    read_note(view, &merging_path(group))
+pub(in crate::partitions) fn merging(
+    view: &impl View,
+    group: &str,
+) -> Result<Vec<Merging>, BadNode> {
+    Ok(kernel_nodes::merging(group).read(view)?.unwrap_or_default())
 }
 
 pub(in crate::partitions) fn is_merging(merging: &[Merging], id: PartitionId) -> bool {
@@ -66,20 +76,20 @@ pub(super) fn put_origin(
     if builder.view().feature_level() < LEVEL_OF_RANGES {
         return Ok(());
     }
-    let parent = origins_path(group);
-    put_json(builder, &parent, Some(&()))?;
+    let parent = kernel_nodes::origins(group);
+    parent.update(builder, Some(&()))?;
     for id in &origin.from {
-        delete(builder, &format!("{parent}/{id}"))?;
+        kernel_nodes::origin(group, id).remove(builder)?;
     }
     for id in new {
-        put_json(builder, &format!("{parent}/{id}"), Some(origin))?;
+        kernel_nodes::origin(group, id).update(builder, Some(origin))?;
     }
-    if count(builder.view(), &parent) > ORIGINS_MAX {
-        let mut ids = builder.view().children(&parent, None, usize::MAX);
+    if count(builder.view(), parent.path()) > ORIGINS_MAX {
+        let mut ids = builder.view().children(parent.path(), None, usize::MAX);
         // The sort is stable, so this is the order of the numbers.
         ids.sort_by_key(String::len);
         for id in ids.iter().take(ORIGINS_FORGOTTEN) {
-            delete(builder, &format!("{parent}/{id}"))?;
+            kernel_nodes::origin(group, id).remove(builder)?;
         }
     }
     Ok(())
@@ -90,7 +100,7 @@ pub(in crate::partitions) fn forget_hot_keys(
     builder: &mut TransactionBuilder,
     group: &str,
 ) -> Result<(), Refusal> {
-    delete(builder, &hot_keys_path(group))
+    kernel_nodes::hot_keys(group).remove(builder)
 }
 
 /// Removes all of these nodes.
@@ -98,20 +108,13 @@ pub(in crate::partitions) fn remove(
     builder: &mut TransactionBuilder,
     group: &str,
 ) -> Result<(), Refusal> {
-    let parent = origins_path(group);
-    for id in builder.view().children(&parent, None, usize::MAX) {
-        delete(builder, &format!("{parent}/{id}"))?;
+    let parent = kernel_nodes::origins(group);
+    for id in builder.view().children(parent.path(), None, usize::MAX) {
+        kernel_nodes::origin(group, id).remove(builder)?;
     }
-    let paths = [
-        parent,
-        range_limits_path(group),
-        merging_path(group),
-        abandoned_merges_path(group),
-        hot_keys_path(group),
-    ];
-    paths.iter().try_for_each(|path| delete(builder, path))
-}
-
-fn delete(builder: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
-    put_json::<()>(builder, path, None)
+    parent.remove(builder)?;
+    kernel_nodes::range_limits(group).remove(builder)?;
+    kernel_nodes::merging(group).remove(builder)?;
+    kernel_nodes::abandoned_merges(group).remove(builder)?;
+    kernel_nodes::hot_keys(group).remove(builder)
 }

@@ -8,9 +8,7 @@ mod tables;
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::MapId;
-use folkmoot_proto::partition::{
-    HotKey, MemberIndex, Merging, PartitionId, RangeLimits, hot_keys_path,
-};
+use folkmoot_proto::partition::{HotKey, MemberIndex, Merging, PartitionId, RangeLimits};
 use folkmoot_proto::reply::Refusal;
 use serde_json::{Value, json};
 
@@ -26,8 +24,8 @@ use crate::partitions::plan::input::Rows;
 use crate::partitions::ranges;
 use crate::policy::Table;
 use crate::state::View;
+use crate::state::kernel_nodes;
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::{put_note, read_note};
 use crate::turn::Turn;
 
 /// The size from which a transaction takes no further proposal. One more fits into the smallest one.
@@ -305,12 +303,14 @@ impl Proposals {
         if !self.merges.is_empty() {
             turn.transact(|builder| self.merge(builder, (map, group)));
         }
-        let path = hot_keys_path(group);
-        if let Some(hot) = self
-            .hot
-            .filter(|hot| is_news(&read_note(turn.view(), &path), hot))
-        {
-            turn.transact(|builder| put_note(builder, &path, &hot));
+        let node = kernel_nodes::hot_keys(group);
+        // The note only reports, so a bad one is replaced (rule R76).
+        let differs = |hot: &Vec<HotKey>| {
+            let known = node.read(turn.view()).map(Option::unwrap_or_default);
+            known.map_or(true, |known| is_news(&known, hot))
+        };
+        if let Some(hot) = self.hot.filter(differs) {
+            turn.transact(|builder| node.update_entries(builder, hot));
         }
         Vec::from_iter(self.dropped.0)
     }

@@ -3,9 +3,7 @@
 
 use folkmoot_proto::group_call::{Decline, DeclineKind, DeclinePartitions, Partitions};
 use folkmoot_proto::limits::MAP_DECLINED_MAX;
-use folkmoot_proto::partition::{
-    Assignment, Declined, MapRecord, MemberIndex, PartitionId, declined_path,
-};
+use folkmoot_proto::partition::{Assignment, Declined, MapRecord, MemberIndex, PartitionId};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, SessionId, Zxid};
 
@@ -14,9 +12,9 @@ use crate::partitions::assignment::replica_on;
 use crate::partitions::moves::run::Run;
 use crate::partitions::transition::Event;
 use crate::state::View;
+use crate::state::kernel_nodes::{self, BadNode};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::failures::Failure;
-use crate::transaction::maps::{put_note, read_note};
 use crate::transaction::tree::check_count;
 
 /// The time for which a member does not get a partition at which it has failed, even if no other member
@@ -24,6 +22,12 @@ use crate::transaction::tree::check_count;
 const FAILED_MS: u64 = 10_000;
 /// The time for which a member does not get a partition that it has given back, unless that lacks a replica.
 const GIVEN_BACK_MS: u64 = 600_000;
+
+pub(in crate::partitions) fn read(view: &impl View, group: &str) -> Result<Vec<Declined>, BadNode> {
+    Ok(kernel_nodes::declined(group)
+        .read(view)?
+        .unwrap_or_default())
+}
 
 /// Executes a member's declines. Those about replicas that it does not have are ignored.
 pub(crate) fn execute(
@@ -34,8 +38,7 @@ pub(crate) fn execute(
     check_count("declined partitions", call.declines.len(), MAP_DECLINED_MAX)?;
     let (map, record) = known_map(builder, &call.group)?;
     let member = reporter(builder, session, &record, &call.member)?;
-    let path = declined_path(&call.group);
-    let mut note: Vec<Declined> = read_note(builder.view(), &path);
+    let mut note = read(builder.view(), &call.group)?;
     let mut run = run(builder, map);
     let mut completed = completed(builder.view(), (map, &record), &note);
     let facts = run.roster().member(builder.view(), &record, member.0);
@@ -68,7 +71,7 @@ pub(crate) fn execute(
         partitions.extend(is_taken.then_some(partition));
     }
     run.finish(builder)?;
-    put_note(builder, &path, &note)?;
+    kernel_nodes::declined(&call.group).update_entries(builder, note)?;
     Ok(Partitions { partitions })
 }
 
@@ -173,8 +176,7 @@ pub(in crate::partitions) fn pass_on(
     from: &[PartitionId],
     to: &[PartitionId],
 ) -> Result<(), Refusal> {
-    let path = declined_path(group);
-    let mut note: Vec<Declined> = read_note(builder.view(), &path);
+    let mut note = read(builder.view(), group)?;
     for entry in Vec::from_iter(note.extract_if(.., |it| from.contains(&it.partition))) {
         for &partition in to {
             remember(
@@ -187,7 +189,7 @@ pub(in crate::partitions) fn pass_on(
             );
         }
     }
-    put_note(builder, &path, &note)
+    kernel_nodes::declined(group).update_entries(builder, note)
 }
 
 /// Removes the entries that have ended.
@@ -195,8 +197,8 @@ pub(in crate::partitions) fn end(
     builder: &mut TransactionBuilder,
     group: &str,
 ) -> Result<(), Refusal> {
-    let (path, now) = (declined_path(group), builder.stamp().log_time);
-    let mut note: Vec<Declined> = read_note(builder.view(), &path);
+    let now = builder.stamp().log_time;
+    let mut note = read(builder.view(), group)?;
     note.retain(|it| it.until > now);
-    put_note(builder, &path, &note)
+    kernel_nodes::declined(group).update_entries(builder, note)
 }

@@ -69,14 +69,24 @@ fn put_notes(
     call: &EnsureMap,
 ) -> Result<bool, Refusal> {
     let (group, settings) = (call.group.as_str(), &call.settings);
+    // A request that names the setting replaces a bad value, which is its repair (rule R76).
     let on_loss = settings
         .on_loss
-        .filter(|it| *it != loss::setting(builder.view(), group));
+        .filter(|it| Ok(*it) != loss::setting(builder.view(), group));
     if let Some(on_loss) = on_loss {
         check_level(builder.view(), LEVEL_OF_REPLICA_STATES)?;
         loss::put(builder, group, on_loss)?;
     }
-    let before = notes::limits(builder.view(), group);
+    let names_limits = settings.fixed_ranges
+        || settings
+            .min_partitions
+            .or(settings.max_partitions)
+            .is_some();
+    let before = match notes::limits(builder.view(), group) {
+        // Each replica of a service sends this request at its start. Limits that it leaves alone must not refuse it.
+        Err(_) if !names_limits => return Ok(on_loss.is_some()),
+        read => read?,
+    };
     let after = limits(before, settings)?;
     if after != before {
         check_level(builder.view(), LEVEL_OF_RANGES)?;

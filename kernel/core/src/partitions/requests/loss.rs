@@ -3,19 +3,20 @@
 use folkmoot_proto::Zxid;
 use folkmoot_proto::group_call::{AcceptLoss, Partitions, SetOnLoss};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
-use folkmoot_proto::partition::{MapConfig, MapRecord, OnLoss, PartitionRecord, on_loss_path};
+use folkmoot_proto::partition::{MapConfig, MapRecord, OnLoss, PartitionRecord};
 use folkmoot_proto::reply::Refusal;
 
 use super::operations::{bad, known_map, known_partition, run};
 use crate::partitions::assignment::replica_on;
 use crate::partitions::transition::Event;
 use crate::state::View;
+use crate::state::kernel_nodes::{self, BadNode};
 use crate::transaction::TransactionBuilder;
-use crate::transaction::maps::{put_json, put_map, read_json};
+use crate::transaction::maps::put_map;
 use crate::transaction::tree::check_count;
 
-pub(crate) fn setting(view: &impl View, group: &str) -> OnLoss {
-    read_json(view, &on_loss_path(group)).unwrap_or_default()
+pub(crate) fn setting(view: &impl View, group: &str) -> Result<OnLoss, BadNode> {
+    Ok(kernel_nodes::on_loss(group).read(view)?.unwrap_or_default())
 }
 
 /// Checks that a map can do what the setting demands.
@@ -42,7 +43,7 @@ pub(super) fn put(
     on_loss: OnLoss,
 ) -> Result<(), Refusal> {
     let stored = Some(&on_loss).filter(|it| **it != OnLoss::default());
-    put_json(builder, &on_loss_path(group), stored)
+    kernel_nodes::on_loss(group).update(builder, stored)
 }
 
 /// Ends the wait of those partitions that still wait as the operator saw them, and returns them.

@@ -6,7 +6,7 @@ use folkmoot_proto::group::{check_name, live_path};
 use folkmoot_proto::limits::{MAP_NAMED_MAX, MAP_REPLICAS_MAX, PARTITIONS_MAX};
 use folkmoot_proto::partition::{
     Breaker, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason, PartitionId,
-    PartitionRecord, PartitionReport, PolicyConfig, declined_path, on_loss_path, waiting_path,
+    PartitionRecord, PartitionReport, PolicyConfig,
 };
 use folkmoot_proto::plugin_history::PluginUser;
 use folkmoot_proto::reply::{Outcome, Refusal};
@@ -14,6 +14,7 @@ use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 
 use super::{creation, loss, permits, settings};
 use crate::partitions::assignment::timeout_ms;
+use crate::partitions::check_map;
 use crate::partitions::moves::run::Run;
 use crate::partitions::moves::slots::MoveSlots;
 use crate::partitions::plan::preview;
@@ -22,9 +23,10 @@ use crate::partitions::ranges::{merges, notes};
 use crate::partitions::roster::{MemberCache, MemberView};
 use crate::partitions::transition::Event;
 use crate::policy::PolicyWorld;
+use crate::state::kernel_nodes;
 use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::groups::{change_offline_delay, shifted};
-use crate::transaction::maps::{number, put_map, put_note};
+use crate::transaction::maps::{number, put_map};
 use crate::transaction::shares::Demand;
 use crate::transaction::tree::{check_count, check_limit};
 use crate::transaction::{TransactionBuilder, components, group_pool, policies, previous};
@@ -153,7 +155,7 @@ pub(super) fn configure(
     config: MapConfig,
 ) -> Result<(), Refusal> {
     check_config(builder, &config)?;
-    loss::check(loss::setting(builder.view(), &record.group), &config)?;
+    loss::check(loss::setting(builder.view(), &record.group)?, &config)?;
     let (present, next) = (record.config.policy.as_ref(), config.policy.as_ref());
     previous::remember_policy(builder, PluginUser::Map(&record.group), present, next)?;
     let swapped = config.policy != record.config.policy;
@@ -246,11 +248,13 @@ fn remove(builder: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> R
             facts.name
         )));
     }
+    // A bad record can hide such a fence.
+    roster.check()?;
     notes::remove(builder, &record.group)?;
     previous::forget(builder, PluginUser::Map(&record.group))?;
-    for path in [declined_path, waiting_path, on_loss_path] {
-        put_note::<()>(builder, &path(&record.group), &[])?;
-    }
+    kernel_nodes::declined(&record.group).remove(builder)?;
+    kernel_nodes::waiting(&record.group).remove(builder)?;
+    kernel_nodes::on_loss(&record.group).remove(builder)?;
     match creation::takes_steps(builder.view(), record.partitions as usize) {
         true => builder.effect(Effect::HideMap { map }),
         false => builder.effect(Effect::RemoveMap { map }),
@@ -313,7 +317,9 @@ fn move_partition(
     for name in members {
         let member = number(record, name)?;
         let facts = run.roster().member(builder.view(), record, member);
-        if !facts.lives() || facts.draining {
+        let is_unavailable = !facts.lives() || facts.draining;
+        run.roster().check()?;
+        if is_unavailable {
             return Err(busy(
                 record,
                 partition,
@@ -391,6 +397,7 @@ fn preview(
     (map, record): (MapId, &MapRecord),
     policy: Option<PolicyConfig>,
 ) -> Result<Outcome, Refusal> {
+    check_map(builder.applied(), &record.group)?;
     let choice = policy.or_else(|| record.config.policy.clone());
     let Some(choice) = choice.filter(|it| record.partitions > 0 && *it != PolicyConfig::kernel())
     else {

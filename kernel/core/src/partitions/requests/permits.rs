@@ -12,6 +12,7 @@ use crate::mutation::{self, Mutation};
 use crate::partitions::assignment::replica_on;
 use crate::partitions::roster::MemberCache;
 use crate::state::View;
+use crate::state::kernel_nodes::BadNode;
 use crate::transaction::TransactionBuilder;
 use crate::transaction::maps::number;
 use crate::transaction::tree::{check_count, check_limit};
@@ -46,7 +47,7 @@ pub(in crate::partitions) fn permit(
         let granted = ledger.permits.iter().flat_map(|permit| &permit.members);
         stopping.extend(granted.copied());
     }
-    let reasons = reasons(builder, (map, record), &asked, &stopping);
+    let reasons = reasons(builder, (map, record), &asked, &stopping)?;
     if !reasons.is_empty() {
         return Err(Refusal::NotSafe { reasons });
     }
@@ -82,7 +83,7 @@ fn reasons(
     (map, record): (MapId, &MapRecord),
     asked: &[MemberIndex],
     stopping: &BTreeSet<MemberIndex>,
-) -> Vec<String> {
+) -> Result<Vec<String>, BadNode> {
     let view = builder.view();
     let mut roster = MemberCache::default();
     let mut reasons = Vec::new();
@@ -118,5 +119,5 @@ fn reasons(
     if more > 0 {
         reasons.push(format!("and {more} more partitions"));
     }
-    reasons
+    roster.check().map(|()| reasons)
 }

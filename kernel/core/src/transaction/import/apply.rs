@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::import::{
-    Apply, CopiedNode, History, IMPORTS, MARKS, MARKS_MAX, Present, Record, Seen, Step,
+    Apply, CopiedNode, History, IMPORTS, MARKS_MAX, Present, Record, Seen, Step,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::zookeeper::GATEWAY_NODES;
@@ -14,10 +14,11 @@ use folkmoot_proto::{WallTime, Zxid, split_last};
 use super::ledger::has_children_after;
 use super::{bad_arguments, begin, check_node, check_path, next_child, present};
 use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes::{self, BadNode};
 use crate::state::{LEVEL_OF_IMPORT_RECORDS, View, is_within};
 use crate::transaction::revocations::check_level;
 use crate::transaction::zookeeper::{change_attributes, children_ever};
-use crate::transaction::{TransactionBuilder, groups, tree};
+use crate::transaction::{TransactionBuilder, tree};
 
 /// Returns whether a counter that wraps around is ahead of another one.
 pub(super) fn is_ahead(one: u32, other: u32) -> bool {
@@ -76,12 +77,25 @@ pub(super) fn merge(
 }
 
 /// Returns the records of all imports, each with the zxid of its last call.
-pub(super) fn records(view: &impl View) -> impl Iterator<Item = (Record, Zxid)> {
+pub(super) fn records(view: &impl View) -> impl Iterator<Item = Result<(Record, Zxid), BadNode>> {
     let names = view.children(IMPORTS, None, usize::MAX).into_iter();
     names.filter_map(|name| {
-        let node = view.node(&format!("{IMPORTS}/{name}"))?;
-        Some((serde_json::from_slice(node.data).ok()?, node.stat.mzxid))
+        let path = format!("{IMPORTS}/{name}");
+        let node = view.node(&path)?;
+        let record = decode_record(&path, node.data).transpose()?;
+        Some(record.map(|record| (record, node.stat.mzxid)))
     })
+}
+
+/// Decodes a child of [`IMPORTS`]. Returns none for those that are no records, and have no number.
+/// A bad record can cover any subtree, so no import or export may go on without it (rule R76).
+pub(super) fn decode_record(path: &str, value: &[u8]) -> Result<Option<Record>, BadNode> {
+    match split_last(path) {
+        Some((IMPORTS, name)) if name.parse::<u64>().is_ok() => {
+            kernel_nodes::import(name).decode(value).map(Some)
+        }
+        _ => Ok(None),
+    }
 }
 
 pub(crate) fn apply(builder: &mut TransactionBuilder, call: Apply) -> Result<Outcome, Refusal> {
@@ -117,7 +131,8 @@ fn put_record(
     let is_rival = |(other, written): &(Record, Zxid)| {
         other.overlaps(&record.root) && other.run != record.run && *written > record.checked
     };
-    if let Some((rival, _)) = records(builder.view()).find(is_rival)
+    let rival = records(builder.view()).find(|other| other.as_ref().map_or(true, is_rival));
+    if let Some((rival, _)) = rival.transpose()?
         && !mutation::is_on(Mutation::ImportIgnoresRival)
     {
         return Err(Refusal::NodeExists { path: rival.path() });
@@ -125,17 +140,12 @@ fn put_record(
     if builder.view().node(IMPORTS).is_none() {
         tree::put(builder, IMPORTS, Vec::new(), None)?;
     }
-    tree::put(builder, &record.path(), groups::json(record), None)?;
+    kernel_nodes::import(record.id).write(builder, record)?;
     let Some(marks) = marks else {
         return Ok(());
     };
     tree::check_count("marks of an import", marks.len(), MARKS_MAX)?;
-    tree::put(
-        builder,
-        &format!("{}/{MARKS}", record.path()),
-        groups::json(&marks),
-        None,
-    )
+    kernel_nodes::import_marks(record.id).write(builder, &marks)
 }
 
 struct Writer<'a> {

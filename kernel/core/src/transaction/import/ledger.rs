@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::iter::successors;
 
 use folkmoot_proto::client::SnapshotNode;
-use folkmoot_proto::import::{CopiedNode, History, MARKS, Present, Record, floor_above};
+use folkmoot_proto::import::{CopiedNode, History, Present, Record, floor_above};
 use folkmoot_proto::zookeeper::{Life, ROOT};
 use folkmoot_proto::{Zxid, split_last};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::apply::{is_ahead, records};
+use super::apply::{decode_record, is_ahead, records};
 use super::plan::{Conflict, Survey};
+use crate::state::kernel_nodes::{self, BadNode};
 use crate::state::{View, is_within};
 
 /// A fact about a path. Records store its hash, which must therefore never change.
@@ -102,15 +103,28 @@ pub struct Ledger {
 
 impl Ledger {
     /// Returns the records of all imports.
-    #[must_use]
-    pub fn read(view: &impl View) -> Self {
+    ///
+    /// # Errors
+    ///
+    /// A record or its marks are bad. Without marks, nodes of clients would count as copies (rule R76).
+    pub fn read(view: &impl View) -> Result<Self, BadNode> {
         let mut ledger = Self::default();
-        for (record, written) in records(view) {
-            let marks = view.node(&format!("{}/{MARKS}", record.path()));
-            let marks = marks.and_then(|node| serde_json::from_slice(node.data).ok());
+        for read in records(view) {
+            let (record, written) = read?;
+            let marks = kernel_nodes::import_marks(record.id).read(view)?;
             ledger.insert(record, marks.unwrap_or_default(), written, false);
         }
-        ledger
+        Ok(ledger)
+    }
+
+    /// Returns the records among nodes that a client has read.
+    ///
+    /// # Errors
+    ///
+    /// One of them is bad.
+    pub fn records_among(nodes: &[SnapshotNode]) -> Result<Vec<Record>, BadNode> {
+        let decode = |node: &SnapshotNode| decode_record(&node.path, &node.data).transpose();
+        nodes.iter().filter_map(decode).collect()
     }
 
     /// Returns the records, the latest one first.
@@ -166,16 +180,22 @@ impl Ledger {
     }
 
     /// Adds the record at the first of these nodes, if it is one. Its marks can follow.
-    pub fn add(&mut self, nodes: &[SnapshotNode]) {
+    ///
+    /// # Errors
+    ///
+    /// The record or its marks are bad.
+    pub fn add(&mut self, nodes: &[SnapshotNode]) -> Result<(), BadNode> {
         let Some((first, rest)) = nodes.split_first() else {
-            return;
+            return Ok(());
         };
-        let Ok(record) = serde_json::from_slice(&first.data) else {
-            return;
+        let Some(record) = decode_record(&first.path, &first.data)? else {
+            return Ok(());
         };
-        let marks = rest.iter().find(|node| node.path.ends_with(MARKS));
-        let marks = marks.and_then(|node| serde_json::from_slice(&node.data).ok());
+        let node = kernel_nodes::import_marks(record.id);
+        let marks = rest.iter().find(|it| it.path == node.path());
+        let marks = marks.map(|it| node.decode(&it.data)).transpose()?;
         self.insert(record, marks.unwrap_or_default(), first.stat.mzxid, false);
+        Ok(())
     }
 
     /// Takes over the record that this import has completed by the zxid `written`.

@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use folkmoot_proto::access::Denial;
+use folkmoot_proto::client::SnapshotNode;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::import::{CopiedNode, IMPORTS, MARKS_MAX, Original, Side, Transfer};
 use folkmoot_proto::reply::{Outcome, Refusal};
@@ -14,32 +15,38 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::bad_arguments;
 use super::ledger::upwards;
 use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes::{self, BadNode, KernelNode};
+pub use crate::state::kernel_nodes::{Closing, Sides};
 use crate::state::{LEVEL_OF_TRANSFERS, View, is_within};
 use crate::transaction::revocations::check_level;
-use crate::transaction::{TransactionBuilder, groups, tree};
+use crate::transaction::{TransactionBuilder, tree};
 
-/// The tops of the subtrees that have another closing than their parents. The node exists only while
-/// one is closed, because each write below [`ROOT`] decodes it.
-pub const SIDES: &str = "/folkmoot/imports/sides";
 /// The parent of a node for each imported top, with the [`Transfer`] of its last import.
 const ORIGINALS: &str = "/folkmoot/imports/originals";
 /// The nodes of ZooKeeper and of the gateway themselves, which never move.
 const OWN: &str = "/zk/zookeeper";
 
-/// The zxid and the time at which a subtree was closed. The time tells clusters apart.
-pub type Closing = (u64, u64);
-/// The value of [`SIDES`]. An open subtree has no closing.
-pub type Sides = BTreeMap<String, Option<Closing>>;
-
-#[must_use]
-pub fn decode_sides(value: Option<&[u8]>) -> Sides {
-    let sides = value.and_then(|value| serde_json::from_slice(value).ok());
-    sides.unwrap_or_default()
+/// Returns the closings of all subtrees.
+///
+/// # Errors
+///
+/// Their value is bad. Any subtree can then be closed, so none counts as open (rule R76).
+pub fn sides(view: &impl View) -> Result<Sides, BadNode> {
+    match kernel_nodes::sides().read(view) {
+        Err(_) if mutation::is_on(Mutation::BadSidesAreOpen) => Ok(Sides::new()),
+        read => read.map(Option::unwrap_or_default),
+    }
 }
 
-#[must_use]
-pub fn sides(view: &impl View) -> Sides {
-    decode_sides(view.node(SIDES).map(|node| node.data))
+/// Does the same as [`sides`], for a client that has read the children of [`IMPORTS`].
+///
+/// # Errors
+///
+/// The value is bad.
+pub fn sides_among(nodes: &[SnapshotNode]) -> Result<Sides, BadNode> {
+    let sides = kernel_nodes::sides();
+    let node = nodes.iter().find(|node| node.path == sides.path());
+    node.map_or_else(|| Ok(Sides::new()), |node| sides.decode(&node.data))
 }
 
 /// Returns the closing since which no client has written to a path.
@@ -50,15 +57,14 @@ pub fn closing_at(sides: &Sides, path: &str) -> Option<Closing> {
 }
 
 /// Returns the last transfer with an original for each imported top.
-#[must_use]
-pub fn arrivals(view: &impl View) -> Vec<Transfer> {
-    let read = |name: String| {
-        let node = view.node(&format!("{ORIGINALS}/{name}"))?;
-        serde_json::from_slice::<Transfer>(node.data).ok()
-    };
-    view.children(ORIGINALS, None, usize::MAX)
-        .into_iter()
-        .filter_map(read)
+///
+/// # Errors
+///
+/// One of them is bad. An export without it would overwrite the subtrees that it leaves to ZooKeeper.
+pub fn arrivals(view: &impl View) -> Result<Vec<Transfer>, BadNode> {
+    let names = view.children(ORIGINALS, None, usize::MAX).into_iter();
+    names
+        .filter_map(|name| kernel_nodes::original(name).read(view).transpose())
         .collect()
 }
 
@@ -81,7 +87,7 @@ pub(crate) fn transfer(
     let Some(to) = call.to else {
         return Ok(Outcome::Invoked(Vec::new()));
     };
-    let before = sides(builder.view());
+    let before = sides(builder.view())?;
     let mut wanted = before.clone();
     for top in call.except.iter().chain([&call.root]) {
         wanted.insert(top.clone(), closing_at(&before, top));
@@ -97,25 +103,29 @@ pub(crate) fn transfer(
         }
     }
     if !after.is_empty() {
-        put(builder, SIDES, groups::json(&after))?;
+        put(builder, &kernel_nodes::sides(), &after)?;
     } else if !before.is_empty() {
-        tree::delete_unchecked(builder, SIDES)?;
+        tree::delete_unchecked(builder, kernel_nodes::sides().path())?;
     }
     if let Some(original) = &call.original {
         tree::check_count("hashes of an import", original.hashes.len(), MARKS_MAX)?;
-        let path = format!("{ORIGINALS}/{:x}", path_hash(root));
-        put(builder, &path, groups::json(&call))?;
+        let node = kernel_nodes::original(format!("{:x}", path_hash(root)));
+        put(builder, &node, &call)?;
     }
     Ok(Outcome::Invoked(Vec::new()))
 }
 
-fn put(builder: &mut TransactionBuilder, path: &str, data: Vec<u8>) -> Result<(), Refusal> {
+fn put<T: serde::Serialize>(
+    builder: &mut TransactionBuilder,
+    node: &KernelNode<T>,
+    value: &T,
+) -> Result<(), Refusal> {
     for above in [IMPORTS, ORIGINALS] {
-        if is_within(path, above) && builder.view().node(above).is_none() {
+        if is_within(node.path(), above) && builder.view().node(above).is_none() {
             tree::put(builder, above, Vec::new(), None)?;
         }
     }
-    tree::put(builder, path, data, None)
+    node.write(builder, value)
 }
 
 /// Refuses a client's transaction that has written to a subtree of ZooKeeper's side.
@@ -127,7 +137,7 @@ pub(crate) fn check_open(builder: &TransactionBuilder) -> Result<(), Refusal> {
         | Effect::DeleteNode { path, .. }
         | Effect::SetAttributes { path, .. } = effect
             && is_within(path, ROOT)
-            && closing_at(decoded.get_or_insert_with(|| sides(builder.view())), path).is_some()
+            && is_closed(decoded.get_or_insert_with(|| sides(builder.view())), path)?
             && !mutation::is_on(Mutation::ClosedSubtreeWritable)
         {
             let text = format!(
@@ -137,6 +147,15 @@ pub(crate) fn check_open(builder: &TransactionBuilder) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+fn is_closed(sides: &Result<Sides, BadNode>, path: &str) -> Result<bool, BadNode> {
+    match sides {
+        Ok(sides) => Ok(closing_at(sides, path).is_some()),
+        // These nodes are never closed, so the gateway does not need the value for them.
+        Err(_) if is_within(path, OWN) => Ok(false),
+        Err(bad) => Err(bad.clone()),
+    }
 }
 
 /// The hashes of a node of ZooKeeper. Records store them, so they must never change.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_core::access::{identity_of, rights_of};
 use folkmoot_core::import_sides::{Closing, closing_at, sides};
+use folkmoot_core::state::kernel_nodes::BadNode;
 use folkmoot_core::state::{View, is_within};
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::SessionId;
@@ -56,9 +57,13 @@ impl Markers {
     }
 
     /// Returns their node after an export, which replaces the markers within its target.
-    pub(super) fn after(mut self, cluster: &impl View, route: Route<'_>) -> Option<Node> {
+    pub(super) fn after(
+        mut self,
+        cluster: &impl View,
+        route: Route<'_>,
+    ) -> Result<Option<Node>, BadNode> {
         self.0.retain(|it| !is_within(&it.to, route.to));
-        let mut tops = sides(cluster);
+        let mut tops = sides(cluster)?;
         tops.insert(route.from.to_owned(), closing_at(&tops, route.from));
         for (from, closing) in tops {
             if let Some(closing) = closing.filter(|_| is_within(&from, route.from)) {
@@ -70,24 +75,27 @@ impl Markers {
             permissions: 1,
             identity: Identity::new("world", "anyone"),
         };
-        (!self.0.is_empty()).then(|| Node {
+        Ok((!self.0.is_empty()).then(|| Node {
             data: Some(serde_json::json!(self.0).to_string().into_bytes()),
             acl: vec![read_only],
             ..Node::default()
-        })
+        }))
     }
 }
 
 /// Returns the tops of the closed subtrees, apart from `exported`, whose export `zookeeper` lacks.
-#[must_use]
-pub fn missing_exports(cluster: &impl View, exported: &str, zookeeper: &Tree) -> Vec<String> {
-    let (markers, mut tops) = (Markers::read(zookeeper), sides(cluster));
+pub fn missing_exports(
+    cluster: &impl View,
+    exported: &str,
+    zookeeper: &Tree,
+) -> Result<Vec<String>, BadNode> {
+    let (markers, mut tops) = (Markers::read(zookeeper), sides(cluster)?);
     tops.retain(|top, closing| {
         !is_within(top, exported)
             && cluster.node(top).is_some()
             && closing.is_some_and(|closing| markers.targets(closing, top).next().is_none())
     });
-    tops.into_keys().collect()
+    Ok(tops.into_keys().collect())
 }
 
 /// The signs that an application still writes to open nodes.
@@ -101,8 +109,7 @@ pub struct Use {
 }
 
 /// Examines the subtree `top` for an export whose session is `own`.
-#[must_use]
-pub fn in_use(cluster: &impl View, top: &str, own: SessionId) -> Use {
+pub fn in_use(cluster: &impl View, top: &str, own: SessionId) -> Result<Use, BadNode> {
     let (mut writers, mut requests) = (BTreeMap::new(), BTreeSet::<u64>::new());
     for id in cluster.sessions() {
         if let Some(session) = cluster.session(id).filter(|it| it.last_id.0 > 0) {
@@ -114,7 +121,7 @@ pub fn in_use(cluster: &impl View, top: &str, own: SessionId) -> Use {
             spans.push((id.0, last.unwrap_or(u64::MAX)));
         }
     }
-    let (sides, mut pending, mut used) = (sides(cluster), vec![top.to_owned()], Use::default());
+    let (sides, mut pending, mut used) = (sides(cluster)?, vec![top.to_owned()], Use::default());
     while let Some(path) = pending.pop()
         && let Some(node) = cluster.node(&path)
     {
@@ -136,5 +143,5 @@ pub fn in_use(cluster: &impl View, top: &str, own: SessionId) -> Use {
             used.written.push(path);
         }
     }
-    used
+    Ok(used)
 }

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::iter::successors;
 
 use folkmoot_core::ImportLedger;
-use folkmoot_core::import_sides::{arrivals, original, path_hash};
+use folkmoot_core::import_sides::{original, path_hash};
 use folkmoot_core::state::{View, is_within};
 use folkmoot_proto::import::{CopiedNode, IMPORTS, Side, Transfer};
 
@@ -73,13 +73,14 @@ impl Export {
     pub(super) fn keep_excluded(
         &mut self,
         cluster: &impl View,
+        ledger: &ImportLedger,
+        arrivals: &[Transfer],
         route: Route<'_>,
         replaced: &mut Stored,
         subtree: &mut Stored,
     ) {
-        let (ledger, arrivals) = (ImportLedger::read(cluster), arrivals(cluster));
         let mut kept = Stored::from_iter(replaced.extract_if(.., |path, _| {
-            !subtree.contains_key(path) && stays(cluster, &ledger, &arrivals, &route.source(path))
+            !subtree.contains_key(path) && stays(cluster, ledger, arrivals, &route.source(path))
         }));
         let mut restored = Stored::new();
         for path in kept.keys() {

@@ -15,6 +15,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
+use folkmoot_core::import_sides::arrivals;
+use folkmoot_core::state::kernel_nodes::BadNode;
 use folkmoot_core::state::{View, is_within};
 use folkmoot_core::{ImportLedger, children_ever};
 use folkmoot_mutation::{self as mutation, Mutation};
@@ -57,6 +59,8 @@ pub enum ExportError {
     Owned(String),
     #[error("ZooKeeper has no epoch left above the zxid {0:#x}")]
     NoEpoch(u64),
+    #[error(transparent)]
+    BadNode(#[from] BadNode),
 }
 
 /// The top of a subtree in the cluster, and its path in ZooKeeper.
@@ -121,7 +125,8 @@ impl Export {
     ) -> Result<Self, ExportError> {
         let is_merge = zookeeper.is_some();
         let tree = zookeeper.unwrap_or_else(new_tree);
-        let markers = Markers::read(&tree).after(cluster, route);
+        let markers = Markers::read(&tree).after(cluster, route)?;
+        let ledger = ImportLedger::read(cluster)?;
         let mut export = Self {
             zxid: first_zxid(cluster.zxid(), tree.zxid)?,
             exported: 0,
@@ -130,7 +135,7 @@ impl Export {
             sessions: tree.sessions,
         };
         export.nodes.remove(Markers::PATH);
-        export.check_imports(cluster, route, Zxid(tree.zxid.cast_unsigned()));
+        export.check_imports(cluster, &ledger, route, Zxid(tree.zxid.cast_unsigned()));
         let mut subtree = export.read(cluster, route)?;
         export.exported = subtree
             .keys()
@@ -144,8 +149,16 @@ impl Export {
             .extract_if(.., |path, _| is_within(path, route.to));
         let mut replaced: Stored = replaced.collect();
         if is_merge {
-            export.keep_excluded(cluster, route, &mut replaced, &mut subtree);
-            let newer = export.changes(cluster, route, &replaced, &subtree);
+            let arrivals = arrivals(cluster)?;
+            export.keep_excluded(
+                cluster,
+                &ledger,
+                &arrivals,
+                route,
+                &mut replaced,
+                &mut subtree,
+            );
+            let newer = export.changes(cluster, &ledger, &arrivals, route, &replaced, &subtree);
             export.supersede(&replaced, &mut subtree, &newer);
         }
         if replaced.is_empty() {
@@ -183,8 +196,13 @@ impl Export {
     }
 
     /// Reports what earlier imports show about the subtree, and about ZooKeeper's tree at `zxid`.
-    fn check_imports(&mut self, cluster: &impl View, route: Route<'_>, zxid: Zxid) {
-        let ledger = ImportLedger::read(cluster);
+    fn check_imports(
+        &mut self,
+        cluster: &impl View,
+        ledger: &ImportLedger,
+        route: Route<'_>,
+        zxid: Zxid,
+    ) {
         let mut originals = BTreeMap::new();
         for (path, node) in self.nodes.iter().filter(|(_, node)| node.czxid != 0) {
             let creation = (node.czxid.cast_unsigned(), node.ctime.cast_unsigned());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_core::ImportLedger;
-use folkmoot_core::import_sides::{arrivals, hashes, path_hash};
+use folkmoot_core::import_sides::{hashes, path_hash};
 use folkmoot_core::state::{View, is_within};
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::import::{Original, Record, Transfer};
@@ -17,14 +17,14 @@ impl Export {
     pub(super) fn changes(
         &mut self,
         cluster: &impl View,
+        ledger: &ImportLedger,
+        arrivals: &[Transfer],
         route: Route<'_>,
         zookeeper: &Stored,
         subtree: &Stored,
     ) -> BTreeSet<String> {
-        let (ledger, arrivals) = (ImportLedger::read(cluster), arrivals(cluster));
         let imported = |path: &str| {
-            import_of(&ledger, &arrivals, path)
-                .filter(|_| !stays(cluster, &ledger, &arrivals, path))
+            import_of(ledger, arrivals, path).filter(|_| !stays(cluster, ledger, arrivals, path))
         };
         let persistent = || {
             zookeeper
@@ -36,7 +36,7 @@ impl Export {
         });
         let (mut changed, mut unhashed) = (BTreeSet::new(), BTreeSet::new());
         let mut verdicts = BTreeMap::new();
-        for arrival in &arrivals {
+        for arrival in arrivals {
             let root = arrival.root.as_str();
             let top = if is_within(route.from, root) {
                 route.from

@@ -4,13 +4,13 @@ use core::ops::{ControlFlow, Range};
 use std::collections::BTreeMap;
 
 use folkmoot_proto::codec::Compact;
-use folkmoot_proto::group::{MemberRecord, MemberSpec, live_path, members_path};
 use folkmoot_proto::partition::{
     MapDetail, MapRecord, MapUpdate, MemberIndex, PartitionId, PartitionRecord, RoutedMember,
     RoutedPartition,
 };
 use folkmoot_proto::{MapId, Zxid};
 
+use crate::state::kernel_nodes;
 use crate::state::{Key, View};
 
 /// Partitions in one update, and in one step of encoding.
@@ -194,7 +194,6 @@ fn routed((partition, record): Partition<'_>, with_key: bool) -> RoutedPartition
 /// Returns the members that were added or have changed after `base`, and the numbers that may have
 /// been freed since.
 fn members(view: &impl View, map: &MapRecord, base: Option<Zxid>) -> Vec<RoutedMember> {
-    let (live, records) = (live_path(&map.group), members_path(&map.group));
     let numbers = (0..).map(MemberIndex).zip(&map.members);
     let changed = numbers.filter_map(|(member, id)| {
         let numbered = base.is_some_and(|base| map.changed > base);
@@ -207,16 +206,19 @@ fn members(view: &impl View, map: &MapRecord, base: Option<Zxid>) -> Vec<RoutedM
                 zone: String::new(),
             });
         }
-        let live = view.node(&format!("{live}/{id}"));
-        let record = view.node(&format!("{records}/{id}"));
+        let live_node = kernel_nodes::live_member(&map.group, id);
+        let record_node = kernel_nodes::member(&map.group, id);
+        let (live, record) = (view.node(live_node.path()), view.node(record_node.path()));
         let newest = live.iter().chain(&record).map(|node| node.stat.mzxid).max();
         let is_new = base.is_none_or(|base| newest.is_some_and(|newest| newest > base));
         let is_a_number_alone = numbered && newest.is_none();
         if !(is_new || is_a_number_alone) {
             return None;
         }
-        let spec = live.and_then(|node| serde_json::from_slice::<MemberSpec>(node.data).ok());
-        let kept = record.and_then(|node| serde_json::from_slice::<MemberRecord>(node.data).ok());
+        // With a bad value, the member has no address or no zone. The update must still go out, because
+        // it tells owners what they have lost (rule R76).
+        let spec = live.and_then(|node| live_node.decode(node.data).ok());
+        let kept = record.and_then(|node| record_node.decode(node.data).ok());
         Some(RoutedMember {
             member,
             id: id.clone(),

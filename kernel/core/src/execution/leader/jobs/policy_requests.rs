@@ -14,7 +14,7 @@ use super::Job;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::execution::leader::executor::LeaderTurn;
-use crate::partitions::{Maps, Preview};
+use crate::partitions::{Maps, Preview, check_map};
 use crate::plugin::PluginRuntime;
 use crate::policy::client::{Asker, timeout};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure};
@@ -242,6 +242,8 @@ fn complete(turn: &mut impl Turn, ticket: Ticket, reply: Reply) {
 fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<Step, Refusal> {
     let (about, choice, tables) = match memo {
         Memo::Preview { group, choice } => {
+            // An earlier leader can have accepted the request.
+            check_map(turn.view().base(), &group)?;
             let Some((preview, tables)) = maps.preview(turn, &group, "request") else {
                 return Err(Refusal::UnknownMap { group });
             };

@@ -86,7 +86,7 @@ fn is_unchanged(view: &impl View, operation: &Operation) -> bool {
         Operation::SetDetector {
             group,
             choice: Some(choice),
-        } => detectors::choice(view, group).as_ref() == Some(choice),
+        } => detectors::choice(view, group).is_ok_and(|present| present.as_ref() == Some(choice)),
         Operation::Map {
             group,
             operation: MapOperation::Create { config, .. } | MapOperation::Configure { config },

@@ -7,13 +7,13 @@ use folkmoot_proto::group_call::{
 };
 use folkmoot_proto::partition::{
     Declined, MapConfig, MapOperation, Merging, MoveReason, Origin, PartitionChange, PartitionId,
-    PartitionKey, RangeLimits, abandoned_merges_path, declined_path, merging_path, origins_path,
+    PartitionKey, RangeLimits, merging_path,
 };
 
 use super::super::cluster::server;
 use super::{GROUP, Shards, config, move_to};
 use crate::state::View;
-use crate::transaction::maps::{read_json, read_note};
+use crate::state::kernel_nodes;
 
 impl Shards {
     fn code_of(&mut self, operation: KernelOperation) -> &'static str {
@@ -47,7 +47,7 @@ impl Shards {
     }
 
     pub(super) fn origin(&self, id: u32) -> Option<Origin> {
-        read_json(self.view(), &format!("{}/{id}", origins_path(GROUP)))
+        kernel_nodes::origin(GROUP, id).read(self.view()).unwrap()
     }
 
     pub(super) fn is_merging(&self) -> bool {
@@ -148,7 +148,10 @@ fn r66_other_changes_abandon_a_merge_with_its_move() {
         shards.pass(500);
         assert!(!shards.is_merging(), "{case}");
         assert_eq!(shards.assignment(PartitionId(0)), before, "{case}");
-        let note: Vec<(Merging, String)> = read_note(shards.view(), &abandoned_merges_path(GROUP));
+        let note: Vec<(Merging, String)> = kernel_nodes::abandoned_merges(GROUP)
+            .read(shards.view())
+            .unwrap()
+            .unwrap_or_default();
         assert!(
             matches!(&note[..], [(_, cause)] if cause.contains(causes[case])),
             "{case}: {note:?}"
@@ -263,7 +266,10 @@ fn a_decline_holds_for_the_parts_and_prevents_their_merge() {
         .call_again(worker, decline.into())
         .expect("declined");
     assert_eq!(shards.split_at(0, &[7]), "ok");
-    let note: Vec<Declined> = read_note(shards.view(), &declined_path(GROUP));
+    let note: Vec<Declined> = kernel_nodes::declined(GROUP)
+        .read(shards.view())
+        .unwrap()
+        .unwrap_or_default();
     assert_eq!(Vec::from_iter(note.iter().map(|it| it.partition.0)), [1, 2]);
     assert_eq!(shards.merge(1, 2), "partition-busy");
 }

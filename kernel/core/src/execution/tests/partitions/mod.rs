@@ -1,5 +1,6 @@
 //! Tests of partition maps, with workers that do what the leader asks, or do not.
 
+pub(super) mod bad_values;
 pub(super) mod costs;
 mod differences;
 mod golden;

@@ -2,7 +2,7 @@
 
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
-use folkmoot_proto::partition::{HotKey, MapConfig, MapOperation, PartitionId, hot_keys_path};
+use folkmoot_proto::partition::{HotKey, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::Outcome;
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use super::super::shadow::{report, shadow};
 use super::plans::{assign, following, keeps_all, u32s};
 use super::{GROUP, Shards, config, move_to};
 use crate::policy::{Cells, Table};
-use crate::transaction::maps::read_note;
+use crate::state::kernel_nodes;
 
 /// The width of each of four ranges.
 const QUARTER: u64 = 1 << 62;
@@ -235,7 +235,10 @@ fn the_note_of_hot_keys_ignores_noise_and_missing_reports() {
     let mut shards = limited(config(), 1, 8);
     let mut noted = |tables: &[Table]| {
         propose(&mut shards, tables);
-        let note: Vec<HotKey> = read_note(shards.view(), &hot_keys_path(GROUP));
+        let note: Vec<HotKey> = kernel_nodes::hot_keys(GROUP)
+            .read(shards.view())
+            .unwrap()
+            .unwrap_or_default();
         note.first().map(|it| it.load)
     };
     assert_eq!(

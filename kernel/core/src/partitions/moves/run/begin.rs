@@ -58,7 +58,7 @@ impl Run {
         }
 
         self.wake_targets(builder, controller);
-        let merging = notes::merging(builder.view(), &self.record.group);
+        let merging = notes::merging(builder.view(), &self.record.group)?;
         // All classes share these attempts, so that the transaction stays small.
         let mut attempts = 0..STEPS_PER_TXN;
         for class in Class::ALL {

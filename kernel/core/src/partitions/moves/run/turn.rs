@@ -17,10 +17,10 @@ use crate::partitions::moves::slots::MoveSlots;
 use crate::partitions::ranges::merges;
 use crate::partitions::requests::declines;
 use crate::partitions::{Controller, POLL_INTERVAL_MS, PopFirstIf as _, STEPS_PER_TXN};
+use crate::state::kernel_nodes;
 use crate::state::{LEVEL_OF_FAILURES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::groups::end_pause;
-use crate::transaction::maps::put_note;
 use crate::turn::Turn;
 
 /// The interval in which the leader notes what planned moves wait for, in milliseconds.
@@ -172,12 +172,12 @@ impl Controller {
         if !is_due || turn.view().feature_level() < LEVEL_OF_FAILURES {
             return;
         }
-        let path = waiting_path(&self.record.group);
+        let node = kernel_nodes::waiting(&self.record.group);
         let under_way = &self.outcomes.under_way;
         let waiting = self
             .targets
             .waiting(&self.record, &self.capacities, under_way);
-        turn.transact(|builder| put_note(builder, &path, &waiting));
+        turn.transact(|builder| node.update_entries(builder, waiting));
     }
 
     /// Schedules the note of waits, after a plan or a transaction of steps. The delay keeps short waits

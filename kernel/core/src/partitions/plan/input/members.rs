@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::LogTime;
-use folkmoot_proto::group::{MemberSpec, live_path};
 use folkmoot_proto::partition::{MemberIndex, key_hash};
 
 use super::DIMENSIONS;
+use crate::partitions::readable::checked;
 use crate::partitions::roster::MemberView;
 use crate::policy::{Cells, Table};
 use crate::state::View;
+use crate::state::kernel_nodes;
 
 /// The column of each dimension of a member's capacity.
 const CAPACITIES: [&str; DIMENSIONS] = ["capacity", "capacity-2", "capacity-3", "capacity-4"];
@@ -93,10 +94,8 @@ pub(super) fn meta_table(
     let mut names = Vec::new();
     let mut values = Vec::new();
     for (row, member) in (0..).zip(members.values()) {
-        // The metadata is in the member's ephemeral node, so an absent member has none. It is only a hint,
-        // so a node that cannot be decoded does not prevent the plan.
-        let live = view.node(&format!("{}/{}", live_path(group), member.name));
-        let spec = live.and_then(|node| serde_json::from_slice::<MemberSpec>(node.data).ok());
+        // The metadata is in the member's ephemeral node, so an absent member has none.
+        let spec = checked(kernel_nodes::live_member(group, &member.name).read(view));
         for (name, value) in spec.into_iter().flat_map(|spec| spec.meta) {
             member_rows.push(row);
             names.push(name);
