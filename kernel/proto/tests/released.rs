@@ -571,3 +571,23 @@ fn a_released_server_is_asked_for_whole_partition_maps() {
         assert_eq!(carried(&follow, version), *expected);
     }
 }
+
+#[test]
+fn the_refusal_of_an_unknown_call_names_each_operation() {
+    let message = KernelRefusal::UnknownOperation.to_string();
+    for operation in KernelOperation::samples() {
+        let name = format!("`{}`", operation.name());
+        assert!(message.contains(&name), "{name} is missing in: {message}");
+    }
+}
+
+/// The log of 0.1.2 can have this text, and a server hashes the encoding of the replies that it stores.
+#[test]
+fn an_unknown_call_with_the_text_of_another_release_keeps_its_kind_and_its_bytes() {
+    let message = "the operations of the kernel are `revoke` and `expire`";
+    let logged = rejection("unknown-operation", message, &[("source", "kernel")]);
+    let stored = Refusal::from_compact(&logged.to_compact()).unwrap();
+    assert_eq!(stored.to_compact(), logged.to_compact());
+    let shown = released::Refusal::from(stored);
+    assert_eq!(shown.kind(), ErrorKind::UnknownOperation);
+}

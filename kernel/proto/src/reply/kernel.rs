@@ -4,6 +4,7 @@
 //! few: a variant that enlarges the frame changes the bytes of all replies.
 //! `docs/internals/design-interfaces.md` has all steps.
 
+use crate::client::KernelOperation;
 use crate::handshake::Version;
 use crate::{ErrorKind, SessionId};
 
@@ -110,7 +111,10 @@ kernel_refusals! {
         UpgradeNeeded,
 
         #[row(kind = UnknownOperation, protocol = V4, level = 1, sample = {})]
-        #[error("the operations of the kernel are `revoke` and `expire`")]
+        #[error(
+            "the kernel has no operation of this name: this release has `{}`",
+            KernelOperation::NAMES.join("`, `")
+        )]
         UnknownOperation,
 
         #[row(kind = BadArguments, protocol = V4, level = 1, sample = { reason: "wrong".into() })]
