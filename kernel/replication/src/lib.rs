@@ -7,7 +7,7 @@
 //! - [`mutation`]: switches that turn off single rules, to prove that a check notices.
 //! - [`log`]: how log records are encoded in segments, and how they are recovered.
 //! - [`checkpoint`]: the interface to the storage that keeps the state between restarts.
-//! - [`consensus`]: Raft.
+//! - [`consensus`]: Raft, which elects a leader and commits entries.
 //! - [`health`]: whether a server keeps its leadership and its clients.
 //! - [`driver`]: the order in which a server passes inputs to consensus.
 //!
