@@ -12,7 +12,8 @@
 //!    [`Handshakes::assign`].
 //!
 //! Each reason for refusals is a *problem* of the server while the refusals continue. The server logs it
-//! once, and shows it in its status with the remedy.
+//! once, and shows it in its status with the remedy. One remedy is to add *observers*: servers that serve
+//! clients, but do not vote.
 
 mod overload;
 mod queue;
@@ -133,7 +134,8 @@ impl Handshakes {
     }
 
     /// Decides on a handshake that has stopped waiting, and counts it in the metrics. `has_time` is
-    /// whether it has got a turn. It also needs room at this moment.
+    /// whether it has got a turn. It also needs room at this moment. This reserves none, so concurrent
+    /// handshakes can exceed the limit.
     fn decide(&self, urgency: Urgency, has_time: bool) -> Option<HandshakePermit<'_>> {
         let has_room = self.has_room_for(urgency);
         let is_admitted = has_time && has_room;
@@ -143,13 +145,15 @@ impl Handshakes {
                 true => &mut figures.handshakes,
                 false => &mut figures.refused_handshakes,
             };
+            // Both arrays have one counter for each urgency.
             if let Some(count) = counts.get_mut(urgency as usize) {
                 *count += 1;
             }
         }
         // A full server has reported its lack of memory already. More processors would not help it.
         let lacks_only_time = has_room && !has_time;
-        // A short lack of time is normal after a start, or after the failure of another server.
+        // A short lack of time is normal after a start, or after the failure of another server. So
+        // `Overload::refused` records the refusal, and returns true only once refusals have lasted a while.
         if lacks_only_time && lock(&self.overload).refused(Instant::now()) {
             self.refused(
                 "more connect than it has time for: they try again, and if this lasts, \
@@ -198,11 +202,12 @@ impl Handshakes {
     /// caller must close it, because clients or this address have all the files that they may have.
     #[must_use]
     pub fn count_socket(&self, from: IpAddr) -> Option<PoolPermit> {
-        // If the clients of all listeners could take every file, the server could not write its log. With
-        // a low limit of files, it keeps only a quarter, so that clients still get some.
+        // If the clients of all listeners could take every file, the server could not write its log. So it
+        // reserves `OTHER_FILES` of the process's limit, but at most a quarter, so that clients still get some.
         let limit = files(|files| files - OTHER_FILES.min(files / 4));
-        // Under an access document, teams have shares. The client has proved no identity yet, so its
-        // address counts as its team. One host could otherwise take all files.
+        // Teams have shares only if the cluster has an *access document*, which defines its roles. Until the
+        // client proves its identity, its address counts as its team, or one host could take all files. A team
+        // gets three quarters of what the others leave, so a higher limit also helps an address at its share.
         let team = self.services.view.gate().access().map(|_| Team::at(from));
         let permit = self.services.sockets.take(team.as_ref(), limit);
         if permit.is_none() {

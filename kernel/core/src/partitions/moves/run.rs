@@ -153,18 +153,22 @@ impl Run {
         let mut situation =
             self.roster
                 .situation(builder.view(), &self.record, before, new_members, zxid, now);
-        // Permits are in the ledger, and not in the members' records.
+        // If all ready replicas that stay are on members that may stop, the transition keeps a spare one
+        // (rule R42). Permits to stop are in the ledger, so the lookup of the members has not set this.
         for (member, presence) in &mut situation.members {
             presence.may_stop = permits::until(&self.ledger.permits, *member, now).is_some();
         }
+        // If a stored value cannot be decoded, the lookup returns a placeholder, in which a member can seem
+        // to be gone. No step may depend on that, so this refuses the transaction (rule R76).
         self.roster.check()?;
         let step = transition(before, event, &situation);
 
-        // These two come before the write, which stops counting a move that has timed out. A member's
-        // lower limit follows from the number of moves that it had, including that one.
+        // After a timeout, a member gets fewer moves at a time: a fraction of those that it had, including
+        // this one. The write stops counting this move, so `blame` and `note_pace` come before it.
         for &(member, failure) in &step.failures {
             self.blame(member, failure);
         }
+        // A copy that times out can lower the limit of its sender too. A quick one raises a lowered limit.
         self.note_pace(before, event, &step, now);
         if let Some(loss) = step.loss {
             self.losses.entry(loss).or_default().push(partition);

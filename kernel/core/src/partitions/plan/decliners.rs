@@ -114,11 +114,16 @@ fn all_declines(
 ///
 /// For example, A gives a partition back, and B gets it but cannot serve it. If A stayed excluded, B would have
 /// no replacement, and would keep a partition that nobody serves.
+///
+/// An owner that reports `Unserved` becomes avoided. Unless a healthy follower takes over, it stays the owner, and
+/// the note records an ordinary give-back. Only the avoidance tells it from an owner that gives back and still
+/// serves. That one can keep the partition, so the other give-backs stay in force.
 fn readmit_if_unserved(
     stored: &PartitionRecord,
     facts: &BTreeMap<MemberIndex, MemberView>,
     declines: &mut Declines,
 ) {
+    // A transaction removes `avoided_until` when it has passed, so this needs no comparison with the time.
     let is_avoided = |member: &MemberIndex| {
         let facts = facts.get(member);
         facts.is_some_and(|it| it.failure_history.avoided_until().is_some())
@@ -126,6 +131,7 @@ fn readmit_if_unserved(
     let owner = stored.assignment.owner.map(|owner| owner.member);
     if owner.is_some_and(|owner| declines.contains_key(&owner) && is_avoided(&owner)) {
         declines.retain(|member, decline| {
+            // A member that still has a replica is no replacement, and an avoided one may fail as the owner has.
             let is_healthy_former_holder = !has_replica(stored, *member) && !is_avoided(member);
             *decline == Decline::Failed || !is_healthy_former_holder
         });

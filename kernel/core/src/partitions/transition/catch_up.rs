@@ -2,10 +2,13 @@
 //!
 //! A replica stops being ready if its member restarts, or reports that it lags. Members *prepare*, that
 //! is, open or copy their data, only while the record has a move. So a catch-up is stored as a move with
-//! the reason `Rejoin`, whose target is the present replicas. It changes no owner.
+//! the reason `Rejoin`, whose target is the present replicas. It changes no owner. A member that returns
+//! during a catch-up prepares too, even while it is outside the target. The deadline applies only to the
+//! members in the target.
 //!
 //! A transition takes the catch-up out of the assignment at its start. Its last step, in this file,
-//! derives it again if the partition has no real move.
+//! derives it again if the partition has no real move. An *examination* is a transition without a report or
+//! a request. The controller runs one at each deadline, and after each change of the partition.
 //!
 //! A member that misses the deadline is *blamed*. It is then *avoided*, if a healthy member exists:
 //! it continues to prepare, but the partition no longer waits for it, and a plan can replace it.
@@ -65,6 +68,7 @@ impl Change<'_> {
 
     /// Returns the catch-up that follows the stored one, `former`. `fresh` is the catch-up that would
     /// begin now, with a whole timeout. `awaited` are its members that are neither ready nor avoided.
+    /// Both catch-ups have the same id, so reports that are on their way count with either.
     fn continue_catch_up(
         &mut self,
         mut former: Move,
@@ -79,18 +83,20 @@ impl Change<'_> {
                 ..fresh
             };
         }
-        // The stored deadline applies only to the members that have prepared since it was set.
+        // Members can have gone or returned since the stored deadline was set. It applies only to those that
+        // have been in the target all the time.
         former.target.retain(|it| fresh.target.contains(it));
         awaited.retain(|it| former.target.contains(it));
         if former.deadline <= self.situation.now {
-            // They keep their copies and continue, because no better replica may exist.
+            // The blamed members keep their copies and continue, because no better replica may exist.
             self.blame_unready(awaited);
             fresh
         } else if awaited.is_empty() {
             // Only members that have returned since are left. Their timeout begins now.
             fresh
         } else {
-            // A member that returns meanwhile must not extend the time of one that hangs.
+            // A member that returns meanwhile must not extend the time of one that hangs. It prepares outside
+            // the target, and gets a whole timeout in the next catch-up.
             former
         }
     }

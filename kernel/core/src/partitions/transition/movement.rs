@@ -52,11 +52,13 @@ impl Change<'_> {
         }
     }
 
-    /// Handles a move that prepares, and has a member that is not ready.
+    /// Handles a move that prepares, and has a member that is not ready. `wait` says whether the partition
+    /// has no owner, and waits for a member that has its data (rule R38).
     fn wait_for_target(&mut self, movement: Move, wait: DataWait) {
         let situation = self.situation;
         if movement.deadline <= situation.now {
-            // A member that never gets ready must not block all other moves of the partition.
+            // A member that never gets ready must not block all other moves of the partition. Only live
+            // members are blamed, because a plan cannot choose the others anyway.
             self.blame_unready(movement.target);
             return self.abandon_move();
         }
@@ -70,8 +72,9 @@ impl Change<'_> {
         self.examine_at(Some(movement.deadline));
 
         // The deadline can be hours away. If the partition is unavailable until this move finds an
-        // owner, it asks for further members much earlier. They would not help while it waits for a
-        // member that has its data.
+        // owner, it asks for a new plan once the move is *overdue*, after a few seconds. That plan can add
+        // members, and the first one that is ready becomes the owner. They would not help while the
+        // partition waits for a member that has its data.
         if self.is_owned() || wait.is_waiting() {
             return;
         }

@@ -4,9 +4,12 @@
 //! anything of the former assignment, because an earlier release may have stored it. Every server
 //! also checks tokens and ids when it applies the result, in `state/apply/maps.rs`.
 //!
-//! An owner is *valid* while the incarnation that was promoted is alive. A move *revokes* the partition
-//! once its owner is asked to release it. A *fence* is the time for which an owner may still serve
-//! after another process has taken over its id.
+//! An *incarnation* is one run of a member. An owner is *valid* while the incarnation that was promoted is
+//! alive. A move *revokes* the partition once its owner is asked to release it. A *fence* is the time for
+//! which an owner may still serve after another process has taken over its member id.
+//!
+//! A *mutant* is a deliberate bug that a test switches on, to prove that some check finds it. Only builds
+//! with the feature `mutants` have them.
 
 use folkmoot_proto::partition::Assignment;
 use folkmoot_proto::partition::ReplicaState::Empty;
@@ -26,7 +29,8 @@ const FOUND_BY_THE_SIMULATOR: [Mutation; 6] = [
     Mutation::TrimWithoutOwner,
 ];
 
-/// Panics if `step`, the result of `event`, could lose data or give the partition two owners.
+/// Panics if `step`, the result of `event`, could lose data or give the partition two owners. That is a
+/// bug in the transition. The leader calls this before it writes the result, so the log never gets it.
 pub(super) fn assert_all(
     before: &Assignment,
     event: &Event,
@@ -105,6 +109,8 @@ impl Transition<'_> {
     /// During a fence, the record of the owner stays: nothing else shows that its process may still
     /// serve (rule R34).
     fn obeys_fence(&self) -> bool {
+        // The mutant `DropWhileFenced` breaks this condition. It is exempt, so that the test of rule R59 must
+        // find it without this assertion.
         let is_fenced = self.situation.fenced_until(self.before).is_some()
             && !mutation::is_on(Mutation::DropWhileFenced);
         let after = self.step.after.as_ref();

@@ -231,6 +231,10 @@ impl Attachments<'_> {
 
 /// Returns whether a client with this credential may attach `session`, or open one if that is none
 /// (rule R54).
+///
+/// The *access document* has the cluster's roles and revoked credentials. If there is one, it must admit the
+/// credential. To attach, the client must also have the session's identity, and the permissions for the session's
+/// waits and ephemeral nodes. Without a document, any built-in identity can attach. The caller checks the secret.
 fn is_admitted(
     view: &impl View,
     session: Option<SessionId>,
@@ -238,9 +242,9 @@ fn is_admitted(
 ) -> bool {
     match credential {
         Some(credential) => access::admit(view, session, credential).is_ok(),
-        // The server has not applied feature level 2 yet. Its client would escape an access document,
-        // or act under the name of the session without having proved it. The server asks again when it
-        // has caught up, and then sends the credential.
+        // The client's server has not applied feature level 2 yet. If the overlay has an access document, the
+        // client would escape it. If the session is named, the client would use that name without a proof.
+        // In both cases, the server asks again when it has caught up, and then sends the credential.
         None => view.access().is_none() && session.is_none_or(|id| view.credential(id).is_none()),
     }
 }

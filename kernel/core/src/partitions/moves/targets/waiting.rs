@@ -122,7 +122,8 @@ impl Targets {
         capacities: &Capacities,
         under_way: &BTreeMap<PartitionId, UnderWay>,
     ) -> BTreeSet<MemberIndex> {
-        // A move that waits for something else can still begin, and free capacity.
+        // The plan is *stuck* if each move that is left waits for capacity or for a permit. Those waits can
+        // last until another plan or an operator ends them. Any other move can still begin, and free capacity.
         if !self.is_stuck() {
             return BTreeSet::new();
         }
@@ -131,8 +132,11 @@ impl Targets {
             let present = capacities.members(partition).iter().copied();
             Vec::from_iter(present.filter(|it| !target.contains(it)))
         };
+        // Each pair is a waiting move: the giver would pass a replica to the taker, which is full.
         let mut waits = BTreeSet::new();
         for (taker, queue) in &self.for_capacity {
+            // A long queue must not hold up the leader (rule R68). If this misses a cycle, the description
+            // shows its moves with the reason `room`.
             let planned = queue.values().take(VISITS_PER_TURN);
             let all = planned.flat_map(|it| givers(it.partition, &it.target.members));
             waits.extend(all.map(|giver| (giver, *taker)));
@@ -145,6 +149,7 @@ impl Targets {
             let freed = BTreeSet::from_iter(freed);
             waits.retain(|(_, taker)| !freed.contains(taker));
         }
+        // A member that only waits behind a cycle is left out.
         capacity::cycles(waits)
     }
 }

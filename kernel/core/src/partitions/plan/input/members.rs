@@ -33,7 +33,8 @@ enum Liveness {
 /// The values of the column `intent`.
 enum Intent {
     Serving = 0,
-    /// The member keeps its partitions, but gets no new ones.
+    /// The member keeps its partitions, but gets no new ones. An operator has cordoned it, or it is suspect,
+    /// unhealthy, or has failed recently (rule R41).
     Cordoned = 1,
     /// The member's partitions must move away.
     Draining = 2,
@@ -55,14 +56,18 @@ pub(super) fn member_table(members: &BTreeMap<MemberIndex, MemberView>, now: Log
     };
     // The time when the member last joined or left, or 0 if none is recorded.
     let since = |it: &MemberView| it.failure_history.changed.unwrap_or_default().0;
+    // A member fails if it misses the deadline of a move, reports a failure, or keeps restarting. The count
+    // returns to 0 after a long time without a failure.
     let failures = |it: &MemberView| it.failure_history.recent_failures(now);
     // The record keeps a failure after it has stopped counting. The policy must not see a time without a count.
     let failed_at = |it: &MemberView| {
         let recent = it.failure_history.failed.filter(|_| failures(it) > 0);
         recent.map_or(0, |failed| failed.at.0)
     };
+    // A member's row changes when others are added or removed. Its key never changes.
     let key = |it: &MemberView| key_hash(it.name.as_bytes());
     let names = all().map(|it| it.name.clone());
+    // The column `topology` has the whole location, such as `zone/rack`.
     let zones = all().map(|it| it.zone.clone());
     let mut table = Table::new("members", members.len())
         .with("name", Cells::Strings(names.collect()))
@@ -76,7 +81,8 @@ pub(super) fn member_table(members: &BTreeMap<MemberIndex, MemberView>, now: Log
     for (dimension, name) in CAPACITIES.iter().enumerate() {
         let capacity = |it: &MemberView| it.capacity.get(dimension).copied().unwrap_or(UNLIMITED);
         let capacities: Vec<u64> = all().map(capacity).collect();
-        // A missing column means that no member has a limit, and every column costs the policy fuel.
+        // A missing column means that no member has a limit. Every column costs the policy *fuel*, its budget
+        // of instructions for one call.
         if capacities.iter().any(|capacity| *capacity != UNLIMITED) {
             table.add(name, Cells::U64s(capacities));
         }
