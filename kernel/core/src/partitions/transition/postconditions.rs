@@ -19,9 +19,10 @@ use super::{Event, Situation, Step};
 use crate::mutation::{self, Mutation};
 
 /// The mutants that break one of these conditions. They are exempt, so that they continue to prove
-/// that the independent checks of the simulator can fail.
-const FOUND_BY_THE_SIMULATOR: [Mutation; 6] = [
+/// that the independent checks of scenarios and of the simulator can fail.
+const EXEMPT_MUTANTS: [Mutation; 7] = [
     Mutation::CancelRevoking,
+    Mutation::DropWhileFenced,
     Mutation::DropWithoutRevoke,
     Mutation::FailWithoutToken,
     Mutation::ForceByDeadline,
@@ -37,7 +38,7 @@ pub(super) fn assert_all(
     situation: &Situation<'_>,
     step: &Step,
 ) {
-    if FOUND_BY_THE_SIMULATOR.into_iter().any(mutation::is_on) {
+    if EXEMPT_MUTANTS.into_iter().any(mutation::is_on) {
         return;
     }
     let result = Transition {
@@ -109,10 +110,7 @@ impl Transition<'_> {
     /// During a fence, the record of the owner stays: nothing else shows that its process may still
     /// serve (rule R34).
     fn obeys_fence(&self) -> bool {
-        // The mutant `DropWhileFenced` breaks this condition. It is exempt, so that the test of rule R59 must
-        // find it without this assertion.
-        let is_fenced = self.situation.fenced_until(self.before).is_some()
-            && !mutation::is_on(Mutation::DropWhileFenced);
+        let is_fenced = self.situation.fenced_until(self.before).is_some();
         let after = self.step.after.as_ref();
         !is_fenced || after.is_some_and(|after| after.owner == self.before.owner)
     }
