@@ -278,8 +278,8 @@ impl Change<'_> {
             return false;
         }
         if self.is_recorded_owner(member) {
-            // The report comes from a process that has taken over the owner's id. The former process
-            // may still serve, and the fence would end with the record of the owner (rule R34).
+            // During a fence, the report comes from a process that has taken over the owner's id. The
+            // former process may still serve, and removing the owner would end the fence (rule R34).
             if self.situation.fenced_until(&self.after).is_some() {
                 return false;
             }

@@ -1,8 +1,9 @@
 //! The assertions on the result of each transition, in release builds too.
 //!
-//! Each one compares the assignment before an event with the one after it. None of them requires
-//! anything of the former assignment, because an earlier release may have stored it. Every server
-//! also checks tokens and ids when it applies the result, in `state/apply/maps.rs`.
+//! Each one compares the assignment before an event with the one after it. An earlier release may have
+//! stored the former assignment, so they rely only on what all releases ensure. For example, a drop
+//! keeps no replica but the owner's. Every server also checks tokens and ids when it applies the
+//! result, in `state/apply/maps.rs`.
 //!
 //! An *incarnation* is one run of a member. An owner is *valid* while the incarnation that was promoted is
 //! alive. A move *revokes* the partition once its owner is asked to release it. A *fence* is the time for

@@ -80,8 +80,9 @@ impl Situation<'_> {
         }
     }
 
-    /// Returns whether the partition can have data that no owner serves. The promotion of any replica
-    /// but the holder's is then a loss. A partition that never had an owner has no data to lose.
+    /// Returns whether the partition can have data that no owner serves. If an outdated or empty
+    /// replica then gets ready, that is a loss. A follower that was ready already takes over without one.
+    /// A partition that never had an owner has no data to lose.
     pub(super) fn has_unserved_data(&self, assignment: &Assignment) -> bool {
         // An owner that reports a failure is removed from the record, and leaves only the vacancy.
         let was_owned = assignment.owner.is_some() || assignment.vacancy.is_some();
