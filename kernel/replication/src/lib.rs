@@ -1,6 +1,7 @@
 //! Replication without I/O: Raft, the encoding and recovery of its log, and the health of a server.
 //!
-//! Entries are opaque here. `folkmoot-core` gives them their meaning: nodes, sessions and plugins.
+//! Consensus decodes only the entries that list the servers. Batches are opaque here, and
+//! `folkmoot-core` gives them their meaning: nodes, sessions and plugins.
 //!
 //! A module imports only those before it in this list.
 //!

@@ -3,7 +3,7 @@
 //! [`Consensus`] is a state machine without I/O. The shell passes each input with the time at which
 //! it was dequeued (rule R8), then drains [`Consensus::poll_action`], and calls
 //! [`Consensus::handle_timeout`] at [`Consensus::poll_timeout`]. Consensus handles servers, terms
-//! and entries; it does not interpret the payload of an entry.
+//! and entries; it does not interpret the payload of a batch.
 //!
 //! **Durability (rule R17).** A leader sends appends to its peers while it writes them to its own
 //! disk. Every other message depends on the sender's term and vote, so it waits in the [`outbox`]
