@@ -83,7 +83,7 @@ pub(super) struct Planned {
 
 impl Controller {
     /// Does one turn of planning: continues the work in progress, and then begins a new plan if one is
-    /// needed. The leader calls it in each turn of the map, after the steps of its partitions.
+    /// needed. The leader calls it in each turn of the map, after the transitions of its partitions.
     pub(super) fn plan(&mut self, turn: &mut impl Turn, map: MapId) {
         let Some(record) = turn.view().map(map).cloned() else {
             // The map was removed. The next turn drops its controller.
@@ -91,11 +91,15 @@ impl Controller {
         };
         self.planner.assert_consistent();
         if self.is_planning() {
-            // No planned move begins while a plan is made. If the pause ran out during that work, the
+            // The fallback, the check of an answer or the sorting of new targets is in progress. Gathering a
+            // question and waiting for its answer do not count.
+            // No planned move begins during this work. If the pause between two plans ran out meanwhile, the
             // next plan could follow immediately, and the moves of this one would never begin.
             self.planner.pause_until = turn.tick().plus_millis(PAUSE_MS);
         }
         self.continue_fallback(turn, map, &record);
+        // The fallback can run while the policy computes, and an answer then waits for its end. Otherwise, the
+        // fallback would add its targets to those of the policy's plan, and a partition could get two.
         if self.planner.fallback.is_some() {
             return;
         }

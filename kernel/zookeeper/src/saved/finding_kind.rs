@@ -33,7 +33,8 @@ pub enum Kind {
     /// A plugin owns this path in the cluster. An import cannot write the node, and an export cannot take the
     /// plugin along.
     Mounted,
-    /// A session of the cluster has an ephemeral node at this path, so ZooKeeper's node is lost.
+    /// A session of the cluster has an ephemeral node at this path, so ZooKeeper's node is lost. The nodes
+    /// below it in ZooKeeper are lost with it.
     EphemeralHere,
     /// ZooKeeper hides the password hashes in the node's access control list. The node is copied, but those
     /// users lose their access.
@@ -44,8 +45,8 @@ pub enum Kind {
     /// A password in the node's access control list has a hash that the gateway cannot compute. Its user loses
     /// access.
     UnknownDigest,
-    /// The gateway needs this path for itself, so ZooKeeper's node is lost. Each node below it gets a finding
-    /// of its own.
+    /// The gateway needs this path for itself, so ZooKeeper's node is lost. The paths below it are reserved
+    /// too, so each node there gets a finding of its own.
     ReservedPath,
     /// A setting of ZooKeeper has no equivalent, so clients that depend on it can lose their access.
     LostSetting,

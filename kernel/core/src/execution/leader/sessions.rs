@@ -125,12 +125,14 @@ impl Leader {
         let Sessions {
             touches, deadlines, ..
         } = &self.sessions;
-        // While the leader cannot accept touches, it begins no round. The round's time would stay in the
-        // past, and wake the leader without a pause.
+        // After an election or a discarded overlay, the leader accepts no touches until it has applied the
+        // earlier entries. It begins no round meanwhile, so the round's time would stay in the past, and wake
+        // the leader without a pause.
         let round = touches.timeout().filter(|_| self.may_accept_touches(cx));
         // The active clock takes a gap of more than `PULSE_MS` between two inputs for a stall. If an idle
         // leader slept until the next deadline, the clock would stand still, and no session would expire
-        // in time.
+        // in time. Half of that gap leaves room for a late timer. Each pulse also looks for deadlines that
+        // have passed, so these need no timer of their own.
         let has_deadlines = deadlines.next().is_some();
         let pulse = has_deadlines.then(|| cx.tick().plus_millis(PULSE_MS / 2));
         round.into_iter().chain(pulse).min()

@@ -268,8 +268,8 @@ fn change_map(turn: &mut impl Turn, map: MapId, change: impl FnOnce(&mut MapReco
         };
         change(&mut record);
         if record.breaker.is_some() {
-            // Only a policy's answers update the report of hot keys. Operators would see the last one for
-            // as long as the policy is stopped.
+            // A policy reports *hot keys*, whose load is too high for any member. Only its answers update that
+            // report, so operators would see an outdated one for as long as the policy is stopped.
             notes::forget_hot_keys(builder, &record.group)?;
         }
         put_map(builder, map, record)

@@ -88,8 +88,8 @@ pub(super) struct PlanCheck {
     weighing: Walk,
     invariants: Invariants,
     checked: CheckedPlan,
-    /// The first problem in a row. The weights are still added up: if the problem is excused, the answer's
-    /// splits and merges need the free capacities.
+    /// The first problem in a row. The weights are still added up: if [`PlanCheck::finish`] excuses the
+    /// problem, the answer's splits and merges need the free capacities.
     problem: Option<String>,
 }
 
@@ -128,8 +128,9 @@ impl PlanCheck {
     ) -> Option<Result<CheckedPlan, String>> {
         if self.problem.is_none() {
             match self.check_rows(answer, rows, map, members) {
-                // The turn is used up, and further rows can follow. They must all come before the sum of
-                // weights, or a planned partition would count on its present and on its planned members.
+                // This turn has checked its maximum of rows, so further ones can follow. The sum of weights
+                // must wait for them, because it skips only the partitions whose rows are checked. Any other
+                // planned partition would count twice: on its present and on its planned members.
                 Ok(VISITS_PER_TURN) => return None,
                 Ok(_) => {}
                 Err(problem) => self.problem = Some(problem),

@@ -67,14 +67,15 @@ impl Maps {
     }
 
     /// Begins a comparison. Returns a copy of a group's map, and the tables that both policies get. Returns none
-    /// if the group has no map.
+    /// if the group has no map, or one of the map's nodes cannot be decoded.
     pub(crate) fn question(
         &self,
         turn: &impl Turn,
         group: &str,
         trigger: &'static str,
     ) -> Option<(PlanQuestion, Vec<Table>)> {
-        // A map with a bad value makes no plans, so there is nothing to compare.
+        // If a node with its members or settings cannot be decoded, a map makes no plans (rule R76). There is
+        // then nothing to compare.
         check_map(turn.view().base(), group).ok()?;
         let (Preview { map, rows }, tables) = self.preview(turn, group, trigger)?;
         let record = turn.view().map(map)?;

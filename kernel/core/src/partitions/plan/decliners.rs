@@ -141,6 +141,8 @@ fn readmit_if_unserved(
 /// Returns whether a decliner still has a replica, and another member can take it. It reserves that member's
 /// capacity in `counts`, so that two partitions do not count on the same free capacity. The plan can still
 /// choose a different member.
+///
+/// It looks for only one replacement, even if several decliners have replicas. The result holds for all of them.
 fn reserve_replacement(
     stored: &PartitionRecord,
     facts: &BTreeMap<MemberIndex, MemberView>,
@@ -155,6 +157,7 @@ fn reserve_replacement(
         let is_new = !has_replica(stored, *member) && !declines.contains_key(member);
         // An empty list allows all members.
         let is_allowed = spec.allowed.is_empty() || spec.allowed.contains(member);
+        // `can_take` also refuses a member that accepts no partitions, such as an absent or draining one.
         is_new && is_allowed && counts.can_take(*member, spec)
     };
     let Some(replacement) = facts.keys().copied().find(can_replace) else {

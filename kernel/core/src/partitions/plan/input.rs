@@ -31,7 +31,7 @@ use crate::partitions::roster::{MemberCache, MemberView};
 use crate::policy::{Cells, Table};
 use crate::state::{Key, Value, View};
 
-/// The row number that stands for no row.
+/// The row number that stands for no row. In the column `budget`, it stands for no limit.
 const NONE: u32 = u32::MAX;
 /// Number of dimensions of weights and capacities.
 const DIMENSIONS: usize = 4;
@@ -238,13 +238,16 @@ impl PlanInput {
                 true => self.member_rows.keys().copied().collect(),
                 false => allowed.clone(),
             };
-            // A pinned member stays in the list, or no plan could obey both the pin and the list.
+            // A *pin* names the only member that may own the partition. That member stays in the list, or no
+            // plan could obey both the pin and the list.
             willing.retain(|it| !decliners.contains(it) || spec.pin == Some(*it));
             // If all have declined, the empty list would allow every member, against the operator's own list.
+            // So that list stays. If the policy then gives the partition to a decliner, no move begins.
             if !willing.is_empty() {
                 allowed = willing;
             }
         }
+        // A map keeps the members that these lists name, so only one that is newer than the question has no row.
         let rows = allowed.iter().filter_map(|it| self.member_rows.get(it));
         rows.copied().collect()
     }
@@ -296,7 +299,8 @@ fn request_table(map: MapId, trigger: &str, now: LogTime, limits: Option<RangeLi
     let max = limits.map_or(0, |it| it.max);
     Table::new("request", 1)
         .with("trigger", Cells::Strings(vec![trigger.to_owned()]))
-        // The kernel always asks for a whole plan, without a limit of moves. It applies the budget itself.
+        // Mode 0 asks for a plan for all partitions, and not only for unplaced ones. The budget would limit
+        // the plan's moves. The kernel passes none, because it applies its limits when it begins the moves.
         .with("mode", Cells::U32s(vec![0]))
         .with("budget", Cells::U32s(vec![NONE]))
         // The seed of a map never changes, so that random choices do not move partitions in each plan.

@@ -7,7 +7,7 @@
 //!
 //! A *follow-up* is the question after the moves of the last plan have ended. If it *verifies*, the policy
 //! must have nothing more to balance, and is stopped otherwise. So a question must not verify if the policy
-//! has any new reason for a move.
+//! has any new reason for a move. The map's *breaker* records that its policy is stopped.
 
 use folkmoot_proto::partition::{MapRecord, PolicyConfig};
 use folkmoot_proto::{MapId, access};
@@ -29,7 +29,7 @@ const RESTARTS_MAX: u32 = 3;
 impl Controller {
     /// Gathers as much of a question as one turn allows, and sends it once it is complete. The controller
     /// calls it when a plan is needed, and again while `Planner::gathers` holds. `verifies` is whether a
-    /// follow-up that verifies is due.
+    /// follow-up that verifies is due. It counts only in the turn in which a question begins.
     pub(super) fn ask_policy(
         &mut self,
         turn: &mut impl Turn,
@@ -48,6 +48,8 @@ impl Controller {
         );
         let mut question = match self.planner.gathering.take() {
             Some(question) if self.can_continue(&question, policy) => question,
+            // An abandoned question has consumed its request for a plan. But the change that has outdated it
+            // has made a new request, whose trigger the new question takes.
             abandoned => PartialQuestion {
                 restarts: abandoned.map_or(0, |it| it.restarts + 1),
                 ..self.begin_question(turn, map, record, policy, verifies)

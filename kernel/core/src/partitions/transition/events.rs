@@ -11,8 +11,13 @@
 //! - A move has a *target*, whose members first *prepare* under the move's id. Then the move *revokes*
 //!   the partition: the owner is asked to release it. A *catch-up* only lets replicas prepare again.
 //! - A *fence* is the time for which an owner may still serve after another process has taken over its id.
-//! - A *vacancy* records the wait for the newest data, while the partition has no owner.
+//! - A *vacancy* records the wait for the newest data, while the partition has no owner. The partition first
+//!   waits for the holder, and then for a `Behind` copy. Only then can an `Empty` replica get ready.
+//! - The `min_state` of that wait is the worst state from which a replica may get ready. It is `Ready`, so that
+//!   none may, during a fence or if a ready replica is about to be promoted.
 //! - In a map without *readiness*, members have their data elsewhere, and each live replica is ready.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
@@ -64,7 +69,8 @@ pub enum Event {
 }
 
 impl Change<'_> {
-    /// Applies an event, and returns whether it counts.
+    /// Applies an event, and returns whether it counts. The result is for the caller of the transition: the
+    /// steps that follow each event run in both cases.
     ///
     /// Reports are compared with the stored assignment, `before`, because a member can only report on
     /// what it has received. `self.after` may already have a replica for a member that has just returned.
@@ -102,6 +108,8 @@ impl Change<'_> {
             Event::Ready { member, movement } => {
                 has_replica(member) && is_current(movement) && self.mark_ready(member)
             }
+            // `Released`, `Unready` and `Unserved` need no `has_replica`. They count only for a valid owner or a
+            // ready replica, and a former incarnation can have neither.
             Event::Released {
                 member,
                 movement,
@@ -174,7 +182,8 @@ impl Change<'_> {
         !(situation.config.readiness && situation.data_wait(&self.after).is_waiting())
     }
 
-    /// Begins a move, and adds an empty replica for each member of the target that has none.
+    /// Begins a move, and adds an empty replica for each member of the target that has none. The move gets a
+    /// whole prepare timeout, even if it replaces the target of an earlier one.
     fn begin(&mut self, target: Vec<MemberIndex>, reason: MoveReason) {
         assert!(
             !self.is_revoking(),
@@ -183,6 +192,7 @@ impl Change<'_> {
         );
         // A move that gets other members keeps its id, so that its former members continue to prepare,
         // and their reports still count. Any other move gets a new id, and replaces the catch-up.
+        // During a transition, a catch-up is in `self.catch_up` and not in `movement`, so its id is not kept.
         self.preparation_id = self.after.movement.take().map(|former| former.id);
         self.catch_up = None;
         for &member in &target {
@@ -248,10 +258,13 @@ impl Change<'_> {
     fn accept_loss(&mut self) -> bool {
         let situation = self.situation;
         let vacancy = situation.vacancy(&self.after);
-        // A ready replica is about to be promoted without a loss, and no operator can end a fence.
+        // `min_state` is `Ready` in two cases, and an acceptance helps in neither. A ready replica is promoted
+        // without a loss, and no operator can end a fence.
         let lacks_successor = situation.data_wait(&self.after).min_state < Ready;
+        // Data is unserved if a map with readiness has had an owner for the partition, and has no valid one now.
         let awaits_data = situation.has_unserved_data(&self.after) && lacks_successor;
-        // The wait for an outdated copy counts from the acceptance, so a second one would prolong it.
+        // The acceptance ends the wait for the holder, and begins the wait for a `Behind` copy. A second
+        // acceptance would begin that wait again.
         if !awaits_data || vacancy.accepted.is_some() {
             return false;
         }

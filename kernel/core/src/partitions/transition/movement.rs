@@ -86,6 +86,10 @@ impl Change<'_> {
 
     /// Asks the owner to release the partition, because the whole target is ready. From here on, the
     /// move cannot be cancelled.
+    ///
+    /// The new phase in the assignment is itself the request. The revoke has its own deadline, which is set only
+    /// once. When it has passed and the owner's lease has ended, an *examination* takes the partition by force.
+    /// That is a transition without a report or a request.
     fn begin_revoke(&mut self, movement: Move) {
         assert_eq!(
             movement.phase,

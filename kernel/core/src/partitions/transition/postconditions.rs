@@ -124,8 +124,9 @@ impl Transition<'_> {
     }
 
     /// Without a valid owner, any copy can be the best one that is left (rule R38). Only a drop, or
-    /// a failure that its own member reports, removes it.
+    /// a failure that its own member reports, removes it. A *copy* is a replica with data, so not an `Empty` one.
     fn keeps_copies_without_owner(&self) -> bool {
+        // If the partition is removed, `drops_only_on_request` checks that a drop was requested.
         let Some(after) = &self.step.after else {
             return true;
         };

@@ -8,6 +8,9 @@
 //! - A replica *has a place* if it counts towards the map's setting `replicas`. It loses the place if
 //!   its member stays away beyond its offline delay, or has failed to catch up. Plans then replace it.
 //! - A *permit* allows an operator to stop a member at any moment.
+//! - A *catch-up* only lets outdated replicas prepare again. It does not count as a move here.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::partition::ReplicaState::Empty;
 use folkmoot_proto::partition::{MemberIndex, Replica};

@@ -9,6 +9,7 @@
 //! - The *answer* is the server's work for the first packet. Only that part of a handshake is measured.
 //! - *Old clients* are the native clients of release 0.1.0, which send no mark. The clients of HTTP and
 //!   ZooKeeper send none either, but do not count as old.
+//! - The *demand* of old clients is the period in which they would keep the budget busy, if none were refused.
 //! - A *flood* is a time in which more old clients keep arriving than the budget can take.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -62,7 +63,7 @@ pub(super) struct Queue<T> {
     turns: u32,
     /// The urgency that got the last turn.
     last_urgency: Urgency,
-    /// Whether handshakes without a mark come from old clients.
+    /// Whether handshakes without a mark come from old clients. This holds on the listener for native clients.
     pub(super) has_old_clients: bool,
     /// The latest period in which old clients would keep the budget busy, if none were refused.
     old_demand: Range<Instant>,
@@ -92,8 +93,10 @@ impl<T> Queue<T> {
 
     /// Adds a handshake whose first packet has just arrived.
     pub(super) fn push(&mut self, urgency: Urgency, handshake: T, now: Instant) {
-        // The demand follows the arrivals, and not the refusals. A flood causes refusals, so these would
-        // keep it up for ever.
+        // Each old client counts when it arrives. Refusals cannot measure a flood: it shortens the wait, which
+        // causes more refusals, so it would never end.
+        // This comes before the handshake is queued. Otherwise, an old client would always be waiting, and
+        // a new period of demand would never begin.
         if self.is_old(urgency) {
             self.add_old_demand(urgency, now);
         }

@@ -2,7 +2,7 @@
 //!
 //! To *examine* a partition is to run its transition without a report or a request. The controller does
 //! so after the partition, one of its members or the map has changed, and at its deadlines. That is the
-//! first half of each transaction of steps.
+//! first half of each *transaction of steps*, whose second half begins planned moves.
 //!
 //! A transition cannot choose members. If a partition needs some, or a move has ended differently than
 //! planned, the examination asks the *planner* for a new plan.
@@ -11,6 +11,9 @@
 //! - A *revoke* asks an owner to release its partition. Until its *lease* ends, it may continue to serve.
 //! - A move *stalls* if its partition has no owner, and its members take too long to get ready.
 //! - A *catch-up* is stored as a move, but only lets outdated replicas prepare again.
+//! - The *agenda* lists the partitions to examine, now or at their deadlines.
+//! - No transaction marks the end of a lease. So the controller *polls*: after a short interval, it examines
+//!   all partitions with a revoke again.
 
 use folkmoot_proto::Tick;
 use folkmoot_proto::partition::{Assignment, MemberIndex, MoveReason, PartitionId, Replica};
@@ -28,6 +31,8 @@ use crate::transaction::TransactionBuilder;
 impl Run {
     /// Examines the partitions that are due, as many as fit into a transaction. `active` is the time on
     /// the clock of session deadlines. Returns whether the controller must poll for the end of a lease.
+    ///
+    /// The caller panics on a refusal, because the examined partitions have left the agenda and would be forgotten.
     pub(super) fn examine(
         &mut self,
         builder: &mut TransactionBuilder,
@@ -51,6 +56,7 @@ impl Run {
     }
 
     /// Examines one partition. Returns `Pending::Yes` if it still waits, although its deadline has passed.
+    /// For example, its owner has missed the deadline of a revoke, but may still hold its lease.
     fn examine_partition(
         &mut self,
         builder: &mut TransactionBuilder,
@@ -66,10 +72,13 @@ impl Run {
         let lease_over =
             self.is_lease_over(builder, &controller.revokes, partition, &before, active);
         let step = self.step(builder, partition, &before, &Event::Examine { lease_over })?;
+        // The step has no assignment if it completes a drop. The partition's weights then still count against
+        // the capacities of its members, until `Controller::forget_partition` handles the removal.
         let after = step.after.as_ref().unwrap_or(&before);
         self.count_weights(builder, partition, after, &mut controller.capacities);
 
         if step.after.as_ref() != Some(&before) {
+            // `target_outdated` requests a new plan, which chooses the replicas to remove.
             if step.after.is_some_and(|after| self.has_surplus(&after)) {
                 controller.planner.target_outdated();
             }

@@ -3,6 +3,12 @@
 //! The leader writes it to a node of the map, at most once a second. It only informs operators, and no
 //! decision depends on it. Each row counts the moves of one *class* (their urgency) that wait for the same
 //! reason. The names of the reasons are part of the interface, and call a member's capacity *room*.
+//!
+//! - The *budget* limits the moves of a class that begin per minute. *Move slots* limit the moves in progress.
+//! - A *permit* allows an operator to stop a member. A move waits if all members of its target have one.
+//! - The *residence* is the time for which a partition stays with its owner, before it can move for balance.
+//! - A move is *set aside* if it waits for one member, for capacity, for a permit or for the residence. It is
+//!   then in one of the `for_` queues, and not in `next`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +20,7 @@ use crate::partitions::moves::capacity::{self, Capacities};
 use crate::partitions::moves::outcomes::UnderWay;
 use crate::partitions::moves::urgency::Class;
 
-/// The most members of a cycle that the note names.
+/// The most members of a cycle that the description names.
 const CYCLE_NAMES_MAX: usize = 16;
 /// The reason of moves that wait for capacity which only other waiting moves would free.
 const ROOM_CYCLE: &str = "room-cycle";
@@ -47,7 +53,8 @@ impl Targets {
             }));
         };
         for class in Class::ALL {
-            // These two blockers hold back all moves of the class that are not set aside.
+            // These two blockers hold back all moves of the class that are not set aside. `blocked` never
+            // has another one. Without a blocker, the queued moves are about to be tried, and get no row.
             let queued = self.next.get(&class).map_or(0, Queue::len) as u64;
             match self.blocked.get(&class) {
                 Some(Blocker::MoveSlots) => add(class.name(), "max-moves", "", queued),
@@ -69,12 +76,15 @@ impl Targets {
             let for_permit = for_permit.filter(|it| it.target.class == class);
             add(class.name(), "permit", "", for_permit.count() as u64);
         }
-        // Only moves for balance wait for the residence, and splits and merges count as such moves.
+        // Only moves for balance wait for the residence.
         let balance = Class::Balance.name();
         add(balance, "residence", "", self.for_residence.len() as u64);
+        // The policy has reported that it cannot place these partitions. That is no move, so it has no class.
         for (reason, partitions) in &self.unplaced {
             add("", "unplaced", reason, *partitions);
         }
+        // The policy has proposed these splits and merges, and the kernel has not carried them out. They
+        // count as moves for balance.
         for (reason, proposals) in &self.dropped {
             add(balance, "dropped-proposal", reason, *proposals);
         }
