@@ -108,7 +108,8 @@ pub fn check(view: &impl View, path: &str) -> Result<(), BadNode> {
 }
 
 /// Returns the bad values among the settings of the whole cluster. They suspend no work, so an operator
-/// would otherwise not learn of them.
+/// would otherwise not learn of them. A client that lists detectors or components fails at a bad one,
+/// and does not name it.
 #[must_use]
 pub fn bad_settings(view: &impl View) -> Vec<BadNode> {
     let mut found = Vec::from_iter(cluster().read(view).err());
@@ -116,6 +117,9 @@ pub fn bad_settings(view: &impl View) -> Vec<BadNode> {
     found.extend(sides().read(view).err());
     for name in view.children(DETECTORS, None, usize::MAX) {
         found.extend(detector(name).read(view).err());
+    }
+    for digest in view.children(PLUGINS, None, usize::MAX) {
+        found.extend(installations(digest).read(view).err());
     }
     found
 }

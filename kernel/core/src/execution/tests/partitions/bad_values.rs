@@ -244,6 +244,13 @@ pub(in crate::execution::tests) fn r76_a_bad_value_of_any_kind_stops_only_what_n
             Vec::from_iter(work.iter().map(Work::name)),
             "{path}"
         );
+        let listed = kernel_nodes::bad_settings(world.shards.view()).into_iter();
+        let is_setting =
+            ["cluster", "limits", "sides", "detector", "installations"].contains(&kind.name);
+        assert_eq!(
+            Vec::from_iter(listed.map(|bad| bad.path)),
+            Vec::from_iter(is_setting.then(|| path.clone()))
+        );
         for unrelated in [
             create("/free"),
             member_write("free", "a", join_at("a", None)),
