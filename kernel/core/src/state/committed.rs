@@ -7,7 +7,7 @@ use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::codec::Input;
 use folkmoot_proto::import::History;
-use folkmoot_proto::limits::{LIMITS, Limits};
+use folkmoot_proto::limits::{LIMITS, Limits, REQUEST_BYTES_MAX};
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogIndex, LogTime, RequestId, SecretHash, SessionId, Term, WallTime, Zxid};
@@ -249,7 +249,12 @@ impl State {
         // A bad value must not stop each server that applies or loads it (rule R76). Limits are only
         // raised, so those of the bootstrap entry permit nothing new, and all servers agree on them.
         let recorded = kernel_nodes::recorded_limits(&*self);
-        self.limits = recorded.unwrap_or_else(|_| self.bootstrap.limits.clone());
+        self.limits = recorded.unwrap_or_else(|_| Limits {
+            // A session can have as many waits and nodes as a raised limit has permitted. Its end must
+            // still fit into a transaction, or it would keep its locks (rule R32).
+            txn_bytes_max: u32::try_from(REQUEST_BYTES_MAX).unwrap_or(u32::MAX),
+            ..self.bootstrap.limits.clone()
+        });
     }
 
     pub(super) fn move_to(&mut self, position: Position) {

@@ -364,6 +364,25 @@ fn r76_only_an_operator_deletes_a_node_and_only_a_bad_one() {
     assert!(cluster.call_again(&mut root, delete(sides.path())).is_ok());
 }
 
+/// The end of a session can need the size of transactions under which the session has grown (rule R32).
+#[test]
+fn r76_bad_limits_do_not_shrink_transactions() {
+    let mut world = World::new();
+    let raised = world.shards.view().limits().txn_bytes_max + 4096;
+    let raise = amend(Amendment::RaiseLimit {
+        name: "txn_bytes_max".to_owned(),
+        value: raised.into(),
+    });
+    assert_eq!(world.shards.refusal(raise), None);
+    world
+        .shards
+        .cluster
+        .plant(kernel_nodes::limits().path(), BAD);
+    let limits = world.shards.view().limits();
+    assert!(limits.txn_bytes_max >= raised, "{limits:?}");
+    assert_eq!(limits.check(), Ok(()));
+}
+
 #[test]
 fn r76_a_successor_assumes_no_timeout_that_a_bad_value_hides() {
     for path in [
