@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use folkmoot_client::{
     MapConfig, MapView, OnLoss, PartitionId, PartitionMap, ReadError, ReadRefusal, Session,
 };
-use folkmoot_proto::partition::{Declined, Waiting, declined_path, waiting_path};
+use folkmoot_core::state::kernel_nodes::{self, KernelNode};
+use folkmoot_proto::partition::{Declined, Waiting};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -20,10 +21,13 @@ pub(super) struct Backlog {
     pub(super) on_loss: OnLoss,
 }
 
-async fn read<T: DeserializeOwned>(session: &Session, path: String) -> Result<Vec<T>, Failure> {
-    match session.get(&path).await {
-        // A later release can have another format.
-        Ok(node) => Ok(serde_json::from_slice(&node.data).unwrap_or_default()),
+async fn read<T: DeserializeOwned>(
+    session: &Session,
+    note: KernelNode<Vec<T>>,
+) -> Result<Vec<T>, Failure> {
+    match session.get(note.path()).await {
+        // The notes only inform operators, and a later release can have another format.
+        Ok(node) => Ok(note.decode(&node.data).unwrap_or_default()),
         Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
@@ -32,8 +36,8 @@ async fn read<T: DeserializeOwned>(session: &Session, path: String) -> Result<Ve
 impl Backlog {
     pub(super) async fn read(session: &Session, group: &str) -> Result<Self, Failure> {
         Ok(Self {
-            waiting: read(session, waiting_path(group)).await?,
-            declined: read(session, declined_path(group)).await?,
+            waiting: read(session, kernel_nodes::waiting(group)).await?,
+            declined: read(session, kernel_nodes::declined(group)).await?,
             on_loss: PartitionMap::new(session, group).on_loss().await?,
         })
     }

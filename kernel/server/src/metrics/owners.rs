@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use folkmoot_core::state::kernel_nodes::{self, KernelNode};
 use folkmoot_core::state::{Key, Value, View};
-use folkmoot_proto::group::{MemberRecord, members_path};
+use folkmoot_proto::group::MemberRecord;
 use folkmoot_proto::partition::{
-    Assignment, Awaited, HotKey, MapRecord, MemberIndex, PartitionId, WaitEnd, hot_keys_path,
-    on_loss_path,
+    Assignment, Awaited, MapRecord, MemberIndex, PartitionId, WaitEnd,
 };
 use folkmoot_proto::{LogTime, MapId, Tick};
 use serde::de::DeserializeOwned;
@@ -72,7 +72,7 @@ impl Owners {
         let existing = |(map, census): (MapId, Census)| {
             let record = state.map(map)?;
             let group = record.group.clone();
-            let keys = read::<Vec<HotKey>>(state, &hot_keys_path(&group));
+            let keys = read(state, &kernel_nodes::hot_keys(&group));
             let hot_keys = keys.map_or(0, |keys| keys.len() as u64);
             Some(Census {
                 group,
@@ -85,8 +85,9 @@ impl Owners {
     }
 }
 
-fn read<T: DeserializeOwned>(state: &impl View, path: &str) -> Option<T> {
-    serde_json::from_slice(state.node(path)?.data).ok()
+/// Returns the value of a node. Metrics grant nothing, so a bad value counts as a missing one (rule R76).
+fn read<T: DeserializeOwned>(state: &impl View, node: &KernelNode<T>) -> Option<T> {
+    node.read(state).ok().flatten()
 }
 
 fn member_record<T: DeserializeOwned>(
@@ -95,7 +96,7 @@ fn member_record<T: DeserializeOwned>(
     member: MemberIndex,
 ) -> Option<T> {
     let name = map.members.get(member.0 as usize)?;
-    read(state, &format!("{}/{name}", members_path(&map.group)))
+    read(state, &kernel_nodes::member(&map.group, name).holding())
 }
 
 /// Counts the replicas that prepare within their deadline. An avoided member does not count, because each
@@ -114,7 +115,7 @@ fn preparing(
 }
 
 fn awaited(state: &impl View, map: &MapRecord, census: &Census) -> Vec<(Awaited, u64)> {
-    let on_loss = read(state, &on_loss_path(&map.group)).unwrap_or_default();
+    let on_loss = read(state, &kernel_nodes::on_loss(&map.group)).unwrap_or_default();
     let now = clock::now().wall;
     let waits = census
         .vacancies
