@@ -7,7 +7,7 @@ use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{Digest, Zxid};
 
 use crate::error::{ReadError, WriteError};
-use crate::session::{Session, unexpected_reply};
+use crate::session::{Session, decode_kernel_node, unexpected_reply};
 
 /// The failure detector that is configured for a group.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -78,8 +78,7 @@ impl Session {
                 Err(ReadError::Refused(crate::ReadRefusal::NoNode { .. })) => continue,
                 Err(error) => return Err(error),
             };
-            let choice: PolicyConfig =
-                serde_json::from_slice(&node.data).map_err(|error| unexpected_reply(&error))?;
+            let choice: PolicyConfig = decode_kernel_node(&detector_path(&group), &node.data)?;
             detectors.push(DetectorInfo {
                 group,
                 digest: choice.digest,

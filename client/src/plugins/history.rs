@@ -7,7 +7,7 @@ use folkmoot_proto::plugin_history::{
 use super::{PLUGINS, PluginInfo, PluginNode};
 use crate::ReadRefusal;
 use crate::error::ReadError;
-use crate::session::{Session, unexpected_reply};
+use crate::session::{Session, decode_kernel_node, unexpected_reply};
 
 impl Session {
     /// Returns the plugin and the configuration that a mount, a map or a detector had before their last
@@ -43,7 +43,7 @@ impl Session {
             if stat.num_children > 0
                 && let Some(value) = self.value_if_present(&installations_path(digest)).await?
             {
-                later = serde_json::from_slice(&value).map_err(|error| unexpected_reply(&error))?;
+                later = decode_kernel_node(&installations_path(digest), &value)?;
             }
             for name in node.aliases.into_iter().chain([node.name]) {
                 let installation = later.get(&name).copied().unwrap_or(first);

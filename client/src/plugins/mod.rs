@@ -21,7 +21,7 @@ use crate::error::{InstallError, ReadError, WriteError};
 #[cfg(feature = "_schemas")]
 use crate::schemas;
 use crate::session::pending::ReplyHandle;
-use crate::session::{Session, unexpected_reply};
+use crate::session::{Session, decode_kernel_node, unexpected_reply};
 
 /// The number of chunks in flight, 1 MiB in total: enough to fill a round trip without delaying
 /// others.
@@ -403,14 +403,14 @@ impl Session {
     ) -> Result<Vec<(String, T, Stat)>, ReadError> {
         let mut nodes = Vec::new();
         for name in self.children(directory).await?.names {
-            let node = match self.get(&format!("{directory}/{name}")).await {
+            let path = format!("{directory}/{name}");
+            let node = match self.get(&path).await {
                 Ok(node) => node,
                 // The node was deleted after its name was listed.
                 Err(ReadError::Refused(crate::ReadRefusal::NoNode { .. })) => continue,
                 Err(error) => return Err(error),
             };
-            let parsed =
-                serde_json::from_slice(&node.data).map_err(|error| unexpected_reply(&error))?;
+            let parsed = decode_kernel_node(&path, &node.data)?;
             nodes.push((name, parsed, node.stat));
         }
         Ok(nodes)

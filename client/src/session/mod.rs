@@ -626,5 +626,14 @@ pub(crate) fn unexpected_reply(reply: &impl std::fmt::Debug) -> NoResponse {
     }
 }
 
+/// Decodes the value of one of the kernel's nodes. The error names the node, so that an operator can repair it.
+pub(crate) fn decode_kernel_node<T: serde::de::DeserializeOwned>(
+    path: &str,
+    value: &[u8],
+) -> Result<T, NoResponse> {
+    serde_json::from_slice(value)
+        .map_err(|error| unexpected_reply(&format!("a bad value in {path}: {error}")))
+}
+
 #[cfg(test)]
 pub(crate) mod tests;
