@@ -1,5 +1,5 @@
-//! Planted bugs: panics and wrong sums that a test causes in the kernel, to show what they cost (rules
-//! R62, R63).
+//! Planted bugs: panics, wrong sums and bad values that a test causes in the kernel, to show what they
+//! cost (rules R62, R63, R76).
 //!
 //! The kernel calls [`strikes`] or [`trip`] at a few sites. Without the feature `mutants`, these do
 //! nothing.
@@ -22,6 +22,8 @@ pub enum Site {
     Read,
     /// The usage of a quota changes. A bug here causes no panic, but skips the change.
     Count,
+    /// The leader writes a JSON node of the kernel. A bug here causes no panic, but a bad value (rule R76).
+    Store,
 }
 
 /// Panics if a bug is planted for this subject.
@@ -56,6 +58,7 @@ mod switch {
             Site::Apply,
             Site::Read,
             Site::Count,
+            Site::Store,
         ];
         let site = sites.into_iter().find(|site| format!("{site:?}") == name);
         Some(containing(site?, text))

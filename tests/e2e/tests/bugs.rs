@@ -1,4 +1,4 @@
-//! Three servers with a planted bug (rule R63).
+//! Three servers with a planted bug (rules R63, R76).
 
 use folkmoot_client::{Client, NodeKind};
 use folkmoot_e2e::{Cluster, monitor, wait_until};
@@ -139,4 +139,64 @@ fn r63_a_server_that_cannot_apply_a_committed_effect_stops() {
     let ended = cluster.ended(follower);
     assert_eq!(ended.code, Some(1), "{ended}");
     assert!(ended.stderr.contains("a planted bug"), "{ended}");
+}
+
+/// Restarts all servers without their planted bug, so that each one loads the bad values.
+fn restart_fixed(cluster: &mut Cluster) {
+    for id in 1..=3 {
+        assert!(!cluster.kill(id).stderr.contains("panicked at"));
+    }
+    for id in 1..=3 {
+        cluster.start_server(id);
+    }
+    cluster.leader_of(3);
+}
+
+/// A map without the setting gives up data, so a bad value must not count as a missing one.
+#[test]
+fn r76_a_map_with_a_bad_setting_is_suspended_until_its_repair() {
+    for action in ["wait", "continue"] {
+        let mut cluster = start_all_with("Store /damaged/on-loss");
+        let cli = cluster.cli();
+        for group in ["damaged", "sound"] {
+            let create = format!("partition create {group} --ranges 2 --on-loss wait");
+            cli.run_ok(&words(&create));
+        }
+        restart_fixed(&mut cluster);
+        let problem = cluster.wait_for_problem(1, "suspended", true);
+        let suspended = cli.text(&words("get --recursive /folkmoot/suspended"));
+        assert_eq!(cli.children("/folkmoot/suspended").len(), 1, "{problem}");
+        assert!(suspended.contains("map"), "{suspended}");
+
+        let path = "/folkmoot/groups/damaged/on-loss";
+        cli.run(&["delete", path]).failed(1, "reserved", path);
+        cli.run_ok(&words(&format!(
+            "partition configure damaged --on-loss {action}"
+        )));
+        for name in cli.children("/folkmoot/suspended") {
+            cli.run_ok(&["delete", &format!("/folkmoot/suspended/{name}")]);
+        }
+        cli.run_ok(&words("partition plan damaged"));
+        cluster.wait_for_problem(1, "suspended", false);
+        cluster.wait_for_agreement();
+        assert_eq!(panics(&mut cluster), 0);
+    }
+}
+
+#[test]
+fn r76_bad_limits_stop_no_server_and_a_raise_repairs_them() {
+    let mut cluster = start_all_with("Store /folkmoot/limits");
+    let cli = cluster.cli();
+    let raise = words("cluster raise-limit sessions_max 500000");
+    cli.run_ok(&raise);
+    restart_fixed(&mut cluster);
+    let problem = cluster.wait_for_problem(cluster.leader(), "internal-error", true);
+    assert!(problem.contains("/folkmoot/limits"), "{problem}");
+    cli.run_ok(&["create", "/unrelated"]);
+
+    cli.run_ok(&raise);
+    let limits: serde_json::Value = serde_json::from_str(&cli.value("/folkmoot/limits")).unwrap();
+    assert_eq!(limits["sessions_max"], 500_000);
+    cluster.wait_for_agreement();
+    assert_eq!(panics(&mut cluster), 0);
 }

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::groups::{self, StoredMember};
 use super::{TransactionBuilder, tree};
 use crate::access::rights_of;
+use crate::mutation::planted::{self, Site};
 use crate::state::View;
 use crate::state::kernel_nodes::{self, KernelNode, Repair};
 
@@ -51,7 +52,7 @@ impl<T> KernelNode<T> {
     pub(super) fn write_encoded(
         &self,
         builder: &mut TransactionBuilder,
-        bytes: Vec<u8>,
+        mut bytes: Vec<u8>,
         owner: Option<SessionId>,
     ) -> Result<(), Refusal> {
         // Below the level, a server of an earlier release can still lead. It would ignore the node, or
@@ -62,6 +63,9 @@ impl<T> KernelNode<T> {
             "{} needs feature level {needed}, not {level}",
             self.path()
         );
+        if planted::strikes(Site::Store, &self.path()) {
+            bytes.pop();
+        }
         tree::put(builder, self.path(), bytes, owner)
     }
 
