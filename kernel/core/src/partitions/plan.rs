@@ -85,7 +85,7 @@ impl Controller {
     /// Does one turn of planning: continues the work in progress, and then begins a new plan if one is
     /// needed. The leader calls it in each turn of the map, after the transitions of its partitions.
     pub(super) fn plan(&mut self, turn: &mut impl Turn, map: MapId) {
-        let Some(record) = turn.view().map(map).cloned() else {
+        let Some(mut record) = turn.view().map(map).cloned() else {
             // The map was removed. The next turn drops its controller.
             return;
         };
@@ -107,6 +107,11 @@ impl Controller {
             match self.planner.answer.take() {
                 Some(answer) => self.take_answer(turn, map, &record, pending, answer),
                 None => return self.await_answer(turn, map, &record, pending),
+            }
+            // The answer can have opened the breaker. With the former record, this turn would ask the
+            // stopped policy once more, and the fallback would wait for that answer.
+            if let Some(present) = turn.view().map(map) {
+                record.clone_from(present);
             }
         }
         if self.may_plan(turn.tick()) {

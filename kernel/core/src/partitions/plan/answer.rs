@@ -80,10 +80,14 @@ impl Controller {
             Ok(checked) => self.take_valid_plan(turn, map, record, &question, checked, &tables),
             // The plan can have been valid for the state in the question. If this counted as a fault, a
             // few changes in a row would stop a correct policy.
-            Err(_) if !self.is_current(&question) => assert!(
-                self.planner.wanted.is_some(),
-                "an outdated plan for map {map} is dropped, and no other is requested"
-            ),
+            Err(_) if !self.is_current(&question) => {
+                assert!(
+                    self.planner.wanted.is_some(),
+                    "an outdated plan for map {map} is dropped, and no other is requested"
+                );
+                // If the next question hangs, partitions without an owner must still get the fallback.
+                self.planner.has_unowned |= question.has_unowned;
+            }
             Err(message) => {
                 let kind = "refused".to_owned();
                 self.policy_failed(turn, map, record, &PolicyFailure::Fault { kind, message });

@@ -381,6 +381,39 @@ fn a_policy_that_keeps_faulting_is_no_longer_asked() {
     assert_eq!(shards.map().1.breaker, None);
 }
 
+/// Each fault arrives after the pause between plans, so the same turn could ask again.
+#[test]
+fn a_policy_whose_faults_arrive_late_is_not_asked_after_the_third() {
+    let mut shards = with_policy(config(), 4, 2);
+    let mut asked = 0;
+    for _ in 0..100 {
+        shards.pass(200);
+        for (at, id, _) in shards.cluster.questions() {
+            asked += 1;
+            shards.pass(200);
+            shards.cluster.answer(at, id, Err(trapped()));
+        }
+    }
+    assert_eq!(asked, 3);
+    shards.assert_breaker("it trapped");
+}
+
+#[test]
+fn partitions_get_owners_if_a_policy_hangs_after_an_outdated_invalid_plan() {
+    let mut shards = with_policy(config(), 4, 2);
+    shards.pass(200);
+    let (at, id, _) = shards.cluster.questions().pop().expect("a question");
+    let configured = shards.label(&[0], "outdates the question");
+    assert_eq!(configured, Ok(Outcome::MapChanged));
+    shards.pass(200);
+    let to_unknown_member = assign(&[(0, &[99])]);
+    shards.cluster.answer(at, id, Ok(to_unknown_member));
+    shards.pass(200);
+    assert_eq!(shards.owned(), 0);
+    shards.pass(4_000);
+    assert_eq!(shards.owned(), 4);
+}
+
 #[test]
 fn a_policy_that_does_not_answer_delays_nothing() {
     let mut shards = with_policy(config(), 4, 2);
