@@ -66,7 +66,7 @@ impl client::ServerFrame {
                 reply: Err(refusal),
             }),
             Self::Map(update) if version < Version::V5 => update.without_states().map(Self::Map),
-            // A later variant in these frames only answers a request of the same version.
+            // Version 4 has all refusals in these frames. A later outcome only answers a query of its version.
             Self::Map(_)
             | Self::Attached { .. }
             | Self::AttachRefused(_)

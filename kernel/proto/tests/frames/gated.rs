@@ -2,7 +2,7 @@
 //!
 //! A receiver closes the connection at a variant that it lacks. So each variant that a later version adds
 //! needs a conversion in `src/released`, or a line here that says why no earlier program gets it. Refusals
-//! and operations of the kernel are always converted.
+//! and operations of the kernel are always converted, and so are their fields.
 
 pub(super) const GATED: &[&str] = &[
     // The client compares the version of its connection first: `client/src/transport/link.rs`.
@@ -10,7 +10,7 @@ pub(super) const GATED: &[&str] = &[
     "ControlRequest::HelloWithToken",
     "ControlRequest::Join",
     // The client replaces these for an earlier server: `adapt` in `client/src/session/driver.rs`. A server
-    // forwards `Write` only for a client that has sent it.
+    // replaces `Write` too, below its feature level: `kernel/core/src/execution/frontend/writes.rs`.
     "ClientFrame::OpenFor",
     "ClientFrame::Samples",
     "Query::Access",

@@ -11,7 +11,7 @@ use folkmoot_proto::servers::FEATURE_LEVEL;
 
 use super::declarations::{self, Declaration};
 use super::gated::GATED;
-use super::protocol::{Protocol, TYPES, is_released, recorded};
+use super::protocol::{Contents, Protocol, TYPES, is_released, recorded};
 use super::sent::PATHS;
 use super::{ClientFrame, Operation, all_samples};
 use crate::released::request;
@@ -170,14 +170,36 @@ fn no_program_gets_a_variant_that_its_protocol_lacks() {
             .iter()
             .map(|name| format!("remove {name} from GATED")),
     );
-    // The leader does not have the version of the client whose request it refuses. And a server forwards
-    // a call by name as its operation.
-    let is_converted = |name: &&&str| {
-        let enums = ["Refusal::", "KernelRefusal::", "KernelOperation::"];
+    assert_none(problems);
+}
+
+/// The leader does not have the version of the client whose request it refuses. And a server forwards a call
+/// by name as its operation, with the arguments that it has decoded. So a line in [`GATED`] cannot be true of
+/// a refusal or an operation, or of anything within them.
+#[test]
+fn no_sender_claims_to_withhold_a_part_of_a_refusal_or_an_operation() {
+    let needs_conversion = |name: &String| {
+        let enums = [
+            "Refusal::",
+            "released::Refusal::",
+            "KernelRefusal::",
+            "KernelOperation::",
+        ];
         enums.iter().any(|prefix| name.starts_with(prefix))
     };
-    let converted = GATED.iter().filter(is_converted);
-    problems.extend(converted.map(|name| format!("no sender can withhold {name}: convert it")));
+    let (samples, declarations) = (all_samples(), declarations_by_version());
+    let mut problems = BTreeSet::new();
+    for version in Version::ALL {
+        let protocol = Protocol::new(&declarations, version);
+        for sent in samples.0.iter().filter(|sent| sent.version == version) {
+            let Contents { known, unknown } = protocol.contents(sent.frame, &sent.encoded);
+            if known.iter().chain(&unknown).any(needs_conversion) {
+                let gated = unknown.iter().filter(|name| GATED.contains(&name.as_str()));
+                problems
+                    .extend(gated.map(|name| format!("no sender can withhold {name}: convert it")));
+            }
+        }
+    }
     assert_none(problems);
 }
 
