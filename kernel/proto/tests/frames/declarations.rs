@@ -60,6 +60,14 @@ impl Declaration {
         }
     }
 
+    /// Returns `struct STRUCT`, or `enum ENUM`.
+    pub(super) fn head(&self) -> String {
+        match self.name.rsplit_once("::").filter(|_| self.tag.is_some()) {
+            Some((name, _)) => format!("enum {}", last_segment(name)),
+            None => format!("struct {}", last_segment(&self.name)),
+        }
+    }
+
     /// Returns the words of the body, which include the names of the types of its fields.
     pub(super) fn mentions(&self) -> Vec<&str> {
         words(self.body.as_slice())

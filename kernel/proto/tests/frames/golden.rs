@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
 use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::frame::{Frame, from_bytes};
@@ -87,6 +88,32 @@ fn the_types_of_a_released_protocol_do_not_change() {
             .map(|(first, it)| format!("{first} {}\n", it.to_line()));
         compare_with_golden(TYPES, &String::from_iter(text));
     }
+}
+
+/// While the newest version is not released, it takes over each changed declaration. If a number has grown into
+/// padding, the samples keep their bytes and their texts, but an earlier program reads only its lower half.
+#[test]
+fn a_changed_type_has_a_copy_for_the_version_before() {
+    let declarations = declarations_by_version();
+    let mut problems = Vec::new();
+    for (first, declaration) in &declarations {
+        let mut forms = declarations
+            .iter()
+            .filter(|(_, it)| it.name == declaration.name);
+        if !forms.any(|(version, _)| version < first) {
+            continue;
+        }
+        let file = format!("src/released/v{}.rs", first.number() - 1);
+        let module = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(&file));
+        let copy = format!("former!({} = ", declaration.head());
+        if !module.is_ok_and(|text| text.contains(&copy)) {
+            let line = declaration.to_line();
+            problems.push(format!(
+                "{file} lacks `{copy}`, although protocol {first} changes {line}"
+            ));
+        }
+    }
+    assert_none(problems);
 }
 
 /// A changed line breaks connections to servers and clients of the same version.

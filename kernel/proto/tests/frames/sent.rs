@@ -71,14 +71,15 @@ pub(super) trait Sample: Frame + Debug + PartialEq {
     fn add_other_paths(&self, _: &mut Samples) {}
 }
 
-/// Implements [`Sample`]. A row has the type, the former type up to a version, and the other paths.
+/// Implements [`Sample`]. A row has the type, each former type with its last version, and the other paths.
+/// The oldest former type comes first.
 macro_rules! samples {
-    ($($type:ty $(, $former:ty: ..=$last:ident)? $(=> $paths:ident)?;)*) => {$(
+    ($($type:ty $(, $former:ty: ..=$last:ident)* $(=> $paths:ident)?;)*) => {$(
         impl Sample for $type {
             fn encoded(payload: &[u8], _version: Version) -> String {
                 $(if _version <= Version::$last {
                     return format!("{:?}", from_bytes::<$former>(payload).unwrap());
-                })?
+                })*
                 format!("{:?}", from_bytes::<Self>(payload).unwrap())
             }
 
