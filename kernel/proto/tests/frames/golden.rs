@@ -7,7 +7,8 @@ use std::path::Path;
 use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::frame::{Frame, from_bytes};
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::reply::KernelRefusal;
+use folkmoot_proto::released;
+use folkmoot_proto::reply::{KernelRefusal, Refusal};
 use folkmoot_proto::servers::FEATURE_LEVEL;
 
 use super::declarations::{self, Declaration};
@@ -266,7 +267,8 @@ fn each_row_names_the_first_protocol_of_its_variant() {
     assert_none(problems);
 }
 
-/// Programs make these calls by name, and earlier servers get them in place of the operations.
+/// Programs make these calls by name, and earlier servers get them in place of the operations. With a lower
+/// level, the log would get effects that an earlier server cannot apply.
 #[test]
 fn golden_calls() {
     for version in Version::ALL {
@@ -281,6 +283,7 @@ fn golden_calls() {
 }
 
 fn call_line(sample: KernelOperation) -> String {
+    let level = sample.feature_level();
     let frame = ClientFrame::Request(request(sample.into()));
     let bytes = frame.to_payload(Version::V3).unwrap();
     assert_eq!(ClientFrame::from_payload(&bytes, Version::V3), Ok(frame));
@@ -293,5 +296,33 @@ fn call_line(sample: KernelOperation) -> String {
     else {
         panic!("{sent:?} is no call");
     };
-    line(&operation, &payload)
+    line(&format!("{operation} from level {level}"), &payload)
+}
+
+/// The log and earlier protocols have the names of a refusal's facts, and programs read them as details. Only
+/// the message is free to change.
+#[test]
+fn golden_rejections() {
+    for version in Version::ALL {
+        let mut refusals = KernelRefusal::samples();
+        refusals.retain(|it| it.first_version() == version);
+        let lines = Vec::from_iter(refusals.into_iter().map(rejection_line));
+        let lines = Vec::from_iter(lines.iter().map(String::as_str));
+        if !lines.is_empty() {
+            compare_lines(
+                &format!("rejections-{version}.txt"),
+                version,
+                &lines,
+                &lines,
+            );
+        }
+    }
+}
+
+fn rejection_line(sample: KernelRefusal) -> String {
+    let rejection = released::Refusal::from(Refusal::Kernel(sample.clone()));
+    let released::Refusal::Rejected { code, details, .. } = rejection else {
+        panic!("{rejection:?} is no rejection");
+    };
+    format!("{code} {details:?}  {sample:?}")
 }
