@@ -110,9 +110,12 @@ kernel_refusals! {
         )]
         UpgradeNeeded,
 
+        /// From protocol 4 on, the client writes the message. Its list can then have the refused operation,
+        /// if the server or its leader runs an earlier release.
         #[row(kind = UnknownOperation, protocol = V4, level = 1, sample = {})]
         #[error(
-            "the kernel has no operation of this name: this release has `{}`",
+            "a server has no operation of this name: correct the name, or upgrade the servers. This \
+             release has `{}`",
             KernelOperation::NAMES.join("`, `")
         )]
         UnknownOperation,
