@@ -1,7 +1,7 @@
 //! Replaces the plugin of a mount.
 
 use folkmoot_proto::ErrorKind;
-use folkmoot_proto::access::{ClusterPart, Target};
+use folkmoot_proto::released::is_denial_of_access_document;
 use folkmoot_proto::replacement::{ReplacePlugin, Replaced, Replacement};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::KERNEL;
@@ -69,7 +69,7 @@ pub(crate) fn lacks_operation(refusal: &Refusal) -> bool {
         Refusal::Rejected { code, .. } => code == ErrorKind::UnknownOperation.code(),
         Refusal::UnknownMount { mount } => mount == KERNEL,
         // An unknown operation needs this right, which a team lacks.
-        Refusal::Forbidden { path } => path.contains(&*Target::Cluster(ClusterPart::Access).text()),
+        Refusal::Forbidden { path } => is_denial_of_access_document(path),
         _ => false,
     }
 }

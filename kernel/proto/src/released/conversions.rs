@@ -5,7 +5,7 @@
 //! change.
 
 use super::{ReadRefusal, Refusal, WatchEnd};
-use crate::access::Denial;
+use crate::access::{ClusterPart, Denial, Target};
 use crate::client::{self, Closure, MapRefusal};
 use crate::codec::{Compact, DecodeError, Input};
 use crate::handshake::Version;
@@ -262,6 +262,13 @@ pub fn is_long_path(reason: &str) -> bool {
 #[must_use]
 pub fn denial_in(text: &str) -> Option<&str> {
     text.get(text.find(DENIED)?..)
+}
+
+/// Returns whether the text of a denial is about the access document. A leader demands a right on it for each
+/// operation that it lacks, and a denial has its target only in this sentence.
+#[must_use]
+pub fn is_denial_of_access_document(text: &str) -> bool {
+    text.contains(&*Target::Cluster(ClusterPart::Access).text())
 }
 
 /// Returns the reason of a breaker that awaits approval, without the advice at its end. The record of a map

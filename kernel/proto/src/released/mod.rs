@@ -19,8 +19,8 @@ pub(crate) use self::conversions::{
     AWAITS_APPROVAL, DENIED, NOT_CAUGHT_UP, OTHER_CLUSTER, split_rejection,
 };
 pub use self::conversions::{
-    denial_in, expiry_in, expiry_subject, is_kernel_mark, is_long_path, rejection_kind,
-    without_advice,
+    denial_in, expiry_in, expiry_subject, is_denial_of_access_document, is_kernel_mark,
+    is_long_path, rejection_kind, without_advice,
 };
 pub use self::errors::{ReadRefusal, Refusal, Reply, WatchEnd};
 
