@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::sync::LazyLock;
 
 use folkmoot_proto::handshake::Version;
 
@@ -11,13 +12,18 @@ use crate::samples::golden_path;
 
 pub(super) const TYPES: &str = "types.txt";
 
-/// The first release of each version. For a new version, enter the crate's present version number. The
-/// version then counts as released as soon as that number changes.
+/// The first release of each version. For a new version, enter the number of the next release. The version
+/// counts as released unless the changelog calls that release "unreleased".
 const FIRST_RELEASES: [&str; Version::ALL.len()] =
     ["6c3d24b", "6c3d24b", "c9ed6cbd", "52391498", "88c3e5c3"];
 
 pub(super) fn is_released(version: Version) -> bool {
-    FIRST_RELEASES[version.number() as usize - 1] != env!("CARGO_PKG_VERSION")
+    static CHANGELOG: LazyLock<String> = LazyLock::new(|| {
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../CHANGELOG.md")).unwrap()
+    });
+    let release = FIRST_RELEASES[version.number() as usize - 1];
+    let heading = format!("## {release}, unreleased");
+    !CHANGELOG.lines().any(|line| line == heading)
 }
 
 /// Returns the lines of [`TYPES`]: each declaration, with the first version that has it in this form.
