@@ -6,7 +6,7 @@ use folkmoot_conformance::{Program, start_cluster};
 use folkmoot_e2e::{Address, PATIENCE, Process};
 use folkmoot_test_needs::{Need, available};
 
-fn run(mut program: Command, name: &str) {
+pub(crate) fn run(mut program: Command, name: &str) {
     let ran = Process::start(&mut program).end_within(3 * PATIENCE);
     assert_eq!(
         ran.succeeded().stdout,

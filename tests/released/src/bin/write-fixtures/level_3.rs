@@ -7,8 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
 use folkmoot_e2e::zookeeper::{CREATE, Connection, Hello, NEW, SASL, body, dial};
-use folkmoot_e2e::{Cli, Cluster, free_ports};
-use folkmoot_released::script;
+use folkmoot_e2e::{Cluster, free_ports};
 use md5::{Digest as _, Md5};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -20,21 +19,11 @@ use crate::state::LONGEST;
 /// Makes the leader panic when it creates a partition of this name, so that it suspends the steps of
 /// large maps.
 pub(crate) const PLANTED_BUG: &str = r#"Execute Name("doomed")"#;
-const SCRIPT: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/src/bin/write-fixtures/level_3.sh"
-);
 const USERS: &str = r#"Server {
     org.apache.zookeeper.server.auth.DigestLoginModule required
     user_early="secret" user_late="secret";
 };
 "#;
-
-/// Runs a function of the script for the part with this name.
-pub(crate) fn run(cli: &Cli, function: &str, name: &str) -> Result<()> {
-    let cli = cli.clone().with("PART", name).with("SCRIPT", SCRIPT);
-    script::run_ok(&format!("bash \"$SCRIPT\" {function} 2>&1"), &cli)
-}
 
 /// Adds SASL and TLS to the gateway. Returns the address for TLS.
 pub(crate) fn secure_gateway(cluster: &Cluster) -> Result<String> {

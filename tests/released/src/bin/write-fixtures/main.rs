@@ -22,7 +22,7 @@ use crate::level_2::Large;
 use crate::state::{Clients, LONGEST};
 
 /// The feature level of the release.
-const LEVEL: u64 = 3;
+const LEVEL: u64 = 4;
 /// Nodes of 900 kB each. More than 4 MiB of changed state cause a checkpoint.
 const BALLAST: [&str; 5] = ["/a", "/b", "/c", "/d", "/e"];
 
@@ -73,6 +73,14 @@ fn await_level(cli: &Cli) {
     await_verified(cli, &["cluster", "status"], "/0/feature_level", LEVEL);
 }
 
+/// Runs a function of a feature level's script, for the part with this name.
+fn run_script(cli: &Cli, level: u32, function: &str, name: &str) -> Result<()> {
+    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/write-fixtures");
+    let file = format!("{sources}/level_{level}.sh");
+    let cli = cli.clone().with("PART", name).with("SCRIPT", file);
+    script::run_ok(&format!("bash \"$SCRIPT\" {function} 2>&1"), &cli)
+}
+
 fn write_files(release: &Release, guests: &Path) -> Result<()> {
     let mut cluster = Cluster::init(1);
     let home = cluster.folder().parent().context("no parent")?.to_owned();
@@ -96,6 +104,8 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     // The archive then has all further transactions in its log.
     archived(0);
 
+    // Without plugins, the backup for these clusters is small.
+    run_script(&cli, 4, "restored", "")?;
     println!("Installing the plugins");
     state::install(&cli, guests, &home.join("components"))?;
     fs::create_dir(home.join("access"))?;
@@ -117,7 +127,16 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
         cli.run_ok(&["import", "--from-zookeeper", &from, &subtree, "--once"]);
         level_3::sasl_session(&gateway, name)?;
         level_3::certified_session(&secure, &cluster.folder(), name)?;
-        level_3::run(&cli, "write", name)?;
+        // One after the other, the levels would not fit between two checkpoints.
+        std::thread::scope(|scope| {
+            let level_4 = scope.spawn(|| run_script(&cli, 4, "write", name));
+            run_script(&cli, 3, "write", name)?;
+            level_4
+                .join()
+                .ok()
+                .context("the writer of level 4 failed")?
+        })?;
+        run_script(&cli, 4, "finish", name)?;
         tasks.block_on(Large::open(&gateway, &session, name))
     };
 
@@ -125,10 +144,10 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     let large = write(&mut clients, early, level_2::source_of_import(early)?)?;
     // The next checkpoint follows after a minute, so the late part has no time for this.
     let source = level_2::source_of_import(late)?;
-    level_3::run(&cli, "suspend_steps", early)?;
+    run_script(&cli, 3, "suspend_steps", early)?;
     let checkpoint = tasks.block_on(checkpoint_within_end(&clients, large, &server))?;
-    level_3::run(&cli, "resume_steps", early)?;
-    level_3::run(&cli, "remove_observer", early)?;
+    run_script(&cli, 3, "resume_steps", early)?;
+    run_script(&cli, 3, "remove_observer", early)?;
     let mut recording = cli.start(&["plugin", "record", "/locks", "--seconds", "600"]);
     recording.note("the start", |line| line.contains("locks.recording"));
     let large = write(&mut clients, late, source)?;
@@ -136,8 +155,8 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     tasks.block_on(large.until_ended(&session))?;
     recording.signal(Signal::INT);
     let _ = recording.end().succeeded();
-    level_3::run(&cli, "remove_observer", late)?;
-    level_3::run(&cli, "suspend_steps", late)?;
+    run_script(&cli, 3, "remove_observer", late)?;
+    run_script(&cli, 3, "suspend_steps", late)?;
 
     let nodes = tasks.block_on(lasting_nodes(&session))?;
     let lines: Vec<_> = nodes.iter().map(|node| format!("{node}\n")).collect();
@@ -174,8 +193,9 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
 
 fn allow_longest_sessions(cluster: &Cluster) -> Result<()> {
     let millis = u32::try_from(LONGEST.as_millis())?;
+    // The cluster records the gateway's limit only if it exceeds the cluster's own.
     cluster.configure(1, |config| {
-        set(config, "zookeeper", "timeout_max_ms", millis)
+        set(config, "zookeeper", "timeout_max_ms", 2 * millis)
     });
     for folder in [cluster.folder(), cluster.server_folder(1)] {
         let file = folder.join("bootstrap.json");
@@ -251,7 +271,7 @@ fn pack(home: &Path, archive: &Path) {
     ]);
     tar.args(["components", "today.backup", "locks.recording"]);
     // A large dictionary stores the copies of each component only once.
-    tar.args(["access", "secrets", "sources", "audit", "auto"]);
+    tar.args(["access", "secrets", "sources", "audit", "auto", "restored"]);
     tar.args(["archive", "old"]).env("XZ_OPT", "-9 -T1");
     let _ = Process::start(&mut tar).end().succeeded();
 }

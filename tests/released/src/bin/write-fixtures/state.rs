@@ -63,9 +63,11 @@ pub(crate) fn install(cli: &Cli, guests: &Path, components: &Path) -> Result<()>
     for (name, path, config) in MOUNTS {
         cli.run_ok(&["mount", "add", path, name, "--config", config]);
     }
-    for (_, name) in EXAMPLES {
+    let examples = EXAMPLES.map(|(_, name)| ("examples", name));
+    // No standard recipe has a second state version.
+    for (directory, name) in examples.into_iter().chain([("for-tests", "next-counter")]) {
         let file = format!("{name}.wasm");
-        let component = without_paths(fs::read(guests.join("examples").join(&file))?)?;
+        let component = without_paths(fs::read(guests.join(directory).join(&file))?)?;
         fs::write(components.join(&file), component)?;
     }
     cli.run_ok(&["create", "/zk"]);

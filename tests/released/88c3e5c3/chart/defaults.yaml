@@ -1,0 +1,2 @@
+# All values have their defaults.
+{}
