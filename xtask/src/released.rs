@@ -7,9 +7,9 @@ use std::process::Command;
 use crate::{Result, root, run};
 
 /// The commit of the last release.
-pub const RELEASE: &str = "52391498";
+pub const RELEASE: &str = "88c3e5c3";
 /// The feature level of that release.
-pub const RELEASE_LEVEL: u32 = 3;
+pub const RELEASE_LEVEL: u32 = 4;
 
 /// Writes the release's files that match these patterns of git to a directory.
 pub fn export(patterns: &[&str], directory: &Path) -> Result<()> {

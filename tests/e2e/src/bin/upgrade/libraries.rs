@@ -10,21 +10,15 @@ use folkmoot_e2e::release::{self, RELEASE, root, run};
 use tempfile::TempDir;
 
 /// The tests, with the files that they read. Some of them run the examples of the manual.
-const TESTS: [&str; 4] = [
+const TESTS: [&str; 5] = [
     "client/python/tests",
     "client/go/*_test.go",
     "client/go/testdata",
+    "docs/reference/errors.md",
     "docs/use",
 ];
 const PYTHON: &str = "client/python";
 const GO: &str = "client/go";
-/// These tests require that a denial ends a cache and `Run`, which the changelog lists as corrected.
-/// The working tree has them under the same names, with the right result.
-const CORRECTED: &str =
-    "TestACacheAgesUntilItHasReadItsSubtreeAgain|TestOnlyCurableErrorsRepeatTheWork";
-/// This test counts all goroutines of its process. Another one never closes its client, whose shared
-/// session thus stays open.
-const ALONE: &str = "TestNoGoroutineOutlivesClose";
 const HAS_PYTEST: &str =
     "import sys, pytest; sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
 
@@ -59,17 +53,10 @@ impl Libraries {
         let mut python = self.python();
         // Only an installed package has the entry point of the plugin.
         python.args(["-m", "pytest", "-q", "-p", "folkmoot.pytest_plugin"]);
-        let filters = [
-            format!("-skip=^({CORRECTED}|{ALONE})$"),
-            format!("-run=^{ALONE}$"),
-        ];
-        let [go, alone] = filters.map(|filter| {
-            let mut go = self.go();
-            go.args(["test", "-count=1", "-vet=off", &filter, "./..."]);
-            go
-        });
+        let mut go = self.go();
+        go.args(["test", "-count=1", "-vet=off", "./..."]);
         let mut failures = Vec::new();
-        for (language, mut tests) in [("Python", python), ("Go", go), ("remaining Go", alone)] {
+        for (language, mut tests) in [("Python", python), ("Go", go)] {
             println!("Running the {language} tests of release {RELEASE}");
             if let Err(error) = run(tests.env("FOLKMOOT_PROGRAM", folkmoot)) {
                 failures.push(format!(

@@ -1,7 +1,8 @@
 //! Upgrades three servers from the last release to the working tree, under load from old and new
 //! clients, as `docs/operate/upgrade.md` describes it. The feature level is held at first, and all
-//! servers go back once. The cluster has an access document throughout. Then runs the release's tests
-//! of the Python and Go clients.
+//! servers go back once. If the working tree has no higher level, one server also goes back after the
+//! hold. The cluster has an access document throughout. Then runs the release's tests of the Python
+//! and Go clients.
 
 mod http;
 mod libraries;
@@ -110,6 +111,8 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
     }
     let mut running = BTreeMap::from([1, 2, 3].map(|id| (id, old.name)));
     cluster.leader_of(3);
+    // With the program of an earlier release, the holds below would not keep the way back open.
+    await_level(old, RELEASE_LEVEL);
     let folder = cluster.folder();
     release::unpack_components(&folder)?;
     for (plugin, mount) in [("lock", "/locks"), ("counter", "/counter")] {
@@ -137,7 +140,7 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
             .with("FOLKMOOT_FEATURE_LEVEL_MAX", RELEASE_LEVEL.to_string()),
     };
     let (held, back) = (holding(new, "held"), holding(old, "old"));
-    for (id, version, step) in [
+    let mut steps = vec![
         (1, &held, "Upgrading server 1"),
         (2, &held, "Upgrading server 2"),
         (3, &held, "Upgrading server 3"),
@@ -148,8 +151,17 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
         (2, new, "Upgrading server 2 without a hold"),
         (3, new, "Upgrading server 3 without a hold"),
         (1, new, "Finalising the upgrade on server 1"),
-        (2, new, "Restarting server 2 at the new level"),
-    ] {
+        (2, new, "Restarting server 2 at the final level"),
+    ];
+    // Only a higher level ends the way back. Without one, the release must read all that the working
+    // tree writes, even without a hold. This finds a change of a format that lacks its new level.
+    if FEATURE_LEVEL == RELEASE_LEVEL {
+        steps.extend([
+            (3, old, "Taking server 3 back after the hold"),
+            (3, new, "Upgrading server 3 for the last time"),
+        ]);
+    }
+    for (id, version, step) in steps {
         report(step);
         version.insist(&["cluster", "upgrade-check"]);
         stop(cluster, id)?;
