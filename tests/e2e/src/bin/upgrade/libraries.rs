@@ -19,8 +19,8 @@ const TESTS: [&str; 5] = [
 ];
 const PYTHON: &str = "client/python";
 const GO: &str = "client/go";
-const HAS_PYTEST: &str =
-    "import sys, pytest; sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
+const HAS_PACKAGES: &str = "import sys, fastapi, pytest, uvicorn; \
+                            sys.exit(sys.version_info < (3, 10) or pytest.version_tuple < (7,))";
 
 /// A copy of the libraries, with the release's tests in place of their own.
 pub(crate) struct Libraries(TempDir);
@@ -41,8 +41,8 @@ impl Libraries {
         let native = python.join("python/folkmoot/_native.abi3.so");
         fs::copy(program("lib_native.so"), native)?;
 
-        run(libraries.python().args(["-c", HAS_PYTEST]))
-            .context("cannot run the Python tests: install Python 3.10 and pytest 7, or later")?;
+        run(libraries.python().args(["-c", HAS_PACKAGES]))
+            .context("cannot run the Python tests: install Python 3.10 and pytest 7 or later, FastAPI and uvicorn")?;
         run(libraries.go().arg("list").stdout(Stdio::null()))
             .context("cannot run the Go tests: install the Go of client/go/go.mod, or later")?;
         Ok(libraries)
