@@ -109,7 +109,7 @@ pub fn check(view: &impl View, path: &str) -> Result<(), BadNode> {
 
 /// Returns the bad values among the settings of the whole cluster. They suspend no work, so an operator
 /// would otherwise not learn of them. A client that lists detectors or components fails at a bad one,
-/// and does not name it.
+/// and a client of 0.1.2 or earlier does not name it.
 #[must_use]
 pub fn bad_settings(view: &impl View) -> Vec<BadNode> {
     let mut found = Vec::from_iter(cluster().read(view).err());
