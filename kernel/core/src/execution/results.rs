@@ -14,6 +14,11 @@
 //! The leader checks a transaction after it has executed it, so the state already has its effects. A
 //! refusal undoes them. A team beyond its share must still be able to release locks and drain queues,
 //! which is the reason for most exceptions here.
+//!
+//! A *team* consists of the identities that have the same roles in the cluster's access document. The *gateway* serves
+//! ZooKeeper's clients. A result is *small* if it has at most [`SMALL_REPLY_BYTES`].
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use core::ops::ControlFlow;
 
@@ -183,6 +188,7 @@ fn check_result_node(
         let path = path.to_owned();
         return Err(Refusal::Forbidden { path });
     }
+    // The remaining checks concern only a team that is beyond its share.
     let Some(mut excess) = Excess::find(view, memory, session) else {
         return Ok(());
     };

@@ -40,6 +40,7 @@ impl Revokes {
         now: Tick,
         due: &mut BTreeSet<PartitionId>,
     ) {
+        // `handovers` lists the moving partitions in ascending order. The revokes of all others have ended.
         let moving = applied.handovers(map);
         self.0
             .retain(|partition, _| moving.binary_search(partition).is_ok());

@@ -107,6 +107,7 @@ impl Run {
             removed: BTreeSet::new(),
             reasons: BTreeMap::new(),
         };
+        // `handovers` lists the moving partitions, without those in which replicas only catch up.
         for partition in view.handovers(map) {
             if let Some(record) = view.partition(map, partition) {
                 run.count_move(&record.assignment, 1);

@@ -8,6 +8,10 @@
 //!   A member that has one works, and this partition may just be large.
 //! - A move has *stalled* if it waits only for late members.
 //! - An `Empty` replica was never ready. Any other one has data.
+//! - A *catch-up* is stored as a move, but only lets outdated replicas prepare again.
+//! - An *incarnation* is one run of a member. A member that is absent has none.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

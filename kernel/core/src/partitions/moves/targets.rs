@@ -7,6 +7,9 @@
 //!
 //! The *class* of a move is its urgency: recovery, repair, drain and balance, in this order. A plan can
 //! have a move for each partition, so no function that runs in every turn visits all of them (rule R68).
+//!
+//! The *residence* is the time for which an owner keeps a partition before a move for balance. A *permit* allows an
+//! operator to stop a member at any moment, until it expires.
 
 mod waiting;
 

@@ -8,6 +8,10 @@
 //! - A *catch-up* lets outdated replicas prepare again. It is stored as a move with the reason `Rejoin`.
 //! - A move has *stalled* if its partition has no owner, and its members take too long to get ready.
 //! - A member *declines* a partition by reporting it as failed, or by giving it back.
+//! - An *incarnation* is one run of a member. An owner's *token* is the zxid of its promotion.
+//! - The *residence* is the time for which an owner keeps a partition before a move for balance.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 mod admission;
 

@@ -5,6 +5,9 @@
 //! the word that names the reason for the plan. If the map has no policy, or that is stopped, the kernel's own
 //! plan stands for the active one.
 //!
+//! A policy is stopped while the map's *breaker* is open, until an operator approves it. A *range* is a partition
+//! that covers a span of hashes. A policy can propose to split it, or to merge it into a neighbour.
+//!
 //! When the answers arrive, moves of the live plan may have begun, and the check would leave their rows out. So
 //! both answers are checked on a copy of the map as it was when the question was asked.
 
@@ -52,6 +55,7 @@ pub(crate) struct PlanQuestion {
 struct Accepted {
     plan: BTreeMap<PartitionId, Planned>,
     /// The split or merge of each range in words, and the policy's reason for it.
+    /// A merge is listed only for the range that is merged into the other one.
     changes: BTreeMap<PartitionId, (String, String)>,
     /// The number of partitions that the policy reports as having too few replicas.
     unplaced: u32,
@@ -213,8 +217,11 @@ impl PlanQuestion {
     }
 
     /// Describes one partition on which the plans differ: its members before, and what each plan does and why.
+    ///
+    /// `now` has the members at the time of the question. `says` is the plan's reason, and is empty if it has none.
     fn describe(&self, partition: PartitionId, active: &Accepted, candidate: &Accepted) -> Value {
         let record = self.record();
+        // The members and the record are from the same copy of the map, so each number has an entry.
         let names = |members: Vec<MemberIndex>| -> Vec<&str> {
             let names = members
                 .iter()
@@ -222,7 +229,8 @@ impl PlanQuestion {
             names.map(String::as_str).collect()
         };
         let after = |accepted: &Accepted| {
-            // A range that is split or merged is shown with that change, in place of a move.
+            // A plan can both move a range and split or merge it. The controller carries out splits and merges
+            // before it begins moves, so only that change is shown.
             if let Some((change, says)) = accepted.changes.get(&partition) {
                 let members = names(self.members_before(partition));
                 return json!({ "members": members, "change": change, "says": says });

@@ -7,6 +7,11 @@
 //!
 //! A member is *avoided* for a while after it has missed the deadline of a move, or could not serve a partition.
 //! It *flaps* if it is avoided because it keeps restarting.
+//!
+//! A *note* is a node that the kernel writes, so it is replicated. A member *lives* while it has a session. An
+//! operator can *pin* a partition to a member, which is then the only one that may own it.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +40,8 @@ type Declines = BTreeMap<MemberIndex, Decline>;
 
 /// Returns the members that must not have each partition. `facts` has all members of the map. Each question to
 /// a policy, each check of an answer and each plan of the kernel begins with this, so all follow one rule.
+///
+/// An empty list means the same as a missing one: no member is excluded.
 pub(in crate::partitions) fn for_plan(
     view: &impl View,
     map: MapId,
@@ -42,6 +49,7 @@ pub(in crate::partitions) fn for_plan(
     facts: &BTreeMap<MemberIndex, MemberView>,
 ) -> BTreeMap<PartitionId, Vec<MemberIndex>> {
     let mut decliners = BTreeMap::new();
+    // `checked` panics if the note cannot be decoded. A map with such a node makes no plans (rule R76).
     let note = checked(declines::read(view, &record.group));
     let flapping = facts.iter().filter(|(_, it)| it.flaps && it.lives());
     let flapping = Vec::from_iter(flapping.map(|(member, _)| *member));
@@ -67,7 +75,7 @@ pub(in crate::partitions) fn for_plan(
                 // The member has already handed its replica over. It gets one again if one is missing.
                 false => is_complete,
             };
-            // Only the pinned member may own the partition, so no plan could leave it out.
+            // Only the pinned member may own the partition, so its give-back does not count. Its failure does.
             let is_pinned = stored.spec.pin == Some(*member);
             *decline == Decline::Failed || (is_dispensable && !is_pinned)
         });

@@ -5,6 +5,9 @@
 //! describes it in JSON. The kernel's own plan needs no question, so [`kernel_plan`] does both at once.
 //!
 //! No step changes the map or its controller.
+//!
+//! In a *frozen* map, the controller begins no moves for balance. The preview of the kernel's plan leaves them out,
+//! but that of a policy shows them.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,9 @@
 //! A *follow-up* is the question after the moves of the last plan have ended. If it *verifies*, the policy
 //! must have nothing more to balance, and is stopped otherwise. So a question must not verify if the policy
 //! has any new reason for a move. The map's *breaker* records that its policy is stopped.
+//!
+//! A *turn* is the time in which the leader lets one controller work. *Hints* are inputs that only this leader's memory
+//! has: the *loads* that members report, and the *births*, which are the creation times of partitions.
 
 use folkmoot_proto::partition::{MapRecord, PolicyConfig};
 use folkmoot_proto::{MapId, access};
@@ -118,6 +121,7 @@ impl Controller {
     }
 
     /// Adds the leader's hints to a question that is completely gathered, and sends it to the policy.
+    /// The question is then `pending`, and a later turn handles its answer. A map without partitions sends none.
     fn send_question(
         &mut self,
         turn: &mut impl Turn,
@@ -132,12 +136,16 @@ impl Controller {
             self.loads.asked(turn.tick());
             return;
         }
+        // The age of a load counts on the active clock, which leaves out the stalls of the leader. Births are
+        // on the clock of the log.
         self.loads.add_to(&mut tables, &rows, turn.active());
         self.births.add_to(&mut tables, &rows, turn.log_time());
+        // If an operator compares another policy with this one, the trigger starts the next comparison.
         self.planner.last_trigger = Some(question.trigger);
         // Loads that the policy has not seen justify further moves. `asked` marks them as seen.
         let verifies = question.verifies && !self.loads.are_new();
         self.loads.asked(turn.tick());
+        // The access document can assign the group to a *team*: the identities that have the same roles.
         // Teams take turns at the thread of the policies, so that a slow policy delays only its own team.
         let group = access::Target::Group(&record.group);
         let call = PolicyCall {
@@ -145,7 +153,9 @@ impl Controller {
             digest: question.policy.digest,
             configuration: question.policy.configuration.clone().into_bytes(),
             tables: Some(tables),
+            // The map waits for this answer, and not just an operator, as for a preview.
             for_operator: false,
+            // This flag is only for failure detectors that share a thread.
             delays_others: false,
             team: turn.view().access().and_then(|it| it.target_team(group)),
         };
@@ -155,6 +165,7 @@ impl Controller {
             generation: question.generation,
             asked_at: turn.tick(),
             rows,
+            // If a partition has no owner and the answer is late, the kernel's own plan places it.
             has_unowned: self.planner.has_unowned,
             verifies,
         });

@@ -7,6 +7,9 @@
 //!
 //! A finished plan becomes the controller's *targets*, the moves that wait to begin. A *follow-up* is one more
 //! plan after those moves have ended.
+//!
+//! A *turn* is the time in which the leader lets one controller work. A *question* is one call to the policy. The
+//! planner's *generation* rises with each change that a plan can depend on.
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::partition::MapRecord;
@@ -48,9 +51,10 @@ impl Controller {
             || !self.targets.is_sorted()
     }
 
-    /// Begins or continues the check of a policy's answer to the question with these `rows`. Returns none if
-    /// it needs another turn. The last turn returns the plan or the reason for refusing it, and a roster of
-    /// the present members.
+    /// Begins or continues the check of a policy's answer. Returns none if it needs another turn. The last turn
+    /// returns the plan or the reason for refusing it, and a roster of the present members.
+    ///
+    /// The answer names members and partitions by their row numbers in the question, which `rows` resolves.
     pub(super) fn check_answer(
         &mut self,
         turn: &impl Turn,
@@ -59,6 +63,8 @@ impl Controller {
         answer: &[Table],
         rows: &Rows,
     ) -> Option<(Result<CheckedPlan, String>, MemberCache)> {
+        // An answer waits for the end of the fallback. Otherwise, the fallback would add its targets to those
+        // of this plan, and a partition could get two.
         assert!(
             self.planner.fallback.is_none(),
             "an answer for map {map} is checked while the fallback plans"
@@ -69,6 +75,7 @@ impl Controller {
         let is_first_turn = self.planner.checking.is_none();
         let CheckInProgress { check, roster } = self.planner.checking.get_or_insert_with(|| {
             let roster = present_roster();
+            // A roster for a plan has looked up all members, so `known` returns them all.
             let check = PlanCheck::new(roster.known(), now);
             CheckInProgress { check, roster }
         });
@@ -78,8 +85,9 @@ impl Controller {
             roster,
         };
         let checked = check.advance(answer, rows, map, &mut members)?;
-        // The caller carries out the answer's splits and merges in this turn. Unlike moves, they get no
-        // second check, so they must not rely on the roster of an earlier turn.
+        // Each move is checked again when it begins. But the caller carries out the answer's splits and merges
+        // in this turn, so they must not rely on the roster of an earlier one. If this is also the first turn,
+        // the roster is current, and need not be built again.
         let roster = match self.planner.checking.take() {
             Some(ended) if is_first_turn => ended.roster,
             _ => present_roster(),

@@ -22,6 +22,8 @@ use super::wait::DataWait;
 impl Change<'_> {
     /// Stores a catch-up if a live replica is not ready, and `wait` allows it to get ready. Returns
     /// whether the partition waits for such a replica, and so needs no plan yet.
+    ///
+    /// `wait` is the stage of the wait for the best copy of the data, while the partition has no owner (rule R38).
     pub(super) fn ask_to_catch_up(&mut self, wait: DataWait) -> bool {
         assert!(
             self.after.movement.is_none(),

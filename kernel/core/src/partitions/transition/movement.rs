@@ -5,9 +5,17 @@
 //! 1. *Preparing*: the members of the target copy the data, and report that they are ready.
 //! 2. *Revoking*: the owner is asked to release the partition. A move that keeps the owner skips this.
 //!
-//! This step follows each event, after the promotion of a new owner. A move that is *abandoned* only
-//! loses its target, and the next step decides which replicas stay. A *blamed* member gets no new
-//! partitions for a while. Neither does a *cordoned* one, for example because it is suspect.
+//! This step follows each event. If the partition had no valid owner, the step before it has *promoted* a ready
+//! replica to owner, if there was one. A move that is *abandoned* only loses its target, and the next step, `trim`,
+//! decides which replicas stay.
+//!
+//! - The *recorded* owner is the member that the assignment names, even after it has failed. The partition is
+//!   *owned* only while that process lives, and has not released it.
+//! - An *examination* is a transition without a report or a request. `examine_at` asks for one, and the earliest
+//!   time counts. No event marks a deadline, so each branch that waits must ask.
+//! - The owner's *lease* is the time for which it may serve without another acknowledged heartbeat.
+//! - A *blamed* member gets no new partitions for a while. Neither does a *cordoned* one, for example because a
+//!   failure detector suspects it.
 
 use folkmoot_proto::partition::{MemberIndex, Move, MovePhase, MoveReason};
 
@@ -33,6 +41,7 @@ impl Change<'_> {
             return self.wait_for_target(movement, wait);
         }
 
+        // Without an owner, the step before this one would have promoted one of these ready members.
         assert!(
             self.is_owned(),
             "a target is ready, but no replica was promoted: {:?}",
@@ -41,6 +50,7 @@ impl Change<'_> {
         // An operator's request counts even if its member is cordoned.
         let is_planned = movement.reason != MoveReason::Request;
         if self.is_recorded_owner(next_owner) {
+            // The move keeps the owner, or the next owner has been promoted. Nothing is left to revoke.
             self.after.movement = None;
             self.move_end = Some(MoveEnd::Reached(movement.target));
         } else if is_planned && self.is_cordoned(next_owner) {
@@ -87,9 +97,9 @@ impl Change<'_> {
     /// Asks the owner to release the partition, because the whole target is ready. From here on, the
     /// move cannot be cancelled.
     ///
-    /// The new phase in the assignment is itself the request. The revoke has its own deadline, which is set only
-    /// once. When it has passed and the owner's lease has ended, an *examination* takes the partition by force.
-    /// That is a transition without a report or a request.
+    /// The new phase in the assignment is itself the request. The revoke has its own deadline, after the map's
+    /// `revoke_timeout_ms`, which is never extended. When it has passed and the owner's lease has ended, an
+    /// examination takes the partition by force.
     fn begin_revoke(&mut self, movement: Move) {
         assert_eq!(
             movement.phase,

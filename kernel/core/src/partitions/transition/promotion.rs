@@ -9,6 +9,11 @@
 //!   *revokes* the partition once its owner is asked to release it.
 //! - A *recovery* is a move that finds an owner for a partition, or replaces missing replicas.
 //! - A *cordoned* member is to get no new partitions, for example because it is suspect.
+//! - An *incarnation* is one run of a member. An owner is *valid* while the incarnation that was promoted is alive.
+//! - An owner's *token* is the zxid of its promotion, so each later owner has a higher one.
+//! - A *fence* is the time for which an owner may still serve after another process has taken over its id.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
 use folkmoot_proto::partition::{MemberIndex, MoveReason, Owner};

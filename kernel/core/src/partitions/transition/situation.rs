@@ -9,6 +9,8 @@
 //! - A replica *has a place* if it counts towards the map's setting `replicas`. Plans replace the others.
 //! - A member is *avoided* for a while after it has missed a deadline or reported a failure.
 //! - A replica is `Kept` if it has the last owner's data, which is the newest, but is not ready.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::partition::ReplicaState::{Kept, Ready};
 use folkmoot_proto::partition::{

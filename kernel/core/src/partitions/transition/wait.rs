@@ -12,6 +12,8 @@
 //! waits for an absent member. A member is *avoided* after it has missed a deadline, and *flaps* if
 //! it is avoided because it keeps restarting. In a map without *readiness*, the members have their data
 //! elsewhere.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::ReplicaState::{Behind, Empty, Kept, Ready};
@@ -162,6 +164,7 @@ impl Situation<'_> {
             return LONG_AGO;
         }
         match (holder.lives(), holder.flaps) {
+            // The holder is absent, and has its whole offline delay to return.
             (false, false) => end_of_last_delay,
             // A holder that flaps has one delay for all its restarts. With a new one for each restart,
             // the partition would never get an owner (rule R41).
@@ -195,6 +198,7 @@ impl Situation<'_> {
                 member.awaited_until(self.now)
             }
         });
+        // The stage lasts while any outdated copy can still get ready.
         match ends.max() {
             Some(until) if until > self.now => DataWait::timed(Behind, until),
             _ => DataWait::NONE,

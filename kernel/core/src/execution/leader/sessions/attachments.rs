@@ -8,10 +8,13 @@
 //! - The *secret* is chosen by the client, and proves that a session is its own. The *credential* is its
 //!   proven identity. A session with a logged credential is *named*. Servers send credentials from
 //!   feature level 2 on.
+//! - The *feature level* is logged, and rises after an upgrade. It limits the formats that servers may use.
 //!
 //! The leader decides on the *overlay*: the applied state with the uncommitted transactions. That can be
 //! discarded, so the leader ignores most requests that it cannot grant, and sends no refusal. The client's
 //! server refuses them, once it has applied the reason.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -100,8 +103,9 @@ impl Attachments<'_> {
         Some(self.record_attachment(SessionId(stamp.zxid.0), attempt, timeout_ms))
     }
 
-    /// Attaches an open session to the server of an attempt, when its client has reconnected. Returns
-    /// none if no transaction was executed.
+    /// Attaches an open session to the server of an attempt, when its client has reconnected or has repeated its
+    /// opening. Returns none if no transaction was executed: the client may not attach, or needs no new attachment.
+    /// The server gets no answer in either case, and finds the outcome in its applied state.
     pub(super) fn attach(
         &mut self,
         cx: &mut Context,
@@ -137,6 +141,7 @@ impl Attachments<'_> {
         }
         // If an attachment to the same server waits for its commit, it serves this stream too. If the
         // server has applied it before the stream arrived, the server asks again.
+        // Without an applied session, the opening itself is the attachment that waits.
         let applied_epoch = cx.state().session(id).map(|applied| applied.epoch);
         let is_uncommitted = applied_epoch.is_none_or(|applied| applied < session.epoch);
         if session.server == server && is_uncommitted {

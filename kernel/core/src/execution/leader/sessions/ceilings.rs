@@ -8,6 +8,10 @@
 //! changed more often than that, a dead client would keep its locks for ever. So the deposed leader sends
 //! the time that is left until each ceiling, and its successor expires the session by then. The message
 //! can be lost, which only delays expiries.
+//!
+//! Times are on the leader's *active clock*, which leaves out the stalls of its process.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{ServerId, SessionId, Term};
@@ -45,6 +49,7 @@ impl CeilingHandover {
 
 impl Leader {
     /// Ends this leader, which was deposed, and returns the ceilings for its successor.
+    /// Returns none during an upgrade from a release that has no such message.
     pub(in crate::execution) fn into_handover(self, cx: &Context) -> Option<CeilingHandover> {
         // Below this feature level, the successor can be a release that cannot decode the message.
         if cx.state().feature_level() < LEVEL_OF_CEILINGS {

@@ -18,6 +18,8 @@
 //!                       ▲                                                │
 //!                       └──── retry_expiry: the overlay is discarded ────┘
 //! ```
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,12 +11,15 @@
 //! 4. Failure detection does not *hold* it, for an outage or a detector's objection. A hold ends at the
 //!    session's *ceiling*, three timeouts after its last heartbeat.
 //!
-//! A session is *armed* while it has a deadline that can become due. It is *inherited* if it has had no
-//! contact with this leader. It is *cut off* if the leader must not extend it any more, so that it expires
-//! although its client is alive.
+//! A session is *armed* while it has a deadline that can become due. Its expiry disarms it, but it stays *known*,
+//! with its former deadline, until that end is applied. It is *inherited* if it has had no contact with this
+//! leader. It is *cut off* if the leader must not extend it any more, so that it expires although its client is
+//! alive.
 //!
 //! The leader executes an expiry on the *overlay*: the applied state with the uncommitted transactions. If
 //! consensus refuses a batch, the overlay is discarded, and the session is open again.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::ended::{EndCause, shortened};
 use folkmoot_proto::session::Revocation;
@@ -81,10 +84,12 @@ impl Leader {
 
     /// Arms every applied session that is not armed, which would otherwise never expire. It runs when
     /// the first entry of the term is applied, and when execution resumes after a discarded overlay.
+    /// At both moments, the overlay is empty, so the applied state has all sessions.
     pub(in crate::execution::leader) fn arm_all(&mut self, cx: &Context) {
         let active = self.executor.active();
         let deadlines = &mut self.sessions.deadlines;
         for id in cx.state().sessions() {
+            // The id comes from the same state, so the session exists.
             let Some(session) = cx.state().session(id) else {
                 continue;
             };
@@ -93,15 +98,19 @@ impl Leader {
                 continue;
             }
             if deadlines.is_known(id) {
-                // Only an executed expiry leaves a session known and not armed.
+                // Only an executed expiry leaves a session known and not armed, so that expiry was discarded. The
+                // session is due again immediately. If that retry is discarded too, it waits for another timeout.
                 deadlines.retry_expiry(id, active, session.timeout_ms);
             } else {
+                // A former leader may have extended the lease until just now, so the session gets a full timeout.
                 let detection = &mut self.jobs.detection;
                 detection.inherited(id, (session.server, active), session.timeout_ms);
                 deadlines.arm_inherited(id, active, session.timeout_ms);
             }
             assert!(deadlines.is_armed(id), "session {id} has got no deadline");
         }
+        // The previous leader's ceilings can have arrived before these deadlines existed. They shorten those of
+        // inherited sessions, or frequent elections would keep a dead client's session open for ever.
         self.adopt_ceilings();
     }
 

@@ -7,6 +7,8 @@
 //! at any time, and would escape its role's rate of writes. So each *brief* session, which its client
 //! closes within a second, takes tokens from a bucket of each of its roles. While such a bucket is in
 //! debt, the role gets no new session.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::access::Rights;
 use folkmoot_proto::{SessionId, Tick};

@@ -14,6 +14,10 @@
 //! The leader checks sessions on its *overlay*: the applied state with its own uncommitted transactions.
 //! Deadlines are on its *active clock*, which leaves out the stalls of its process. The *epoch* of a
 //! session is the number of its attachment to a server.
+//!
+//! A session with too many nodes for one transaction *ends in steps*. It is still in the state after the first one.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use std::collections::BTreeMap;
 
@@ -282,6 +286,9 @@ impl Leader {
 
     /// Extends the deadlines of a touch's sessions, after its round. The acknowledgement lists only the
     /// sessions that were extended, because it renews the lease of each one that it lists.
+    ///
+    /// It is sent even if it lists none. The server waits for it to answer the client's heartbeat, and also uses
+    /// it to find out whether earlier requests were lost (rule R2).
     fn accept_touch(&mut self, cx: &mut Context, touch: Touch) {
         let mut accepted = Vec::new();
         for &(id, epoch) in &touch.sessions {
@@ -303,6 +310,8 @@ impl Leader {
             // If an operator or the access document has cut the session off, its lease must run out, so
             // that it can expire safely (rules R49, R54).
             if self.is_cut_off(cx, id) {
+                // In the names of these two mutants, a revocation is such a cut. It is unrelated to the field
+                // `revoked` below, which concerns partitions.
                 if mutation::is_on(Mutation::RevokedAcknowledged) {
                     accepted.push(id);
                 }

@@ -10,6 +10,10 @@
 //!   and balance, in this order.
 //! - A move has *stalled* if its partition has no owner, and its members take too long to get ready. A
 //!   target can then give that move other members.
+//! - A *poll* is another attempt after a short interval. `controller.planned` asks for one in the next turn instead.
+//! - The *census* of a partition sorts its replicas by the states of their members.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::partition::{Assignment, MemberIndex, MovePhase, PartitionId};
 use folkmoot_proto::reply::Refusal;
@@ -38,8 +42,8 @@ enum Begun {
 }
 
 impl Run {
-    /// Begins planned moves, the most urgent first, as far as the limits allow. Returns whether any
-    /// still wait.
+    /// Begins planned moves, the most urgent first, as far as the limits allow. Returns `Pending::Yes` if any
+    /// still wait, or a plan is being made. The controller then polls.
     pub(super) fn begin_targets(
         &mut self,
         builder: &mut TransactionBuilder,
@@ -79,6 +83,7 @@ impl Run {
                 let capacities = &controller.capacities;
                 match self.begin_target(builder, partition, &mut planned.target, capacities)? {
                     Begun::Yes => self.record_beginning(builder, controller, planned),
+                    // The move is discarded, and a new plan decides on its partition.
                     Begun::Stale => controller.planner.target_outdated(),
                     Begun::Later(blocker) => {
                         controller.targets.postpone(planned, blocker);

@@ -260,9 +260,11 @@ impl Run {
         active: Tick,
     ) -> bool {
         let Some(applied_at) = revokes.applied_at(partition, assignment) else {
+            // The partition has no applied revoke, so heartbeats can still extend the lease.
             return false;
         };
         let Some(owner) = assignment.owner else {
+            // The record names no owner, so no lease is left to wait for.
             return true;
         };
         let facts = self

@@ -11,6 +11,8 @@
 //!   *ledger*, so an election does not refill it.
 //! - The *residence* is the time for which an owner keeps a partition before a move for balance.
 //! - A *permit* allows an operator to stop a member at any moment, until it expires.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use folkmoot_proto::LogTime;
 use folkmoot_proto::partition::{Assignment, Bucket, MemberIndex, Replica, ReplicaState};

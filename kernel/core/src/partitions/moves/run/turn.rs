@@ -7,6 +7,9 @@
 //! The leader *executes* a transaction before it is committed, and *applies* it afterwards. The *targets*
 //! are the planned moves that have not begun. `may_execute` is false while the leader's batches are full,
 //! and the work then stays for a later turn.
+//!
+//! No event marks the end of an owner's lease, or the refill of a budget for moves. So the controller *polls*: it
+//! executes steps again after a short interval.
 
 use folkmoot_proto::partition::{merging_path, waiting_path};
 use folkmoot_proto::reply::Refusal;
@@ -100,6 +103,7 @@ impl Controller {
     }
 
     /// Executes one transaction of steps. `active` is the time on the clock of session deadlines.
+    /// Returns `Pending::Yes` if a move still waits, for example for a limit or a lease, so that a poll must follow.
     fn execute_steps(&mut self, turn: &mut impl Turn, map: MapId, active: Tick) -> Pending {
         let slots = MoveSlots::around(turn.view(), map);
         let mut pending = Pending::No;

@@ -10,6 +10,8 @@
 //!   are those of a move that takes too long to find an owner.
 //! - The *places* of a partition are as many as the map's setting `replicas`. Awaited members keep theirs.
 //! - In each list of members, the first one is to own the partition.
+//! - A *cordoned* member keeps its partitions, but gets no new ones. A *decliner* has failed at the partition, or
+//!   has given it back.
 
 use folkmoot_proto::partition::MemberIndex;
 
@@ -27,6 +29,7 @@ impl<V: View> Members<'_, V> {
         planned: &[MemberIndex],
         allowed: &[MemberIndex],
     ) -> Option<(Class, Vec<MemberIndex>)> {
+        // While the partition waits for the member with its data, new members would have no owner to copy from.
         if census.waits || is_futile(census, planned) {
             return None;
         }

@@ -12,6 +12,11 @@
 //!
 //! A member gets a new *incarnation* each time that it joins. A *cordoned* member keeps its partitions, but
 //! gets no new ones. The *census* of a partition sorts its replicas by the states of their members.
+//!
+//! An operator can *freeze* a partition, so that it stays where it is. It is *thawed* while it needs a repair or a
+//! drain, and may then move only for that.
+//!
+//! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
 use std::borrow::Cow;
 

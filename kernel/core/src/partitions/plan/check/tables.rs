@@ -3,8 +3,10 @@
 //! A table is a set of named columns. `assign` has one row for each partition to move, `unplaced` one for each
 //! partition with too few replicas, and `reasons` has texts that rows of the others name by number.
 //!
-//! The policy is not trusted, so any column can be missing, or have a wrong type or length. In `assign`, that is
-//! an error. The other two only inform operators, so their defects do not refuse a plan.
+//! The policy is not trusted. The host has already refused an answer with too many rows, or with a column of a wrong
+//! type or length (`PolicyWorld::check_output`). But a column can be missing, and a number can name a row that does
+//! not exist. In `assign`, a defect of the partitions or the members is an error. The other two tables only inform
+//! operators, so nothing here refuses a plan because of them.
 
 use std::collections::BTreeMap;
 
@@ -80,6 +82,8 @@ pub(in crate::partitions) fn u32s<'a>(
 
 /// Returns the policy's most frequent reasons for not placing a partition, each with its number of partitions.
 /// Operators see them with the map, and in previews. Rows without a reason count under an empty text.
+///
+/// Rows are grouped by the number of their reason, so two entries can have the same text.
 pub(in crate::partitions) fn unplaced(answer: &[Table]) -> Vec<(String, u64)> {
     let Some(table) = answer.iter().find(|table| table.name == "unplaced") else {
         return Vec::new();
