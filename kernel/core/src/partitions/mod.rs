@@ -286,7 +286,7 @@ impl Maps {
             if !self.controllers.contains_key(&map)
                 && let Some(record) = view.map(map)
             {
-                match check_map(view.base(), &record.group) {
+                match check_map(view, &record.group) {
                     Ok(()) => {
                         _ = self
                             .controllers

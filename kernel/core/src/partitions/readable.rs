@@ -5,33 +5,38 @@
 
 use folkmoot_proto::group::{live_path, members_path};
 
+use crate::state::View;
 use crate::state::kernel_nodes::{self, BadNode};
-use crate::state::{State, View};
 use crate::transaction::groups::StoredMember;
 
 /// Decodes all nodes on which the steps and plans of a group's map depend.
 ///
-/// A leader writes only good values, and executes nothing before it has applied the entries of earlier
-/// terms (rule R4). So a result for the applied state holds for the overlay, and for the rest of the term.
-pub(crate) fn check_map(applied: &State, group: &str) -> Result<(), BadNode> {
-    kernel_nodes::on_loss(group).read(applied)?;
-    kernel_nodes::declined(group).read(applied)?;
-    kernel_nodes::range_limits(group).read(applied)?;
-    kernel_nodes::merging(group).read(applied)?;
-    for id in applied.children(&members_path(group), None, usize::MAX) {
-        StoredMember::read(applied, group, &id)?;
+/// Pass the view that the controller or the plan will read. A bug of this leader can have written a bad
+/// value to the overlay, which the applied state does not have yet.
+pub(crate) fn check_map(view: &impl View, group: &str) -> Result<(), BadNode> {
+    kernel_nodes::on_loss(group).read(view)?;
+    kernel_nodes::declined(group).read(view)?;
+    kernel_nodes::range_limits(group).read(view)?;
+    kernel_nodes::merging(group).read(view)?;
+    for id in view.children(&members_path(group), None, usize::MAX) {
+        StoredMember::read(view, group, &id)?;
     }
-    for id in applied.children(&live_path(group), None, usize::MAX) {
-        kernel_nodes::live_member(group, id).read(applied)?;
+    for id in view.children(&live_path(group), None, usize::MAX) {
+        kernel_nodes::live_member(group, id).read(view)?;
     }
     Ok(())
 }
 
 /// Returns a value that [`check_map`] has decoded in this term.
+///
+/// # Panics
+///
+/// If this leader has written a bad value since. The panic costs only the map's controller (rule R63), and
+/// the check before the next one suspends the map.
 #[track_caller]
 pub(super) fn checked<T>(value: Result<T, BadNode>) -> T {
     match value {
         Ok(value) => value,
-        Err(bad) => panic!("the map's nodes were not checked: {bad}"),
+        Err(bad) => panic!("a bad value was written since the map's nodes were checked: {bad}"),
     }
 }

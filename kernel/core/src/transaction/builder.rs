@@ -20,7 +20,7 @@ use crate::fairness::share;
 use crate::mutation::planted::{self, Site};
 use crate::mutation::{self, Mutation};
 use crate::state::{
-    Loan, Savepoint, Space, Speculative, Stamp, State, View, Wait, event_bytes, reply_bytes,
+    Loan, Savepoint, Space, Speculative, Stamp, View, Wait, event_bytes, reply_bytes,
 };
 
 /// Upper bound of the tag, lengths and numbers of an encoded effect or completion.
@@ -82,11 +82,6 @@ impl TransactionBuilder {
     /// Returns the state that the transaction sees: everything before it, and its own effects.
     pub(crate) fn view(&self) -> &impl View {
         &*self.speculative
-    }
-
-    /// Returns the applied state. Reading it adds nothing to the cost of the request.
-    pub(crate) fn applied(&self) -> &State {
-        self.speculative.base()
     }
 
     /// Returns the zxid and the times of the transaction.

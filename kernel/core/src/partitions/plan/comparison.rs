@@ -80,7 +80,7 @@ impl Maps {
     ) -> Option<(PlanQuestion, Vec<Table>)> {
         // If a node with its members or settings cannot be decoded, a map makes no plans (rule R76). There is
         // then nothing to compare.
-        check_map(turn.view().base(), group).ok()?;
+        check_map(turn.view(), group).ok()?;
         let (Preview { map, rows }, tables) = self.preview(turn, group, trigger)?;
         let record = turn.view().map(map)?;
         let roster = MemberCache::for_plan(turn.view(), (map, record), turn.log_time());

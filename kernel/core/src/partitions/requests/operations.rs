@@ -397,7 +397,7 @@ fn preview(
     (map, record): (MapId, &MapRecord),
     policy: Option<PolicyConfig>,
 ) -> Result<Outcome, Refusal> {
-    check_map(builder.applied(), &record.group)?;
+    check_map(builder.view(), &record.group)?;
     let choice = policy.or_else(|| record.config.policy.clone());
     let Some(choice) = choice.filter(|it| record.partitions > 0 && *it != PolicyConfig::kernel())
     else {

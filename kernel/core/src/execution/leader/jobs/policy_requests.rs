@@ -243,7 +243,7 @@ fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<
     let (about, choice, tables) = match memo {
         Memo::Preview { group, choice } => {
             // An earlier leader can have accepted the request.
-            check_map(turn.view().base(), &group)?;
+            check_map(turn.view(), &group)?;
             let Some((preview, tables)) = maps.preview(turn, &group, "request") else {
                 return Err(Refusal::UnknownMap { group });
             };
