@@ -509,6 +509,9 @@ impl ControlTask {
     }
 
     async fn serve(&mut self) -> Result<(), StreamLost> {
+        // The read of the welcome can have brought further frames, such as the report of an outage. If they
+        // waited for the next event, a refused session would connect again, although no server can serve.
+        self.handle_replies()?;
         loop {
             let due = self.heartbeats.next_at();
             tokio::select! {
@@ -521,9 +524,7 @@ impl ControlTask {
                 () = self.expectations.probe.notified() => self.stream.queue(&ControlRequest::Hello { cluster: None })?,
                 () = clock::sleep_until(due) => {}
             }
-            while let Some(reply) = self.stream.take()? {
-                self.handle_reply(reply);
-            }
+            self.handle_replies()?;
             if let Some(Heartbeat { sequence, sessions }) = self.heartbeats.poll(clock::now()) {
                 let heartbeat = ControlRequest::Heartbeat { sequence, sessions };
                 self.expectations
@@ -552,6 +553,14 @@ impl ControlTask {
                 }
             }
         }
+    }
+
+    /// Handles all frames that have arrived completely.
+    fn handle_replies(&mut self) -> Result<(), StreamLost> {
+        while let Some(reply) = self.stream.take()? {
+            self.handle_reply(reply);
+        }
+        Ok(())
     }
 
     fn handle_reply(&mut self, reply: ControlReply) {
