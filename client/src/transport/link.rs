@@ -634,3 +634,43 @@ pub(crate) fn connection_error(error: quinn::ConnectionError) -> LinkError {
         },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_io::pipes;
+    use folkmoot_proto::frame;
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    /// The paused clock advances only when no task has anything more to do.
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_counts_if_its_report_was_read_together_with_the_welcome() {
+        let (ours, theirs) = pipes::Connection::pair();
+        let mut control = FrameStream::open(&ours);
+        let (mut server, _requests) = theirs.accept().await.unwrap();
+        let mut report = Vec::new();
+        let outage = ControlReply::Outage { is_present: true };
+        frame::encode(&outage, Version::NEWEST, &mut report).unwrap();
+        server.write_all(&report).await.unwrap();
+        let moment = Duration::from_millis(1);
+        while let Ok(read) = timeout(moment, control.progress()).await {
+            read.unwrap();
+        }
+
+        let greeted = Greeted {
+            wire: Wire::Pipes(ours),
+            control,
+            welcome: Welcome {
+                cluster: ClusterId([1; 16]),
+                server: ServerId(1),
+                servers: Vec::new(),
+            },
+        };
+        let link = Link::start(0, "first".to_owned(), greeted);
+        tokio::time::sleep(moment).await;
+        let waited = timeout(moment, link.outlasts_outage()).await;
+        assert!(waited.is_err(), "the client would connect again");
+    }
+}

@@ -274,11 +274,6 @@ fn a_read_times_out_while_the_runtime_of_its_session_stands_still() {
 
 /// Returns a connection to a server that only answers the hello, and the server's end of it.
 async fn greeted_link() -> (Arc<Link>, impl Sized) {
-    link_greeted_with(&[]).await
-}
-
-/// The same for a server that sends further frames together with its welcome.
-async fn link_greeted_with(further: &[u8]) -> (Arc<Link>, impl Sized + use<>) {
     use folkmoot_io::pipes;
     use tokio::io::AsyncWriteExt as _;
 
@@ -289,28 +284,11 @@ async fn link_greeted_with(further: &[u8]) -> (Arc<Link>, impl Sized + use<>) {
     let (ours, theirs) = pipes::Connection::pair();
     let (greeted, control) = tokio::join!(Greeted::new(Wire::Pipes(ours), None, None), async {
         let mut control = theirs.accept().await.unwrap();
-        let frames = [&welcome(), further].concat();
-        control.0.write_all(&frames).await.unwrap();
+        control.0.write_all(&welcome()).await.unwrap();
         control
     });
     let link = Link::start(0, "first".to_owned(), greeted.unwrap());
     (Arc::new(link), (theirs, control))
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_outage_counts_if_its_report_arrives_together_with_the_welcome() {
-    use folkmoot_proto::client::ControlReply;
-    use folkmoot_proto::frame;
-    use folkmoot_proto::handshake::Version;
-
-    let mut outage = Vec::new();
-    let report = ControlReply::Outage { is_present: true };
-    frame::encode(&report, Version::NEWEST, &mut outage).unwrap();
-    let (link, _server) = link_greeted_with(&outage).await;
-    // The paused clock advances only when the link's task has nothing more to do.
-    tokio::time::sleep(Duration::from_millis(1)).await;
-    let waited = tokio::time::timeout(Duration::from_secs(1), link.outlasts_outage()).await;
-    assert!(waited.is_err(), "the client would connect again");
 }
 
 #[tokio::test]
