@@ -54,6 +54,8 @@ pub enum ProblemKind {
     InternalError,
     /// Leaders leave work undone, because it meets a bug.
     Suspended,
+    /// A node of the kernel has a value that cannot be decoded. Only the leader reports it.
+    BadValue,
     /// New connections are refused, for lack of time or of memory.
     Connections,
     /// The server sends its clients to the others.
@@ -91,7 +93,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 36] = [
+    pub(crate) const ALL: [Self; 37] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::LostService,
@@ -111,6 +113,7 @@ impl ProblemKind {
         Self::Audit,
         Self::InternalError,
         Self::Suspended,
+        Self::BadValue,
         Self::Connections,
         Self::Unfit,
         Self::Ownerless,
@@ -152,6 +155,7 @@ impl ProblemKind {
             Self::Audit => "audit",
             Self::InternalError => "internal-error",
             Self::Suspended => "suspended",
+            Self::BadValue => "bad-value",
             Self::Connections => "connections",
             Self::Unfit => "unfit",
             Self::Ownerless => "ownerless",

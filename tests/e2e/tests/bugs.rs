@@ -169,6 +169,8 @@ fn r76_a_map_with_a_bad_setting_is_suspended_until_its_repair() {
         assert!(suspended.contains("map"), "{suspended}");
 
         let path = "/folkmoot/groups/damaged/on-loss";
+        let problem = cluster.wait_for_problem(cluster.leader(), "bad-value", true);
+        assert!(problem.contains(path), "{problem}");
         cli.run(&["delete", path]).failed(1, "reserved", path);
         cli.run_ok(&words(&format!(
             "partition configure damaged --on-loss {action}"
@@ -190,13 +192,14 @@ fn r76_bad_limits_stop_no_server_and_a_raise_repairs_them() {
     let raise = words("cluster raise-limit sessions_max 500000");
     cli.run_ok(&raise);
     restart_fixed(&mut cluster);
-    let problem = cluster.wait_for_problem(cluster.leader(), "internal-error", true);
+    let problem = cluster.wait_for_problem(cluster.leader(), "bad-value", true);
     assert!(problem.contains("/folkmoot/limits"), "{problem}");
     cli.run_ok(&["create", "/unrelated"]);
 
     cli.run_ok(&raise);
     let limits: serde_json::Value = serde_json::from_str(&cli.value("/folkmoot/limits")).unwrap();
     assert_eq!(limits["sessions_max"], 500_000);
+    cluster.wait_for_problem(cluster.leader(), "bad-value", false);
     cluster.wait_for_agreement();
     assert_eq!(panics(&mut cluster), 0);
 }

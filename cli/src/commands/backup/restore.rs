@@ -144,7 +144,14 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         );
     }
     let mut lines = vec![text, report.describe_leases()];
-    if let Some(seconds) = assumed_session_timeout_ms.map(|millis| millis.div_ceil(1000)) {
+    // No limit can be read then, so the new cluster waits for the longest lease that is possible.
+    if assumed_session_timeout_ms == Some(u32::MAX) {
+        lines.push(
+            "The backup does not limit session timeouts, for example because /folkmoot/limits or \
+             /folkmoot/cluster has a bad value. To wait less, restore again with --former-session-timeout."
+                .to_owned(),
+        );
+    } else if let Some(seconds) = assumed_session_timeout_ms.map(|millis| millis.div_ceil(1000)) {
         lines.push(format!(
             "This assumes session timeouts of at most {seconds} s, the limit in the backups. If it \
              was raised after their end, restore again with --former-session-timeout before you \

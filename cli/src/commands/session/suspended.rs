@@ -19,8 +19,8 @@ pub(crate) async fn warn(session: &Session, matters: impl Fn(&Work) -> bool) -> 
     found.retain(matters);
     for work in &found {
         note(format!(
-            "warning: after a bug, the leader has suspended {work}, which can hold this up: upgrade, \
-             and resume it with `folkmoot delete {SUSPENDED}/{}`",
+            "warning: after a bug, the leader has suspended {work}, which can hold this up: remove \
+             the cause as docs/operate/bugs.md says, and resume it with `folkmoot delete {SUSPENDED}/{}`",
             work.name()
         ));
     }

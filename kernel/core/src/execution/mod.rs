@@ -9,6 +9,7 @@
 //! - [`testbed`] drives execution in tests.
 
 mod action;
+mod bad_values;
 mod clock;
 mod context;
 mod deferred;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_core::execution::Execution;
 use folkmoot_core::state::founding::remaining_wait_ms;
-use folkmoot_core::state::{State, View as _, kernel_nodes, usage};
+use folkmoot_core::state::{State, View as _, usage};
 use folkmoot_proto::Tick;
 use folkmoot_proto::client::CalledPlugin;
 
@@ -88,11 +88,8 @@ impl Conditions {
             found.extend(review_mounts(execution));
             found.extend(review_quotas(execution.state()));
             found.extend(review_grants(execution.state()));
-            for bad in kernel_nodes::bad_settings(execution.state()) {
-                found.push((
-                    (ProblemKind::InternalError, bad.path.clone()),
-                    bad.to_string(),
-                ));
+            for bad in execution.bad_values() {
+                found.push(((ProblemKind::BadValue, bad.path.clone()), bad.to_string()));
             }
             self.report(found, services, now);
         }

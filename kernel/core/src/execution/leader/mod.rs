@@ -141,6 +141,11 @@ impl Leader {
         self.executor.term()
     }
 
+    /// Returns whether the applied state has all entries before the overlay (rule R4).
+    pub(in crate::execution) fn is_settled(&self, cx: &Context) -> bool {
+        self.executor.is_settled(cx)
+    }
+
     /// Advances the clock of session deadlines to the time of an input.
     pub(in crate::execution) fn advance_clock(&mut self, now: Tick) {
         if self.executor.advance_clock(now) >= LONG_PAUSE_MS {

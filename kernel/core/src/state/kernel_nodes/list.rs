@@ -86,7 +86,7 @@ kernel_nodes! {
     previous_plugin(user): IgnoredAny = "/folkmoot/previous/{user}", LEVEL_OF_PLUGIN_HISTORY, Needless;
     unmounted(hash): RemovedRecipe = "/folkmoot/unmounted/{hash}", LEVEL_OF_UNMOUNTED, Delete;
     detector(name): PolicyConfig = "/folkmoot/detectors/{name}", FIRST_FEATURE_LEVEL,
-        Replace("run `folkmoot detector unset`, and then set the detector again");
+        Replace("run `folkmoot detector unset GROUP`, and then set the detector again");
 
     /// The value is empty until the group is configured: see [`super::group_config`].
     group(group): GroupConfig = "/folkmoot/groups/{group}", LEVEL_OF_GROUP_CHANGES,

@@ -384,6 +384,25 @@ fn r76_bad_limits_do_not_shrink_transactions() {
 }
 
 #[test]
+fn r76_only_the_leader_reports_the_bad_value_of_a_suspended_map_until_its_repair() {
+    let mut shards = World::new().shards;
+    let limits = kernel_nodes::range_limits(GROUP);
+    shards.cluster.plant(limits.path(), BAD);
+    shards.pass(2_500);
+    let reported = |shards: &mut Shards, at| {
+        let found = shards.cluster.server(at).execution.bad_values();
+        Vec::from_iter(found.into_iter().map(|bad| bad.path))
+    };
+    let leader = shards.cluster.leader.expect("a leader");
+    for at in (1..=3).map(server) {
+        let expected = Vec::from_iter((at == leader).then(|| limits.path().to_owned()));
+        assert_eq!(reported(&mut shards, at), expected);
+    }
+    assert_eq!(shards.refusal(delete(limits.path())), None);
+    assert!(reported(&mut shards, leader).is_empty());
+}
+
+#[test]
 fn r76_a_successor_assumes_no_timeout_that_a_bad_value_hides() {
     for path in [
         kernel_nodes::cluster().path(),
