@@ -10,6 +10,7 @@ mod failure;
 mod former_leases;
 mod hold;
 mod input;
+mod own_program;
 mod renamed;
 mod supervise;
 mod ui;

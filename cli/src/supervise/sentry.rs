@@ -30,8 +30,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Starts the sentry, with one end of the wrapper's connection to the keeper. The job inherits
 /// `descriptors` from it.
 pub(super) fn spawn(wrapper: UnixStream, descriptors: Option<[OwnedFd; 2]>) -> io::Result<Child> {
-    // This link still works after an upgrade has replaced the program's file.
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = Command::new(crate::own_program::path());
     command.arg0(&*NAME.to_string_lossy());
     command.arg(wrapper.as_raw_fd().to_string());
     system::prepare_helper(&mut command, wrapper);

@@ -70,7 +70,11 @@ impl Sandbox {
     pub fn new() -> Result<Self, SandboxError> {
         let engine = |world, pool| {
             let mut config = config_of(world);
-            config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
+            // Valgrind gives a process less address space than the pools reserve. Each instance then maps
+            // its own memory, which is slower, but has the same limits and runs the same code.
+            if !folkmoot_io::valgrind::is_running() {
+                config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
+            }
             Engine::new(&config).map_err(SandboxError::Engine)
         };
         let recipes = pool(RECIPE_INSTANCES_MAX, RECIPE_MEMORY_BYTES_MAX);

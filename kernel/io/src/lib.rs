@@ -14,4 +14,5 @@ pub mod tcp;
 pub mod text;
 pub mod units;
 pub mod urgency;
+pub mod valgrind;
 pub mod verifier;

@@ -18,6 +18,7 @@ pub enum Need {
     Node,
     Helm,
     Groff,
+    Valgrind,
     Promtool,
     Prometheus,
     /// It can be outside the user's `PATH`: see [`path_with_sbin`].
@@ -63,6 +64,7 @@ impl Need {
             ),
             Self::Helm => ("Helm 3 or later", "helm version --short | grep '^v[3-9]'"),
             Self::Groff => ("groff", "groff -man -Tutf8 /dev/null"),
+            Self::Valgrind => ("valgrind", "valgrind --quiet --tool=none true"),
             Self::Promtool => ("promtool, of Prometheus", "promtool --version"),
             Self::Prometheus => ("Prometheus 2.28 or later", "prometheus --version"),
             Self::Nginx => ("nginx 1.19.5 or later", "nginx -e stderr -v"),

@@ -9,7 +9,6 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::PathBuf;
 use std::pin::pin;
 
 use folkmoot_commit::COMMIT;
@@ -32,8 +31,6 @@ use crate::ui::{log, note};
 /// The signals that would end a server by default. Tools for logs and reloads send the first three,
 /// and a file that reaches its limit causes the last.
 const IGNORED_SIGNALS: [i32; 4] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2, libc::SIGXFSZ];
-/// This program, even after an upgrade has replaced or removed its file.
-const OWN_PROGRAM: &str = "/proc/self/exe";
 
 pub(crate) async fn run(file: &ConfigFile, never_started: Vec<u64>) -> Result<(), Failure> {
     IGNORED_SIGNALS.into_iter().for_each(ignore);
@@ -176,7 +173,7 @@ pub(crate) async fn start(
         ));
     }
     // Components are compiled in a child process of low priority, which runs this same program.
-    let program = PathBuf::from(OWN_PROGRAM);
+    let program = crate::own_program::path();
     let arguments = vec!["compile-component".into()];
     let options = ServerOptions {
         compiler: Some(Compiler::Child { program, arguments }),

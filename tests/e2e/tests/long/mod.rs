@@ -1,3 +1,4 @@
 //! The tests that only `cargo xtask test --all` runs.
 
 mod projects;
+mod valgrind;
