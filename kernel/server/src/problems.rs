@@ -55,7 +55,7 @@ pub enum ProblemKind {
     /// Leaders leave work undone, because it meets a bug.
     Suspended,
     /// A node of the kernel has a value that cannot be decoded. Only the leader reports it.
-    BadValue,
+    DamagedNode,
     /// New connections are refused, for lack of time or of memory.
     Connections,
     /// The server sends its clients to the others.
@@ -113,7 +113,7 @@ impl ProblemKind {
         Self::Audit,
         Self::InternalError,
         Self::Suspended,
-        Self::BadValue,
+        Self::DamagedNode,
         Self::Connections,
         Self::Unfit,
         Self::Ownerless,
@@ -155,7 +155,7 @@ impl ProblemKind {
             Self::Audit => "audit",
             Self::InternalError => "internal-error",
             Self::Suspended => "suspended",
-            Self::BadValue => "bad-value",
+            Self::DamagedNode => "damaged-node",
             Self::Connections => "connections",
             Self::Unfit => "unfit",
             Self::Ownerless => "ownerless",

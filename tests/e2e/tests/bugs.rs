@@ -152,6 +152,16 @@ fn restart_fixed(cluster: &mut Cluster) {
     cluster.leader_of(3);
 }
 
+/// Waits until the status asks for the repair of a node, or no longer does. Returns that status.
+fn wait_until_status_names(cluster: &Cluster, path: &str, is_named: bool) -> String {
+    let status = || {
+        let output = cluster.cli().command(&words("cluster status")).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    let is_expected = |text: &String| text.contains("leader") && text.contains(path) == is_named;
+    wait_until(path, || Some(status()).filter(is_expected), status)
+}
+
 /// A map without the setting gives up data, so a bad value must not count as a missing one.
 #[test]
 fn r76_a_map_with_a_bad_setting_is_suspended_until_its_repair() {
@@ -169,8 +179,7 @@ fn r76_a_map_with_a_bad_setting_is_suspended_until_its_repair() {
         assert!(suspended.contains("map"), "{suspended}");
 
         let path = "/folkmoot/groups/damaged/on-loss";
-        let problem = cluster.wait_for_problem(cluster.leader(), "bad-value", true);
-        assert!(problem.contains(path), "{problem}");
+        wait_until_status_names(&cluster, path, true);
         cli.run(&["delete", path]).failed(1, "reserved", path);
         cli.run_ok(&words(&format!(
             "partition configure damaged --on-loss {action}"
@@ -179,6 +188,8 @@ fn r76_a_map_with_a_bad_setting_is_suspended_until_its_repair() {
             cli.run_ok(&["delete", &format!("/folkmoot/suspended/{name}")]);
         }
         cli.run_ok(&words("partition plan damaged"));
+        let status = wait_until_status_names(&cluster, path, false);
+        assert!(!status.contains("internal-error"), "{status}");
         cluster.wait_for_problem(1, "suspended", false);
         cluster.wait_for_agreement();
         assert_eq!(panics(&mut cluster), 0);
@@ -192,14 +203,13 @@ fn r76_bad_limits_stop_no_server_and_a_raise_repairs_them() {
     let raise = words("cluster raise-limit sessions_max 500000");
     cli.run_ok(&raise);
     restart_fixed(&mut cluster);
-    let problem = cluster.wait_for_problem(cluster.leader(), "bad-value", true);
-    assert!(problem.contains("/folkmoot/limits"), "{problem}");
+    wait_until_status_names(&cluster, "/folkmoot/limits", true);
     cli.run_ok(&["create", "/unrelated"]);
 
     cli.run_ok(&raise);
     let limits: serde_json::Value = serde_json::from_str(&cli.value("/folkmoot/limits")).unwrap();
     assert_eq!(limits["sessions_max"], 500_000);
-    cluster.wait_for_problem(cluster.leader(), "bad-value", false);
+    wait_until_status_names(&cluster, "/folkmoot/limits", false);
     cluster.wait_for_agreement();
     assert_eq!(panics(&mut cluster), 0);
 }

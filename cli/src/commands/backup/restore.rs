@@ -144,7 +144,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         );
     }
     let mut lines = vec![text, report.describe_leases()];
-    // No limit can be read then, so the new cluster waits for the longest lease that is possible.
+    // If a bad value hides the backup's limit, the longest possible timeout is assumed (rule R76).
     if assumed_session_timeout_ms == Some(u32::MAX) {
         lines.push(
             "The backup does not limit session timeouts, for example because /folkmoot/limits or \

@@ -1,31 +1,68 @@
-//! The bad values of the kernel's nodes that an operator must repair (rule R76).
+//! The search for bad values of the kernel's nodes that an operator must repair (rule R76).
+
+use std::collections::BTreeMap;
 
 use super::{Execution, Work};
 use crate::partitions::check_map;
 use crate::state::kernel_nodes::{self, BadNode, SUSPENDED};
 use crate::state::{State, View as _};
 
-impl Execution {
-    /// Returns the bad values among the cluster's settings, and those for which work is suspended.
+/// The bad values among the cluster's settings, and those for which work is suspended.
+#[derive(Debug, Default)]
+pub struct BadValues {
+    settings: Vec<BadNode>,
+    /// The first bad value that each piece of suspended work needs.
+    needed: BTreeMap<Work, BadNode>,
+    /// The piece that the last review has examined.
+    examined: Option<Work>,
+}
+
+impl BadValues {
+    /// Searches the leader's state again. The server calls it about once per second.
     ///
-    /// Only a leader that has applied all earlier entries returns any. After a restart, a server passes
-    /// through former states, whose bad values can have been repaired since.
-    #[must_use]
-    pub fn bad_values(&self) -> Vec<BadNode> {
-        let leader = self.leader.as_ref();
-        if !leader.is_some_and(|leader| leader.is_settled(&self.cx)) {
-            return Vec::new();
+    /// It changes nothing until the leader has applied all earlier entries. After a restart, a server
+    /// passes through former states, whose bad values can have been repaired since.
+    pub fn review(&mut self, execution: &Execution) {
+        let leader = execution.leader.as_ref();
+        if !leader.is_some_and(|leader| leader.is_settled(&execution.cx)) {
+            return;
         }
-        let state = self.state();
-        let mut found = kernel_nodes::bad_settings(state);
-        for name in state.children(SUSPENDED, None, usize::MAX) {
-            let suspension = kernel_nodes::suspension(name).holding::<Work>();
-            if let Ok(Some(work)) = suspension.read(state) {
-                found.extend(bad_value_of(state, &work));
-            }
+        let state = execution.state();
+        self.settings = kernel_nodes::bad_settings(state);
+        let suspended = suspended_groups_and_maps(state);
+        self.needed.retain(|work, _| suspended.contains(work));
+
+        // A map can have thousands of members, and one bug can suspend many maps. If each review decoded
+        // them all, it would stall the leader. So the pieces take turns.
+        let mut later = suspended
+            .iter()
+            .filter(|work| Some(*work) > self.examined.as_ref());
+        self.examined = later.next().or(suspended.first()).cloned();
+        if let Some(work) = &self.examined {
+            match bad_value_of(state, work) {
+                Some(bad) => self.needed.insert(work.clone(), bad),
+                None => self.needed.remove(work),
+            };
         }
-        found
     }
+
+    /// Returns the bad values that the reviews have found, and that were not repaired since.
+    pub fn found(&self) -> impl Iterator<Item = &BadNode> {
+        self.settings.iter().chain(self.needed.values())
+    }
+}
+
+/// Returns the suspended work of those kinds that a bad value can suspend, in ascending order.
+fn suspended_groups_and_maps(state: &State) -> Vec<Work> {
+    let read = |name| {
+        let suspension = kernel_nodes::suspension(name).holding::<Work>();
+        suspension.read(state).ok().flatten()
+    };
+    let names = state.children(SUSPENDED, None, usize::MAX);
+    let mut suspended = Vec::from_iter(names.into_iter().filter_map(read));
+    suspended.retain(|work| matches!(work, Work::Map { .. } | Work::Members { .. }));
+    suspended.sort();
+    suspended
 }
 
 /// Returns the first bad value that suspended work needs. Work that has panicked has none.

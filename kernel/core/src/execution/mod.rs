@@ -38,6 +38,7 @@ use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::{Digest, LogIndex, Now, ServerId, Term, Tick, Ticket};
 use folkmoot_replication::consensus::ConsensusEvent;
 
+pub use self::bad_values::BadValues;
 use self::context::Context;
 use self::deferred::Deferred;
 use self::frontend::Frontend;

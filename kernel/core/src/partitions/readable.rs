@@ -31,8 +31,8 @@ pub(crate) fn check_map(view: &impl View, group: &str) -> Result<(), BadNode> {
 ///
 /// # Panics
 ///
-/// If this leader has written a bad value since. The panic costs only the map's controller (rule R63), and
-/// the check before the next one suspends the map.
+/// If this leader has written a bad value since. The panic costs only the controller or the preview
+/// that reads it (rule R63). The check before the next controller suspends the map.
 #[track_caller]
 pub(super) fn checked<T>(value: Result<T, BadNode>) -> T {
     match value {

@@ -20,6 +20,11 @@ pub(super) fn report(problems: &Problems, bug: &Bug) {
         Bug::PanicInRead { .. } => "this server panicked, and refused a read",
     };
     tracing::error!("{what}: {bug}");
+    // A bad value is a problem of its own until its repair. As an internal error, it would keep the cluster
+    // unhealthy for ten minutes after that.
+    if matches!(bug, Bug::BadValue { .. }) {
+        return;
+    }
     let message = format!("{what}: report this bug, with the server's log");
     problems.begin(ProblemKind::InternalError, "", message);
     problems.end(ProblemKind::InternalError, "");

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_core::execution::Execution;
+use folkmoot_core::execution::{BadValues, Execution};
 use folkmoot_core::state::founding::remaining_wait_ms;
 use folkmoot_core::state::{State, View as _, usage};
 use folkmoot_proto::Tick;
@@ -51,6 +51,7 @@ struct Seen {
 #[derive(Debug, Default)]
 pub(super) struct Conditions {
     owners: Owners,
+    bad_values: BadValues,
     census: Vec<Census>,
     /// When that was complete. With large maps, the next one takes many seconds.
     counted_at: Tick,
@@ -88,8 +89,12 @@ impl Conditions {
             found.extend(review_mounts(execution));
             found.extend(review_quotas(execution.state()));
             found.extend(review_grants(execution.state()));
-            for bad in execution.bad_values() {
-                found.push(((ProblemKind::BadValue, bad.path.clone()), bad.to_string()));
+            self.bad_values.review(execution);
+            for bad in self.bad_values.found() {
+                found.push((
+                    (ProblemKind::DamagedNode, bad.path.clone()),
+                    bad.to_string(),
+                ));
             }
             self.report(found, services, now);
         }

@@ -14,7 +14,7 @@ use super::super::clients::{create, create_ephemeral, join_at, member_write, mou
 use super::super::cluster::{Cluster, assert_same_state, server};
 use super::super::revocations::kernel;
 use super::{GROUP, Shards, config, map_operation, move_to, other_than};
-use crate::execution::{Bug, Work};
+use crate::execution::{BadValues, Bug, Work};
 use crate::state::View;
 use crate::state::founding::longest_timeout_ms;
 use crate::state::kernel_nodes::{self, KINDS, Kind, Repair, SUSPENDED};
@@ -384,22 +384,30 @@ fn r76_bad_limits_do_not_shrink_transactions() {
 }
 
 #[test]
-fn r76_only_the_leader_reports_the_bad_value_of_a_suspended_map_until_its_repair() {
+fn r76_only_the_leader_finds_the_bad_values_of_suspended_work_until_their_repair() {
     let mut shards = World::new().shards;
-    let limits = kernel_nodes::range_limits(GROUP);
-    shards.cluster.plant(limits.path(), BAD);
+    let limits = kernel_nodes::range_limits(GROUP).path().to_owned();
+    let group = kernel_nodes::group(GROUP).path().to_owned();
+    shards.cluster.plant(&limits, BAD);
+    shards.cluster.plant(&group, BAD);
     shards.pass(2_500);
-    let reported = |shards: &mut Shards, at| {
-        let found = shards.cluster.server(at).execution.bad_values();
-        Vec::from_iter(found.into_iter().map(|bad| bad.path))
+    let review = |search: &mut BadValues, shards: &mut Shards, at| {
+        search.review(&shards.cluster.server(at).execution);
+        Vec::from_iter(search.found().map(|bad| bad.path.clone()))
     };
     let leader = shards.cluster.leader.expect("a leader");
-    for at in (1..=3).map(server) {
-        let expected = Vec::from_iter((at == leader).then(|| limits.path().to_owned()));
-        assert_eq!(reported(&mut shards, at), expected);
-    }
-    assert_eq!(shards.refusal(delete(limits.path())), None);
-    assert!(reported(&mut shards, leader).is_empty());
+    let follower = (1..=3).map(server).find(|at| *at != leader);
+    let mut search = BadValues::default();
+    assert!(review(&mut search, &mut shards, follower.expect("a follower")).is_empty());
+
+    // Each review examines one piece of work.
+    assert_eq!(review(&mut search, &mut shards, leader), [limits.as_str()]);
+    assert_eq!(
+        review(&mut search, &mut shards, leader),
+        [limits.as_str(), group.as_str()]
+    );
+    assert_eq!(shards.refusal(delete(&limits)), None);
+    assert_eq!(review(&mut search, &mut shards, leader), [group]);
 }
 
 #[test]
