@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-/// Returns a path that runs this program, even after an upgrade has replaced or removed its file.
+/// Returns a path that runs this program. Except under valgrind, it still works after an upgrade has replaced
+/// or removed the program's file.
 pub(crate) fn path() -> PathBuf {
     let link = PathBuf::from("/proc/self/exe");
     if !folkmoot_io::valgrind::is_running() {

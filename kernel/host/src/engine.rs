@@ -36,7 +36,7 @@ const RECIPE_INSTANCES_MAX: u32 = 256;
 const POLICY_INSTANCES_MAX: u32 = 3 * (WARM_POLICIES_MAX + 1) + 1;
 /// The maximum number of entries in a table. Python's interpreter has about 10,000 functions in
 /// one.
-const TABLE_ELEMENTS_MAX: usize = 40_000;
+pub(crate) const TABLE_ELEMENTS_MAX: usize = 40_000;
 /// The length of a tick. Shorter ones would gain nothing, because the scheduler's delays are as
 /// long.
 const TICK: Duration = Duration::from_millis(1);
@@ -71,7 +71,8 @@ impl Sandbox {
         let engine = |world, pool| {
             let mut config = config_of(world);
             // Valgrind gives a process less address space than the pools reserve. Each instance then maps
-            // its own memory, which is slower, but has the same limits and runs the same code.
+            // its own memory, which is slower, but runs the same code. Nothing then limits how often
+            // a component instantiates its modules, so this is only for measurements.
             if !folkmoot_io::valgrind::is_running() {
                 config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
             }

@@ -176,11 +176,11 @@ impl ResourceLimiter for MemoryLimit {
     fn table_growing(
         &mut self,
         _current: usize,
-        _desired: usize,
+        desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        // The pool limits the size of each table.
-        Ok(true)
+        // The pool has the same limit, but there is no pool under valgrind.
+        Ok(desired <= crate::engine::TABLE_ELEMENTS_MAX)
     }
 }
 
