@@ -156,7 +156,9 @@ fn restart_fixed(cluster: &mut Cluster) {
 fn wait_until_status_names(cluster: &Cluster, path: &str, is_named: bool) -> String {
     let status = || {
         let output = cluster.cli().command(&words("cluster status")).output();
-        String::from_utf8(output.unwrap().stdout).unwrap()
+        let output = output.unwrap();
+        // The table is on stdout, and the problems are on stderr.
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     let is_expected = |text: &String| text.contains("leader") && text.contains(path) == is_named;
     wait_until(path, || Some(status()).filter(is_expected), status)
