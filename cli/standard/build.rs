@@ -43,7 +43,8 @@ fn list_components() -> xtask::Result<()> {
     println!("cargo::rerun-if-env-changed={PREBUILT}");
     let mut source = "&[\n".to_owned();
     for guest in xtask::standard_guests() {
-        let (name, file) = (name_of(guest), components.join(format!("{guest}.wasm")));
+        let name = name_of(guest);
+        let file = components.join(format!("{guest}.wasm"));
         let version = version_of(&root.join("plugins").join(name).join("Cargo.toml"))?;
         writeln!(
             source,

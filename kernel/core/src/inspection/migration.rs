@@ -57,7 +57,8 @@ impl Migrations {
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Option<Done>) {
         self.expect(upgrade.from, upgrade.to);
-        let (mark, before) = (builder.mark(), Done::written(&builder));
+        let mark = builder.mark();
+        let before = Done::written(&builder);
         let is_migrated = upgrade.from.state_version != upgrade.to.state_version;
         let mut converted = Ok(());
         if is_migrated {
@@ -65,7 +66,8 @@ impl Migrations {
         }
         let done = match converted {
             Ok(()) => {
-                let (after, called) = (Done::written(&builder), call.make(builder, plugins));
+                let after = Done::written(&builder);
+                let called = call.make(builder, plugins);
                 builder = called.0;
                 let done = Done::new(&called.1, &builder);
                 Some(match is_migrated {

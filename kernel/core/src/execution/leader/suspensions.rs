@@ -97,7 +97,7 @@ impl Suspensions {
         self.reviewed = Some(now);
         let names = view.children(SUSPENDED, None, usize::MAX).into_iter();
         // A later release can have other kinds of work, so a value that cannot be decoded is no error.
-        // If it stood for work of this release, that work meets its bug again, and is suspended anew.
+        // If the value is damaged instead, its work runs again. It then fails again, which suspends it.
         let read = |name: String| {
             let node = kernel_nodes::suspension(name).holding::<Work>();
             Some((node.read(view).ok()??, node.path().to_owned()))

@@ -208,7 +208,8 @@ fn members(view: &impl View, map: &MapRecord, base: Option<Zxid>) -> Vec<RoutedM
         }
         let live_node = kernel_nodes::live_member(&map.group, id);
         let record_node = kernel_nodes::member(&map.group, id);
-        let (live, record) = (view.node(live_node.path()), view.node(record_node.path()));
+        let live = view.node(live_node.path());
+        let record = view.node(record_node.path());
         let newest = live.iter().chain(&record).map(|node| node.stat.mzxid).max();
         let is_new = base.is_none_or(|base| newest.is_some_and(|newest| newest > base));
         let is_a_number_alone = numbered && newest.is_none();

@@ -162,7 +162,9 @@ impl Leader {
         mount: &Mount,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Result<Option<Called>, Refusal>) {
-        let (calls, path, now) = (takeover(&builder, mount), mount.path.clone(), cx.tick());
+        let calls = takeover(&builder, mount);
+        let path = mount.path.clone();
+        let now = cx.tick();
         if !calls
             .iter()
             .all(|(callee, _)| plugins.is_ready(callee.digest))
@@ -370,7 +372,8 @@ fn put_mount(builder: &mut TransactionBuilder, mount: Mount) -> Result<(), Refus
     if builder.view().node(&mount.path).is_none() {
         tree::create(builder, &mount.path, Vec::new(), None, false)?;
     }
-    let (id, exists) = (mount.id, builder.view().mount(mount.id).is_some());
+    let id = mount.id;
+    let exists = builder.view().mount(id).is_some();
     crate::transaction::previous::remember_mount(builder, &mount)?;
     builder.effect(Effect::PutMount {
         mount: id,
