@@ -160,7 +160,12 @@ fn wait_until_status_names(cluster: &Cluster, path: &str, is_named: bool) -> Str
         // The table is on stdout, and the problems are on stderr.
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
-    let is_expected = |text: &String| text.contains("leader") && text.contains(path) == is_named;
+    let is_expected = |text: &String| {
+        // An error that mentions a leader must not pass for a status without the problem.
+        let is_row_of_leader = |line: &str| line.split_whitespace().nth(2) == Some("leader");
+        let is_problem = |line: &str| line.contains(path) && line.contains("[damaged-node");
+        text.lines().any(is_row_of_leader) && text.lines().any(is_problem) == is_named
+    };
     wait_until(path, || Some(status()).filter(is_expected), status)
 }
 

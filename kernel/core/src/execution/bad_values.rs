@@ -1,9 +1,9 @@
 //! The search for bad values of the kernel's nodes that an operator must repair (rule R76).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Execution, Work};
-use crate::partitions::check_map;
+use crate::partitions::{check_map, check_members};
 use crate::state::kernel_nodes::{self, BadNode, SUSPENDED};
 use crate::state::{State, View as _};
 
@@ -46,30 +46,33 @@ impl BadValues {
         }
     }
 
-    /// Returns the bad values that the reviews have found, and that were not repaired since.
+    /// Returns the bad values that the reviews have found. A repaired one stays until its work is resumed, or
+    /// has its next turn.
     pub fn found(&self) -> impl Iterator<Item = &BadNode> {
         self.settings.iter().chain(self.needed.values())
     }
 }
 
-/// Returns the suspended work of those kinds that a bad value can suspend, in ascending order.
-fn suspended_groups_and_maps(state: &State) -> Vec<Work> {
+/// Returns the suspended work of those kinds that a bad value can suspend.
+fn suspended_groups_and_maps(state: &State) -> BTreeSet<Work> {
     let read = |name| {
         let suspension = kernel_nodes::suspension(name).holding::<Work>();
         suspension.read(state).ok().flatten()
     };
     let names = state.children(SUSPENDED, None, usize::MAX);
-    let mut suspended = Vec::from_iter(names.into_iter().filter_map(read));
+    let mut suspended = BTreeSet::from_iter(names.into_iter().filter_map(read));
     suspended.retain(|work| matches!(work, Work::Map { .. } | Work::Members { .. }));
-    suspended.sort();
     suspended
 }
 
-/// Returns the first bad value that suspended work needs. Work that has panicked has none.
+/// Returns the first bad value that suspended work needs. Returns none if all its values are good.
 fn bad_value_of(state: &State, work: &Work) -> Option<BadNode> {
     match work {
         Work::Map { map } => check_map(state, &state.map(*map)?.group).err(),
-        Work::Members { group } => kernel_nodes::group_config(state, group).err(),
+        Work::Members { group } => {
+            let bad_config = kernel_nodes::group_config(state, group).err();
+            bad_config.or_else(|| check_members(state, group).err())
+        }
         _ => None,
     }
 }

@@ -18,11 +18,17 @@ pub(crate) fn check_map(view: &impl View, group: &str) -> Result<(), BadNode> {
     kernel_nodes::declined(group).read(view)?;
     kernel_nodes::range_limits(group).read(view)?;
     kernel_nodes::merging(group).read(view)?;
-    for id in view.children(&members_path(group), None, usize::MAX) {
-        StoredMember::read(view, group, &id)?;
-    }
+    check_members(view, group)?;
     for id in view.children(&live_path(group), None, usize::MAX) {
         kernel_nodes::live_member(group, id).read(view)?;
+    }
+    Ok(())
+}
+
+/// Decodes the records of a group's members.
+pub(crate) fn check_members(view: &impl View, group: &str) -> Result<(), BadNode> {
+    for id in view.children(&members_path(group), None, usize::MAX) {
+        StoredMember::read(view, group, &id)?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use folkmoot_core::state::kernel_nodes::SUSPENDED;
 
 use crate::problems::{ProblemKind, Problems};
 
-/// Logs a bug, and counts it in the status.
+/// Logs a bug. Except for a bad value, it also counts the bug in the status.
 pub(super) fn report(problems: &Problems, bug: &Bug) {
     let what = match bug {
         Bug::Miscount(miscount) if miscount.is_repairable() => {

@@ -411,6 +411,22 @@ fn r76_only_the_leader_finds_the_bad_values_of_suspended_work_until_their_repair
 }
 
 #[test]
+fn r76_the_bad_record_of_a_member_is_found_in_a_group_without_a_map() {
+    let mut shards = Shards::without_map(1);
+    shards.cluster.raise_feature_level();
+    shards.obedient = false;
+    assert!(shards.group("a", GroupOperation::Leave).is_ok());
+    let record = kernel_nodes::member(GROUP, "a");
+    shards.cluster.plant(record.path(), BAD);
+    shards.pass(2_500);
+    let leader = shards.cluster.leader.expect("a leader");
+    let mut search = BadValues::default();
+    search.review(&shards.cluster.server(leader).execution);
+    let found = Vec::from_iter(search.found().map(|bad| bad.path.as_str()));
+    assert_eq!(found, [record.path()]);
+}
+
+#[test]
 fn r76_a_successor_assumes_no_timeout_that_a_bad_value_hides() {
     for path in [
         kernel_nodes::cluster().path(),
