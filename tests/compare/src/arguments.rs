@@ -6,6 +6,7 @@ use clap::{Parser, ValueEnum};
 use folkmoot_bench::Workload;
 
 use crate::disks;
+use crate::holders::Contender;
 use crate::load::{LOADS, Load};
 use crate::situation::Situation;
 use crate::storm;
@@ -104,7 +105,7 @@ pub(crate) struct Arguments {
     pub(crate) rows: Vec<disks::Row>,
     /// Systems for `--only disks`. [default: both]
     #[arg(long, value_delimiter = ',', requires = "only")]
-    pub(crate) systems: Vec<disks::Contender>,
+    pub(crate) systems: Vec<Contender>,
     /// Number of partitions in the map. Each client keeps a copy.
     #[arg(long, default_value_t = 256)]
     pub(crate) partitions: u32,

@@ -14,6 +14,7 @@ mod counts;
 mod disks;
 #[cfg(feature = "etcd")]
 mod etcd;
+mod holders;
 mod large_maps;
 mod load;
 mod maintenance;

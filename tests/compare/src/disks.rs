@@ -1,8 +1,6 @@
 //! `--only disks`: idle holders of locks, a writer at each server, and disks that become slow.
 //! Folkmoot must not stop more holders than ZooKeeper.
 
-mod holders;
-
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,8 +12,8 @@ use folkmoot_e2e::disks::{Delay, Disks};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use self::holders::{HOLDERS, Holders, Jobs, Sessions};
 use crate::clients::{Dial, connect, new_node};
+use crate::holders::{Contender, HOLDERS, Holders, Jobs, Sessions};
 use crate::report::{number, table};
 use crate::servers::{SERVERS, Servers};
 use crate::zookeeper::ZooKeeper;
@@ -27,14 +25,6 @@ const PAUSE: Duration = Duration::from_millis(70);
 const KILL_AFTER: Duration = Duration::from_secs(3);
 /// The time limit for the lock of a killed holder: three session timeouts (rule R53).
 const FREED_MAX: Duration = Duration::from_secs(30);
-
-/// The systems that have holders.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Contender {
-    Folkmoot,
-    #[value(name = "zookeeper")]
-    ZooKeeper,
-}
 
 /// The times that the disks take for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use clap::ValueEnum;
 use folkmoot_e2e::disks::Disks;
 use folkmoot_e2e::zookeeper::{
     CREATE, Connection, EXISTS, Hello, NEW, NO_NODE, body, dial, session,
@@ -16,11 +17,19 @@ use crate::storm::generators::{Counts, Generators};
 use crate::zones::Layout;
 
 /// Two holders begin at each server.
-pub(super) const HOLDERS: usize = 2 * SERVERS;
+pub(crate) const HOLDERS: usize = 2 * SERVERS;
 /// The exit code of `folkmoot lock` after it has stopped its job.
 const STOPPED: i32 = 75;
 
-pub(super) trait Holders {
+/// The systems that have holders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Contender {
+    Folkmoot,
+    #[value(name = "zookeeper")]
+    ZooKeeper,
+}
+
+pub(crate) trait Holders {
     /// Kills a further holder. The result returns whether its lock is free.
     fn kill_another(&mut self) -> Box<dyn FnMut() -> bool>;
     /// Returns the number of holders that have lost their lock. The cluster must have recovered.
@@ -28,14 +37,14 @@ pub(super) trait Holders {
 }
 
 /// Jobs under `folkmoot lock`.
-pub(super) struct Jobs {
+pub(crate) struct Jobs {
     cli: Cli,
     running: Vec<Process>,
 }
 
 impl Jobs {
     /// Starts a cluster below `disk`, and its holders.
-    pub(super) fn start(disk: &Path, disks: &Disks) -> Result<(Own, Self)> {
+    pub(crate) fn start(disk: &Path, disks: &Disks) -> Result<(Own, Self)> {
         let mut cluster = Cluster::init_in(directory(disk)?, SERVERS, &[]);
         for id in IDS {
             cluster.set_environment(id, disks.environment(id));
@@ -90,14 +99,14 @@ impl Holders for Jobs {
 /// Sessions of ZooKeeper's Java client. A lock lasts as long as its session, so only an expired
 /// session counts as stopped. That favours ZooKeeper: a careful holder also stops while it has no
 /// connection.
-pub(super) struct Sessions {
+pub(crate) struct Sessions {
     clients: Generators,
     endpoint: String,
 }
 
 impl Sessions {
     /// Starts a cluster below `disk`, and its holders.
-    pub(super) fn start(disk: &Path, disks: &Disks, jars: Option<&Path>) -> Result<(Other, Self)> {
+    pub(crate) fn start(disk: &Path, disks: &Disks, jars: Option<&Path>) -> Result<(Other, Self)> {
         let program = Program::zookeeper(jars, false)?;
         let servers = Other::start_on(program, (disk, Layout::Loopback), Some(disks))?;
         let (fleet, endpoints) = (format!("zookeeper:{HOLDERS}").parse()?, servers.endpoints());
