@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use anyhow::Result;
+use folkmoot_e2e::links::{Links, Uplink};
 use folkmoot_e2e::network::{Host, Network, run};
 
 use crate::servers::SERVERS;
@@ -40,5 +41,7 @@ impl Layout {
 /// Creates the zones. This process must have its own namespaces, with which they end.
 pub(crate) fn create() -> Result<()> {
     run("mount -t tmpfs run /run", "")?;
-    Network::create(&HOSTS)?.delay(ROUND_TRIP)
+    Network::create(&HOSTS)?;
+    Links::between(&HOSTS)?.shape_all(Uplink::with_round_trip(ROUND_TRIP));
+    Ok(())
 }

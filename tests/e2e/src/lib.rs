@@ -15,6 +15,7 @@ mod cli;
 mod cluster;
 pub mod disks;
 pub mod http;
+pub mod links;
 pub mod monitor;
 pub mod network;
 mod process;

@@ -1,5 +1,5 @@
 //! Hosts on one machine: network namespaces that are connected by a bridge, and whose incoming
-//! packets can be dropped or delayed.
+//! packets can be dropped. [`Links`](crate::links::Links) make the network between them slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -8,12 +8,9 @@ use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use tun_rs::{DeviceBuilder, SyncDevice};
 
 /// A host of the network, which has the address `10.77.0.HOST`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,10 +21,6 @@ pub const OPERATOR: Host = Host(254);
 
 /// The smallest that IPv6 permits, as on some tunnels.
 const MTU: u16 = 1280;
-/// The default MTU of a device.
-const PACKET_BYTES: usize = 1500;
-/// The place of the last byte of the destination in an IPv4 header.
-const DESTINATION: usize = 19;
 
 impl Host {
     #[must_use]
@@ -87,41 +80,6 @@ impl Network {
         })
     }
 
-    /// Delays the packets between all hosts except the operator's. They pass the filters but not the
-    /// bridge, so [`Network::unplug`] does not drop them.
-    ///
-    /// Many kernels lack `netem`, so threads of this process carry the packets between TUN devices.
-    pub fn delay(&self, round_trip: Duration) -> Result<()> {
-        let hosts = Vec::from_iter(self.hosts.keys().copied());
-        let devices = hosts
-            .iter()
-            .map(|host| Self::on(*host, || route_through_device(*host, &hosts)));
-        let devices = devices.collect::<Result<Arc<[_]>>>()?;
-        for from in 0..hosts.len() {
-            let hosts = hosts.clone();
-            let (sent, travelling) = mpsc::channel();
-            let (sources, sinks) = (Arc::clone(&devices), Arc::clone(&devices));
-            std::thread::spawn(move || {
-                let mut packet = [0; PACKET_BYTES];
-                while let Ok(length) = sources[from].recv(&mut packet) {
-                    let due = Instant::now() + round_trip / 2;
-                    let _ = sent.send((due, packet[..length].to_vec()));
-                }
-            });
-            std::thread::spawn(move || {
-                for (due, packet) in travelling {
-                    std::thread::sleep(due.saturating_duration_since(Instant::now()));
-                    let is_to = |host: &Host| packet[0] >> 4 == 4 && packet[DESTINATION] == host.0;
-                    if let Some(to) = hosts.iter().position(is_to) {
-                        // A network may lose a packet.
-                        let _ = sinks[to].send(&packet);
-                    }
-                }
-            });
-        }
-        Ok(())
-    }
-
     /// Runs `work` on a host. Processes and sockets that it creates stay there.
     pub fn on<T: Send>(host: Host, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
@@ -132,6 +90,12 @@ impl Network {
             work.join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
+    }
+
+    /// Returns all hosts except the operator's.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<Host> {
+        self.hosts.keys().copied().collect()
     }
 
     /// Drops all packets from `from` to `to`, but none in the other direction.
@@ -210,18 +174,6 @@ pub fn enter(host: Host) -> Result<()> {
     let file = File::open(format!("/run/netns/{}", host.name()))?;
     move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
     Ok(())
-}
-
-/// Returns a device that gets the packets of this thread's host for the other hosts.
-fn route_through_device(own: Host, hosts: &[Host]) -> Result<SyncDevice> {
-    let device = DeviceBuilder::new().name("delayed").build_sync();
-    let device = device.context("cannot create a device with /dev/net/tun")?;
-    run("ip link set delayed txqueuelen 10000 up", "")?;
-    for other in hosts.iter().filter(|other| **other != own) {
-        let (to, from) = (other.address(), own.address());
-        run(&format!("ip route add {to} dev delayed src {from}"), "")?;
-    }
-    Ok(device)
 }
 
 /// Replaces the packet filter of a host.

@@ -26,6 +26,7 @@ mod hosts;
 mod http;
 mod jobs;
 mod joins;
+mod links;
 mod loads;
 mod long;
 mod lost_data;

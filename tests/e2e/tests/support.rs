@@ -1,9 +1,42 @@
 //! Set-up that several tests share.
 
+use std::env;
+
 use folkmoot_client::{ClientConfig, ContextChoice};
+use folkmoot_e2e::links::Links;
+use folkmoot_e2e::network::{self, Host, Network};
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, guest, wait_until};
+use folkmoot_test_needs::{Need, available, path_with_sbin};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
+
+/// Runs the body of the test with this full name in a process that has its own network, mounts and
+/// processes. Skips the test unless all needs are met.
+pub(crate) fn in_namespaces(name: &str, needs: &[Need], body: impl FnOnce()) {
+    const ISOLATED: &str = "FOLKMOOT_TEST_IS_ISOLATED";
+    if env::var_os(ISOLATED).is_some() {
+        network::run("ip link set lo up", "").unwrap();
+        return body();
+    }
+    if !needs.iter().all(|need| available(*need)) {
+        return;
+    }
+    let mut again = network::isolated();
+    again.arg(env::current_exe().unwrap()).env(ISOLATED, "1");
+    again.env("PATH", path_with_sbin()).args(["--exact", name]);
+    let ran = Process::start(&mut again)
+        .end_within(5 * PATIENCE)
+        .succeeded();
+    assert!(ran.stdout.contains("1 passed"), "{}", ran.stdout);
+}
+
+/// Creates hosts for a test that runs [`in_namespaces`], and links between them.
+pub(crate) fn linked(hosts: &[Host]) -> Links {
+    // `ip netns` keeps its files there.
+    network::run("mount -t tmpfs run /run", "").unwrap();
+    Network::create(hosts).unwrap();
+    Links::between(hosts).unwrap()
+}
 
 /// Splits a command line whose arguments contain no spaces.
 pub(crate) fn words(line: &str) -> Vec<&str> {

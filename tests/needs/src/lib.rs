@@ -32,6 +32,8 @@ pub enum Need {
     Mounts,
     /// A user namespace with its own network and packet filter. See [`path_with_sbin`].
     Firewall,
+    /// A user namespace with its own network and TUN devices. See [`path_with_sbin`].
+    Links,
     /// The permission to change the memory of a child process.
     Ptrace,
 }
@@ -87,6 +89,12 @@ impl Need {
                  unshare --user --map-root-user --net --mount --pid --fork --mount-proc \
                  sh -c 'ip link set lo up && nft add table inet probe'",
             ),
+            Self::Links => (
+                "user namespaces, with setpriv, unshare, ip and /dev/net/tun",
+                "setpriv --pdeathsig KILL \
+                 unshare --user --map-root-user --net --mount --pid --fork --mount-proc \
+                 ip tuntap add mode tun name probe",
+            ),
             Self::Ptrace => (
                 "ptrace of child processes (kernel.yama.ptrace_scope below 2)",
                 "! grep -s '[23]' /proc/sys/kernel/yama/ptrace_scope",
@@ -107,7 +115,7 @@ pub fn available(need: Need) -> bool {
     let (description, probe) = need.probe();
     let mut shell = Command::new("sh");
     shell.args(["-c", probe]);
-    if matches!(need, Need::Nginx | Need::Firewall) {
+    if matches!(need, Need::Nginx | Need::Firewall | Need::Links) {
         shell.env("PATH", path_with_sbin());
     }
     let probed = shell.output();

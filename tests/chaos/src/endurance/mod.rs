@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use folkmoot_client::{Counter, Session};
+use folkmoot_e2e::links::{Links, Uplink};
 use folkmoot_e2e::{Cluster, Status, bug_in, use_patience, wait_until};
 use folkmoot_sim::Dice;
 use serde_json::Value;
@@ -84,7 +85,7 @@ pub(crate) fn run(directory: &Path, seed: u64, time: Duration, mib: u16) -> Resu
     let network = create_hosts(&[&SERVERS[..], &[OVER_QUIC, OVER_TCP]].concat())?;
     let cluster = create_cluster(work.path(), &["init"])?;
     let mut servers = Servers::new(cluster, network, &SERVERS, &CLIENTS)?;
-    servers.network.delay(ROUND_TRIP)?;
+    Links::between(&servers.network.hosts())?.shape_all(Uplink::with_round_trip(ROUND_TRIP));
     servers.network.block_udp(OVER_TCP);
     servers.logs = Some(directory.clone());
     servers.start_all();

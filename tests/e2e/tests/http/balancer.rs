@@ -4,17 +4,17 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
-use folkmoot_e2e::{Cluster, PATIENCE, Process, Signal, free_ports, network, wait_until};
-use folkmoot_test_needs::{Need, available, path_with_sbin};
+use folkmoot_e2e::{Cluster, Process, Signal, free_ports, network, wait_until};
+use folkmoot_test_needs::Need;
 use serde_json::{Value, json};
 
 use super::sessions::{LONG_MS, Session, with_lock};
 use super::support::{Http, RUNTIME, block};
+use crate::support::in_namespaces;
 
 const MANUAL: &str = include_str!("../../../../docs/operate/http.md");
-const ISOLATED: &str = "FOLKMOOT_TEST_IS_ISOLATED";
 
 /// Starts nginx with the configuration of the manual, but with files of its own. The second address stands
 /// for another balancer: its requests reach the servers from another IP address.
@@ -78,22 +78,9 @@ fn cut_off(cluster: &Cluster, id: u64) {
 
 #[test]
 fn r64_a_session_needs_no_affinity() {
-    if env::var_os(ISOLATED).is_some() {
-        network::run("ip link set lo up", "").unwrap();
-        return behind_nginx();
-    }
-    if !available(Need::Nginx) || !available(Need::Firewall) {
-        return;
-    }
     // The firewall's rules must affect only this test.
-    let mut again = network::isolated();
-    again.arg(env::current_exe().unwrap()).env(ISOLATED, "1");
-    again.env("PATH", path_with_sbin());
-    again.args(["--exact", "http::balancer::r64_a_session_needs_no_affinity"]);
-    let ran = Process::start(&mut again)
-        .end_within(5 * PATIENCE)
-        .succeeded();
-    assert!(ran.stdout.contains("1 passed"), "{}", ran.stdout);
+    let name = "http::balancer::r64_a_session_needs_no_affinity";
+    in_namespaces(name, &[Need::Nginx, Need::Firewall], behind_nginx);
 }
 
 fn behind_nginx() {
