@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use folkmoot_client::{Client, ClientConfig, ContextChoice, NodeKind, Refusal};
 use folkmoot_e2e::disks::{Delay, Disks};
+use folkmoot_e2e::links::{Links, Uplink, random_value};
 use folkmoot_e2e::network::{Host, Network, run};
-use folkmoot_e2e::{Address, Cluster, Signal, wait_until};
+use folkmoot_e2e::{Address, Cluster, PATIENCE, Signal, wait_until};
 use folkmoot_sim::Dice;
 
 use crate::clients::{Clients, SESSION_TIMEOUT};
@@ -28,6 +29,10 @@ const BACKUPS: &str = "/run/backups";
 const STATE_BYTES_MAX: usize = 8 << 20;
 /// The times that a slow disk adds to a write, in milliseconds.
 const DELAYS: [u64; 9] = [10, 30, 120, 300, 700, 1000, 2000, 3000, 5000];
+/// The rates of a thin link, in Mbit/s.
+const RATES: [u32; 6] = [1, 2, 5, 10, 20, 100];
+/// The time for which a killed follower misses large values, before it catches up over slow links.
+const ABSENCE: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 const PEER_PORT: u16 = 7100;
 const CLIENT_PORT: u16 = 7200;
@@ -57,9 +62,13 @@ pub(crate) enum Fault {
     SlowDisks,
     DiskSpikes,
     SlowDisksBesideKilled,
+    /// Each server sends 1 to 100 Mbit/s, behind a queue of up to 2 s.
+    ThinLinks,
+    /// Round trips between servers take up to 300 ms, and up to 5 % of their packets are lost.
+    DistantLinks,
 }
 
-/// The faults that always raise the same alerts. Those of slow disks depend on the delays.
+/// The faults that always raise the same alerts. Those of slow disks and links depend on the delays.
 pub(crate) const ALERTED: [Fault; 16] = [
     Fault::KilledLeader,
     Fault::KilledFollower,
@@ -101,6 +110,8 @@ impl Fault {
             Self::SlowDisks => "some disks are slow",
             Self::DiskSpikes => "some disks delay a part of their writes",
             Self::SlowDisksBesideKilled => "some disks are slow, and a server is killed",
+            Self::ThinLinks => "the links between the servers are thin",
+            Self::DistantLinks => "the servers are far apart",
         }
     }
 }
@@ -285,7 +296,7 @@ impl Servers {
                 let id = if dice.chance(500) { leader } else { follower };
                 let file = self.cluster.data(id).join("filler");
                 // Small writes would fit into the space that the log has reserved.
-                write_much(self.config()?, time, || fill(&file))?;
+                write_much(self.config()?, time, || fill(&file), || Ok(()))?;
                 keep_full(&file)?;
             }
             Fault::Replaced => self.replace(follower, prolong)?,
@@ -315,6 +326,8 @@ impl Servers {
                 let id = if dice.chance(500) { leader } else { follower };
                 self.kill_for(&minority(id), |rest| rest.slow_down(1, dice, wait))?;
             }
+            Fault::ThinLinks => self.slow_links(thin_uplink, follower, time, dice)?,
+            Fault::DistantLinks => self.slow_links(distant_uplink, follower, time, dice)?,
         }
         self.network.heal();
         Ok(())
@@ -357,6 +370,45 @@ impl Servers {
         std::thread::sleep(Duration::from_millis(2 * longest));
         wait();
         self.disks.heal()
+    }
+
+    /// Gives each server an uplink of its own, while a client writes large values. In half of the cases,
+    /// the follower also catches up.
+    fn slow_links(
+        &mut self,
+        choose: fn(&mut Dice) -> Uplink,
+        follower: u64,
+        time: Duration,
+        dice: &mut Dice,
+    ) -> Result<()> {
+        // The writer's own values can delay its heartbeats, and its session must close without an error.
+        let config = self.config()?.session_timeout(PATIENCE);
+        let catches_up = dice.chance(500);
+        if catches_up {
+            println!("  server {follower} catches up");
+            let _ = self.cluster.kill(follower);
+            write_much(config.clone(), ABSENCE, || Ok(()), || Ok(()))?;
+        }
+        let links = Links::between(&Vec::from_iter(self.hosts.values().copied()))?;
+        let begin = || {
+            for (id, host) in &self.hosts {
+                let uplink = choose(dice);
+                println!("  server {id}: {uplink}");
+                links.shape(*host, uplink);
+            }
+            if catches_up {
+                self.start_server(follower);
+            }
+            Ok(())
+        };
+        let end = || {
+            ensure!(links.delivered_bytes() > 0, "the servers bypass the links");
+            links.shape_all(Uplink::default());
+            Ok(())
+        };
+        // A few round trips of such links already take seconds.
+        write_much(config, 2 * time, begin, end)?;
+        links.remove()
     }
 
     /// Returns the file that fills it.
@@ -417,6 +469,19 @@ impl Servers {
     }
 }
 
+fn thin_uplink(dice: &mut Dice) -> Uplink {
+    let round_trip = Duration::from_millis(dice.between(0, 40));
+    let rate = *dice.pick(&RATES).expect("some rates");
+    let queue = Duration::from_millis(dice.between(100, 2000));
+    Uplink::with_round_trip(round_trip).limited_to(rate, queue)
+}
+
+fn distant_uplink(dice: &mut Dice) -> Uplink {
+    let round_trip = Duration::from_millis(dice.between(60, 300));
+    let lost_percent = u8::try_from(dice.between(0, 5)).expect("a percentage");
+    Uplink::with_round_trip(round_trip).losing(lost_percent)
+}
+
 /// Gives a server its disk, a place for backups, and a limit for the state.
 fn prepare(cluster: &Cluster, id: u64) -> Result<()> {
     let mut config = File::options().append(true).open(cluster.config(id))?;
@@ -435,25 +500,34 @@ fn mount_disk(directory: &Path) -> Result<()> {
     )
 }
 
-/// Begins a fault, and writes large values for a time.
+/// Writes large values for a time, between the calls of `begin` and `end`.
 fn write_much(
     config: ClientConfig,
     time: Duration,
     begin: impl FnOnce() -> Result<()>,
+    end: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     crate::runtime()?.block_on(async {
         let client = Client::connect(config).await?;
         let session = client.open_session().await?;
         begin()?;
-        let end = Instant::now() + time;
-        while Instant::now() < end {
-            let value = vec![0; LARGE_VALUE];
-            let path = "/large";
-            // While the disk of the leader is full, writes fail.
-            if session.set(path, value.clone(), None).await.is_err() {
-                let _ = session.create(path, value, NodeKind::EPHEMERAL).await;
+        let began = Instant::now();
+        let writing = async {
+            while began.elapsed() < time {
+                let value = random_value(LARGE_VALUE);
+                let path = "/large";
+                // While the disk of the leader is full, writes fail.
+                if session.set(path, value.clone(), None).await.is_err() {
+                    let _ = session.create(path, value, NodeKind::EPHEMERAL).await;
+                }
             }
-        }
+        };
+        // The last write can take far longer than the fault.
+        let ending = async {
+            tokio::time::sleep(time).await;
+            end()
+        };
+        tokio::join!(writing, ending).1?;
         session.close().await?;
         client.close().await;
         Ok(())

@@ -32,9 +32,11 @@ fn words(fault: Fault) -> &'static [&'static str] {
         Fault::OneWayLeader | Fault::LostLink | Fault::Partition => {
             &["the next failure", "entries behind", "sends its clients"]
         }
-        Fault::PacketLoss => &["packets are lost"],
+        Fault::PacketLoss | Fault::DistantLinks => &["packets are lost"],
         Fault::FullDisk => &["is full"],
-        Fault::SlowDisks | Fault::DiskSpikes | Fault::SlowDisksBesideKilled => &["slow"],
+        Fault::SlowDisks | Fault::DiskSpikes | Fault::SlowDisksBesideKilled | Fault::ThinLinks => {
+            &["slow"]
+        }
         Fault::BlockedLogs => &["stderr"],
         Fault::FullBackupStore => &["backups"],
         Fault::FullMemory => &["no room to grow"],

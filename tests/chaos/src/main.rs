@@ -1,6 +1,6 @@
 //! `cargo xtask chaos`: real servers and clients, each on a host of its own, while servers are
-//! killed, paused and replaced, packets are lost, disks are slow or full, the memory is full, and
-//! logs and name servers hang. Afterwards, the histories of all clients are checked.
+//! killed, paused and replaced, packets are lost, links and disks are slow, disks and the memory are
+//! full, and logs and name servers hang. Afterwards, the histories of all clients are checked.
 //!
 //! The hosts are network namespaces within one namespace of this program, so they need no rights on
 //! the machine, and end with the program.
@@ -52,8 +52,8 @@ const CLIENTS: [Host; 6] = [Host(11), Host(12), Host(13), Host(14), Host(15), Ho
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask chaos")]
 struct Arguments {
-    /// Time with faults, in seconds. [default: 105, and 3600 with --endurance]
-    #[arg(long, default_value_t = 105, hide_default_value = true)]
+    /// Time with faults, in seconds. [default: 130, and 3600 with --endurance]
+    #[arg(long, default_value_t = 130, hide_default_value = true)]
     #[arg(default_value_if("endurance", ArgPredicate::IsPresent, "3600"))]
     seconds: u64,
     /// Number of runs, each with a new cluster.
