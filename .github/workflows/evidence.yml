@@ -17,7 +17,7 @@ jobs:
         include:
           - checks: tools deny api fuzz remedies worlds ci long
           - checks: schemathesis conformance wrong-clients upgrade
-          - checks: build typescript dashboard compat answers compare
+          - checks: build typescript dashboard compat answers compare networks
           - checks: package kubernetes
           - checks: headlines alerts chaos
           - checks: storm disks

@@ -2,15 +2,16 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Result, anyhow};
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
 use folkmoot_bench::Workload;
 
-use crate::disks;
 use crate::holders::Contender;
 use crate::load::{LOADS, Load};
 use crate::situation::Situation;
-use crate::storm;
 use crate::zones::Layout;
+use crate::{disks, networks, storm};
 
 /// The shortest measurement for the page. In less, one pause of the machine decides a figure.
 pub(crate) const SECONDS_MIN: u64 = 3;
@@ -20,6 +21,8 @@ pub(crate) const STORM: &str = "storm";
 pub(crate) const SKEW: &str = "skew";
 /// The name for `--only` of the table of slow disks.
 pub(crate) const DISKS: &str = "disks";
+/// The name for `--only` of the table of slow networks.
+pub(crate) const NETWORKS: &str = "networks";
 /// The name for `--only` of the counts of packets, sleeps and system calls.
 pub(crate) const COUNTS: &str = "counts";
 const FLEETS: &str = "current:4500,current:10000,released:4500,gateway:4500,zookeeper:4500";
@@ -81,7 +84,7 @@ pub(crate) struct Arguments {
     /// Measure only with each server in a network namespace, and 1 ms between them and back. Leave the page as it is.
     #[arg(long, conflicts_with_all = ["gateway", "answers"])]
     pub(crate) zones: bool,
-    /// This process has the namespaces for zones.
+    /// This process has the namespaces for zones or slow networks.
     #[arg(long, hide = true)]
     pub(crate) isolated: bool,
     /// Number of clients that watch one node, or follow one partition map.
@@ -100,12 +103,12 @@ pub(crate) struct Arguments {
     /// Events of a storm. [default: all]
     #[arg(long, value_delimiter = ',')]
     pub(crate) events: Vec<storm::Event>,
-    /// Rows for `--only disks`. [default: all]
+    /// Rows for `--only disks` or `--only networks`. [default: all]
+    #[arg(long, value_delimiter = ',', requires = "only", value_parser = row_names())]
+    rows: Vec<String>,
+    /// Systems for `--only disks` or `--only networks`. [default: both]
     #[arg(long, value_delimiter = ',', requires = "only")]
-    pub(crate) rows: Vec<disks::Row>,
-    /// Systems for `--only disks`. [default: both]
-    #[arg(long, value_delimiter = ',', requires = "only")]
-    pub(crate) systems: Vec<Contender>,
+    systems: Vec<Contender>,
     /// Number of partitions in the map. Each client keeps a copy.
     #[arg(long, default_value_t = 256)]
     pub(crate) partitions: u32,
@@ -145,9 +148,17 @@ fn names() -> Vec<String> {
     let workloads = Workload::value_variants().iter().map(name);
     workloads
         .chain(Situation::value_variants().iter().map(name))
-        .chain([COUNTS, STORM, SKEW, DISKS].map(String::from))
+        .chain([COUNTS, STORM, SKEW, DISKS, NETWORKS].map(String::from))
         .chain(LOADS.map(Load::id))
         .collect()
+}
+
+fn row_names() -> PossibleValuesParser {
+    fn all<T: ValueEnum>() -> Vec<PossibleValue> {
+        let rows = T::value_variants().iter();
+        rows.filter_map(T::to_possible_value).collect()
+    }
+    PossibleValuesParser::new([all::<disks::Row>(), all::<networks::Row>()].concat())
 }
 
 fn only_help() -> String {
@@ -170,6 +181,31 @@ pub(crate) fn name<T: ValueEnum>(value: &T) -> String {
 impl Arguments {
     pub(crate) fn selects<T: ValueEnum>(&self, value: &T) -> bool {
         self.only.is_empty() || self.only.contains(&name(value))
+    }
+
+    /// Returns the chosen rows of the table of slow disks or networks.
+    pub(crate) fn rows<T: ValueEnum>(&self) -> Result<Vec<T>> {
+        if self.rows.is_empty() {
+            return Ok(T::value_variants().to_vec());
+        }
+        let find = |row: &String| {
+            T::from_str(row, false).map_err(|_| {
+                let names = Vec::from_iter(T::value_variants().iter().map(name)).join(", ");
+                anyhow!("{row} is a row of another table: choose from {names}")
+            })
+        };
+        self.rows.iter().map(find).collect()
+    }
+
+    pub(crate) fn systems(&self) -> &[Contender] {
+        match &self.systems[..] {
+            [] => Contender::value_variants(),
+            chosen => chosen,
+        }
+    }
+
+    pub(crate) fn has_networks(&self) -> bool {
+        self.only.iter().any(|name| name == NETWORKS)
     }
 
     pub(crate) fn updates_page(&self) -> bool {

@@ -1,7 +1,6 @@
 //! `--only disks`: idle holders of locks, a writer at each server, and disks that become slow.
 //! Folkmoot must not stop more holders than ZooKeeper.
 
-use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -16,11 +15,11 @@ use crate::clients::{Dial, connect, new_node};
 use crate::holders::{Contender, HOLDERS, Holders, Jobs, Sessions};
 use crate::report::{number, table};
 use crate::servers::{SERVERS, Servers};
+use crate::writers::{PAUSE, Writes, write};
+use crate::zones::Layout;
 use crate::zookeeper::ZooKeeper;
 use crate::{Arguments, name};
 
-/// The pause after a write. All writers together then write about 40 times a second.
-const PAUSE: Duration = Duration::from_millis(70);
 /// The time from the slowing of a disk to the kill, so that the slow server has a backlog.
 const KILL_AFTER: Duration = Duration::from_secs(3);
 /// The time limit for the lock of a killed holder: three session timeouts (rule R53).
@@ -117,14 +116,15 @@ impl Outcome {
 pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
     let (mut lines, mut failed) = (Vec::new(), Vec::new());
     let mut disks = Disks::create_in(disk)?;
-    for &row in chosen(&arguments.rows) {
+    let place = (disk, Layout::Loopback);
+    for row in arguments.rows::<Row>()? {
         let (mut stopped, mut permitted, mut keeps_lock) = (0, 0, false);
-        for &system in chosen(&arguments.systems) {
+        for &system in arguments.systems() {
             let seconds = row.duration().as_secs();
             eprintln!("{}, {}: {seconds} s", name(&row), name(&system));
             let outcome = match system {
                 Contender::Folkmoot => {
-                    let started = Jobs::start(disk, &disks)?;
+                    let started = Jobs::start(place, Some(&disks))?;
                     let outcome = run::<Folkmoot>(row, started, &mut disks).await?;
                     stopped = outcome.stopped;
                     keeps_lock =
@@ -132,7 +132,8 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
                     outcome
                 }
                 Contender::ZooKeeper => {
-                    let started = Sessions::start(disk, &disks, arguments.zookeeper.as_deref())?;
+                    let started =
+                        Sessions::start(place, Some(&disks), arguments.zookeeper.as_deref())?;
                     let outcome = run::<ZooKeeper>(row, started, &mut disks).await?;
                     permitted = outcome.stopped;
                     outcome
@@ -153,13 +154,6 @@ pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
     Ok(())
 }
 
-fn chosen<T: ValueEnum>(given: &[T]) -> &[T] {
-    match given {
-        [] => T::value_variants(),
-        _ => given,
-    }
-}
-
 async fn run<C: Dial>(
     row: Row,
     (mut servers, mut holders): (impl Servers, impl Holders),
@@ -169,7 +163,7 @@ async fn run<C: Dial>(
     let writers = connect::<C>(&endpoints, SERVERS).await?;
     let path = new_node(&writers).await?;
     let (leader, term) = (servers.leader(), servers.term());
-    let mut is_free = (row == Row::Spikes).then(|| holders.kill_another());
+    let mut is_free = (row == Row::Spikes).then(|| holders.kill_another(0));
     for (place, delay) in (leader..).zip(row.delays()) {
         if let Some(delay) = delay {
             disks.slow_down((place % SERVERS) as u64 + 1, delay)?;
@@ -177,9 +171,12 @@ async fn run<C: Dial>(
     }
     let killed = (row == Row::BesideKilled).then_some((leader + 2) % SERVERS);
 
-    let (began, times, mut freed) = (Instant::now(), RefCell::default(), None);
+    let began = Instant::now();
+    let writes = Writes::default();
+    let mut freed = None;
+    let node = (path.as_str(), b"changed".as_slice());
     let writers = writers.into_iter().zip(&endpoints);
-    let writing = join_all(writers.map(|(one, endpoint)| write(one, endpoint, &path, &times)));
+    let writing = join_all(writers.map(|(one, endpoint)| write(one, endpoint, node, &writes)));
     let fault = async {
         if let Some(server) = killed {
             sleep(KILL_AFTER).await;
@@ -208,20 +205,7 @@ async fn run<C: Dial>(
     Ok(Outcome {
         stopped: holders.count_stopped()?,
         terms: servers.term() - term,
-        writes: times.into_inner(),
+        writes: Vec::from_iter(writes.take().iter().map(|write| write.end - write.start)),
         freed,
     })
-}
-
-/// Writes through one server until the future is dropped, and records the time of each write.
-async fn write<C: Dial>(mut client: C, endpoint: &str, path: &str, times: &RefCell<Vec<Duration>>) {
-    loop {
-        let sent = Instant::now();
-        if client.set(path, b"changed").await.is_ok() {
-            times.borrow_mut().push(sent.elapsed());
-        } else if let Ok(new) = C::connect(endpoint).await {
-            client = new;
-        }
-        sleep(PAUSE).await;
-    }
 }

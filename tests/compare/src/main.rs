@@ -20,6 +20,7 @@ mod load;
 mod maintenance;
 mod monitor;
 mod neighbours;
+mod networks;
 mod other;
 mod overhead;
 mod page;
@@ -32,17 +33,19 @@ mod skew;
 mod storm;
 mod tables;
 mod verdict;
+mod writers;
 mod zones;
 mod zookeeper;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser as _;
+use folkmoot_e2e::links::{Links, Uplink};
 use folkmoot_e2e::network::isolated;
 use folkmoot_e2e::use_folkmoot;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-use arguments::{Arguments, DISKS, SECONDS_MIN, SKEW, STORM, name};
+use arguments::{Arguments, DISKS, NETWORKS, SECONDS_MIN, SKEW, STORM, name};
 use other::Program;
 
 fn main() -> Result<()> {
@@ -51,25 +54,31 @@ fn main() -> Result<()> {
         arguments.seconds >= SECONDS_MIN || !arguments.updates_page() || arguments.trial,
         "the page needs --seconds {SECONDS_MIN} or more: for a shorter run, pass --only or --alone without --update"
     );
+    ensure!(
+        !arguments.has_networks() || (arguments.only.len() == 1 && !arguments.zones),
+        "slow networks run alone: pass only {NETWORKS} to --only, and omit --zones"
+    );
     if arguments.isolated {
-        zones::create()?;
-        return run(&arguments);
+        return run(&arguments, Some(&zones::create()?));
     }
-    if arguments.zones {
-        eprintln!("measuring between zones");
+    if arguments.zones || arguments.has_networks() {
+        let probe = isolated()
+            .args(["ip", "tuntap", "add", "mode", "tun"])
+            .output();
+        ensure!(
+            probe.is_ok_and(|probe| probe.status.success()),
+            "cannot create links between the servers: they need network namespaces, /dev/net/tun and `iproute2`"
+        );
         let mut again = isolated();
         again.arg(std::env::current_exe()?).arg("--isolated");
-        let status = again.args(std::env::args_os().skip(1)).status();
-        ensure!(
-            status.is_ok_and(|status| status.success()),
-            "the run between zones has failed: it needs network namespaces, /dev/net/tun and `iproute2`"
-        );
+        let status = again.args(std::env::args_os().skip(1)).status()?;
+        ensure!(status.success(), "the run in network namespaces has failed");
         return Ok(());
     }
-    run(&arguments)
+    run(&arguments, None)
 }
 
-fn run(arguments: &Arguments) -> Result<()> {
+fn run(arguments: &Arguments, links: Option<&Links>) -> Result<()> {
     folkmoot_bench::block_on(async {
         let mut terminated = signal(SignalKind::terminate())?;
         // Returning stops the servers, and deletes their data.
@@ -77,18 +86,25 @@ fn run(arguments: &Arguments) -> Result<()> {
             biased;
             _ = tokio::signal::ctrl_c() => bail!("interrupted"),
             _ = terminated.recv() => bail!("terminated"),
-            result = compare(arguments) => result,
+            result = compare(arguments, links) => result,
         }
     })?
 }
 
-async fn compare(arguments: &Arguments) -> Result<()> {
+async fn compare(arguments: &Arguments, links: Option<&Links>) -> Result<()> {
     if let Some(program) = &arguments.folkmoot {
         use_folkmoot(program);
     }
     let this = std::env::current_exe()?;
     let disk = arguments.directory.as_deref().or(this.parent());
     let disk = disk.context("a program is in a directory")?;
+    if let Some(links) = links {
+        if arguments.has_networks() {
+            return networks::compare(arguments, disk, links).await;
+        }
+        eprintln!("measuring between zones");
+        links.shape_all(Uplink::with_round_trip(zones::ROUND_TRIP));
+    }
     if let Some(requests) = arguments.answers {
         let program = Program::zookeeper(arguments.zookeeper.as_deref(), false)?;
         return answers::compare(program, disk, requests, arguments.seed);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use folkmoot_bench::connection::PERMITS;
-use folkmoot_e2e::{Address, Cluster, Status, monitor, program, use_folkmoot, wait_until};
+use folkmoot_e2e::{Cluster, Status, monitor, program, use_folkmoot, wait_until};
 use tempfile::TempDir;
 
 use crate::clients::use_context;
@@ -86,10 +86,14 @@ pub(crate) struct Own {
 }
 
 impl Own {
-    /// Takes a running cluster.
+    /// Takes a running cluster on loopback.
     pub(crate) fn of(cluster: Cluster) -> Self {
+        Self::in_layout(cluster, Layout::Loopback)
+    }
+
+    /// Takes a running cluster.
+    pub(crate) fn in_layout(cluster: Cluster, layout: Layout) -> Self {
         let endpoints = IDS.map(|server| cluster.endpoint(server)).collect();
-        let layout = Layout::Loopback;
         Self {
             system: System::Folkmoot,
             program: program("folkmoot"),
@@ -118,11 +122,7 @@ impl Own {
         needs: impl Fn(&str) -> bool,
         for_zookeeper: bool,
     ) -> Result<Self> {
-        let addresses: [_; SERVERS] = std::array::from_fn(|server| Address {
-            host: layout.address(server),
-            ..Address::free()
-        });
-        let mut cluster = Cluster::init_at(directory(disk)?, &addresses, &[]);
+        let mut cluster = Cluster::init_at(directory(disk)?, &layout.free_addresses(), &[]);
         let endpoints = match for_zookeeper {
             true => cluster.serve_zookeeper(),
             false => IDS.map(|server| cluster.endpoint(server)).collect(),

@@ -5,14 +5,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use anyhow::Result;
-use folkmoot_e2e::links::{Links, Uplink};
+use folkmoot_e2e::Address;
+use folkmoot_e2e::links::Links;
 use folkmoot_e2e::network::{Host, Network, run};
 
 use crate::servers::SERVERS;
 
 /// The time of a round trip between two zones.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(1);
-const HOSTS: [Host; SERVERS] = [Host(1), Host(2), Host(3)];
+pub(crate) const HOSTS: [Host; SERVERS] = [Host(1), Host(2), Host(3)];
 
 /// Where the servers of all systems run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +30,14 @@ impl Layout {
         }
     }
 
+    /// Returns free addresses for the servers of Folkmoot.
+    pub(crate) fn free_addresses(self) -> [Address; SERVERS] {
+        std::array::from_fn(|server| Address {
+            host: self.address(server),
+            ..Address::free()
+        })
+    }
+
     /// Runs `start`, whose processes belong to the host of a server.
     pub(crate) fn on<T: Send>(self, server: usize, start: impl FnOnce() -> T + Send) -> T {
         match self {
@@ -38,10 +47,9 @@ impl Layout {
     }
 }
 
-/// Creates the zones. This process must have its own namespaces, with which they end.
-pub(crate) fn create() -> Result<()> {
+/// Creates the zones, at first without a delay. This process must have its own namespaces, with which they end.
+pub(crate) fn create() -> Result<Links> {
     run("mount -t tmpfs run /run", "")?;
     Network::create(&HOSTS)?;
-    Links::between(&HOSTS)?.shape_all(Uplink::with_round_trip(ROUND_TRIP));
-    Ok(())
+    Links::between(&HOSTS)
 }

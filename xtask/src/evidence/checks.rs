@@ -63,6 +63,8 @@ pub(super) const CHECKS: &[Check] = &[
     check("storm", 90, &["build"], r#"cargo xtask compare --only storm --repeats 1 \
         --fleets current:4500,released:4500,gateway:4500 --folkmoot "$out/folkmoot""#),
     check("disks", 90, &["build"], r#"cargo xtask compare --only disks --folkmoot "$out/folkmoot""#),
+    check("networks", 90, &["build", "compat"], r#"cargo xtask compare --only networks \
+        --zookeeper "${ZOOKEEPER_3_9:-$out/../../compat/trips/zookeeper-3.9}" --folkmoot "$out/folkmoot""#),
     check("worlds", 60, &["tools"], ".ci/run worlds"),
     check("ci", 150, &["tools"], ".ci/run"),
     check("long", 150, &["tools"], ".ci/run long"),

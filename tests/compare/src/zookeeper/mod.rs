@@ -72,6 +72,11 @@ impl ZooKeeper {
     }
 
     /// Returns whether a node exists.
+    pub(crate) async fn has_node(&self, path: &str) -> Result<bool> {
+        Ok(self.exists(path, false).await?)
+    }
+
+    /// Returns whether a node exists, and can leave a watch there.
     async fn exists(&self, path: &str, watch: bool) -> Result<bool, Code> {
         match self.look(EXISTS, path, watch).await {
             Ok(_) => Ok(true),
