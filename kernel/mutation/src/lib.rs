@@ -40,6 +40,8 @@ macro_rules! mutations {
 }
 
 mutations! {
+    /// A restarted leader sends a snapshot in place of the entries that its checkpoint covers.
+    ForgetCoveredEntries = "R24",
     /// A batch is appended although the previous one was refused.
     AppendUnchained = "R3",
     /// A refusal is sent to the client without being logged.

@@ -20,6 +20,10 @@ pub(super) const fn before(index: LogIndex) -> LogIndex {
     LogIndex(index.0.saturating_sub(1))
 }
 
+fn are_rising(runs: &[(LogIndex, Term)]) -> bool {
+    runs.is_sorted_by(|left, right| left.0 < right.0 && left.1 < right.1)
+}
+
 /// The log after its base: the terms of all entries, and a cache of the last ones.
 #[derive(Debug)]
 pub(super) struct LogView {
@@ -66,12 +70,10 @@ impl LogView {
             Some((first, term)) => *first == base_index.next() && *term >= base_term,
             None => last_index == base_index,
         };
-        let mut pairs = term_runs.iter().zip(term_runs.iter().skip(1));
-        let runs_rise = pairs.all(|(left, right)| left.0 < right.0 && left.1 < right.1);
         let runs_end = term_runs
             .last()
             .is_none_or(|(first, _)| *first <= last_index);
-        if !runs_begin_at_base || !runs_rise || !runs_end {
+        if !runs_begin_at_base || !are_rising(&term_runs) || !runs_end {
             return Err("the recorded terms do not cover all entries");
         }
         let mut view = Self {
@@ -93,6 +95,23 @@ impl LogView {
             view.cache.push_back(entry);
         }
         Ok(view)
+    }
+
+    /// Moves the base back to the first of the entries up to it that are still on disk. That entry
+    /// cannot be sent, because an append names the term of the entry before it.
+    pub(super) fn with_covered(mut self, runs: &[(LogIndex, Term)]) -> Result<Self, &'static str> {
+        let (Some(oldest), Some(newest)) = (runs.first(), runs.last()) else {
+            return Ok(self);
+        };
+        let ends_at_base = newest.0 <= self.base_index && newest.1 == self.base_term;
+        if !ends_at_base || !are_rising(runs) {
+            return Err("the terms of the covered entries do not lead to the checkpoint");
+        }
+        self.term_runs.splice(..0, runs.iter().copied());
+        self.term_runs.dedup_by_key(|(_, term)| *term);
+        self.base_index = before(oldest.0);
+        self.compact(oldest.0);
+        Ok(self)
     }
 
     /// Asserts that the terms and the cache end with the log, and begin within it.
@@ -343,6 +362,25 @@ mod tests {
             log.append(entry(6, 5));
             assert_eq!(log.last_term(), Term(5));
         }
+    }
+
+    #[test]
+    fn covered_entries_extend_the_log_backwards() {
+        let extended = |base: u64, runs: &[(u64, u64)]| {
+            let mut log = log(&[1, 1, 4, 4, 5]);
+            log.compact(LogIndex(base));
+            let runs = Vec::from_iter(runs.iter().map(|(i, t)| (LogIndex(*i), Term(*t))));
+            let log = log.with_covered(&runs)?;
+            log.check();
+            Ok::<_, &str>(terms(&log))
+        };
+        let from_two = vec![None, None, Some(1), Some(4), Some(4), Some(5), None];
+        assert_eq!(extended(2, &[(2, 1)]), Ok(from_two.clone()));
+        assert_eq!(extended(3, &[(2, 1), (3, 4)]), Ok(from_two.clone()));
+        assert_eq!(extended(5, &[(2, 1), (3, 4), (5, 5)]), Ok(from_two));
+        assert!(extended(3, &[(2, 1)]).is_err());
+        assert!(extended(3, &[(4, 4)]).is_err());
+        assert!(extended(3, &[(2, 5), (3, 4)]).is_err());
     }
 
     #[test]

@@ -221,6 +221,12 @@ impl Consensus {
             log.last_index,
             log.last_zxid,
         )
+        .and_then(
+            |view| match mutation::is_on(Mutation::ForgetCoveredEntries) {
+                true => Ok(view),
+                false => view.with_covered(&log.covered_runs),
+            },
+        )
         .map_err(inconsistent)?;
         if view.last_term() > log.term {
             return Err(inconsistent(

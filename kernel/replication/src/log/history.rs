@@ -66,6 +66,15 @@ impl History {
         after.cloned().collect()
     }
 
+    /// Returns the runs that cover the entries up to `base`; none if the log lacks that entry.
+    pub(crate) fn up_to(&self, base: LogIndex) -> Vec<(LogIndex, Term)> {
+        if base > self.last {
+            return Vec::new();
+        }
+        let runs = self.runs.iter().copied();
+        runs.take_while(|(first, _)| *first <= base).collect()
+    }
+
     /// Returns the runs that cover the entries after `base`.
     pub(crate) fn after(&self, base: LogIndex) -> Vec<(LogIndex, Term)> {
         let first = base.next();

@@ -30,6 +30,9 @@ pub struct RecoveredLog {
     /// The terms of all entries after `base`, in ascending order, as (first index of the run,
     /// term). Entries that are not in `recent` are read with `ReadLog` when they are needed.
     pub term_runs: Vec<(LogIndex, Term)>,
+    /// The same for the entries up to `base` that are still on disk. A leader sends them to a peer
+    /// in place of a snapshot.
+    pub covered_runs: Vec<(LogIndex, Term)>,
     /// The last entry, or the index of `base` if no entry follows it.
     pub last_index: LogIndex,
     /// The last zxid in the log.
@@ -67,6 +70,7 @@ impl RecoveredLog {
             applied: LogIndex::ZERO,
             recent: Vec::new(),
             term_runs: Vec::new(),
+            covered_runs: Vec::new(),
             last_index: LogIndex::ZERO,
             last_zxid: Zxid::ZERO,
             servers: Vec::new(),

@@ -80,13 +80,18 @@ impl Log {
         let (base, state_meta, snapshot) = scan.base(current, prepared)?;
         let base_index = base.as_ref().map_or(LogIndex::ZERO, |meta| meta.index);
         let terms = scan.history.after(base_index);
+        let covered_runs = scan.history.up_to(base_index);
         let servers = scan.history.listings_after(base_index);
         let mut log = scan.into_log(reader)?;
         log.compact(covered);
         let state = state(&log, reader, base, state_meta, terms)?;
         Ok(Recovered {
             log,
-            state: RecoveredLog { servers, ..state },
+            state: RecoveredLog {
+                covered_runs,
+                servers,
+                ..state
+            },
             snapshot,
         })
     }
@@ -125,6 +130,7 @@ pub(crate) fn recovered_empty(tail: &Tail) -> RecoveredLog {
         applied: LogIndex::ZERO,
         recent: Vec::new(),
         term_runs: Vec::new(),
+        covered_runs: Vec::new(),
         last_index: tail.last,
         last_zxid: Zxid::ZERO,
         servers: Vec::new(),
@@ -289,6 +295,7 @@ impl<'a> Scan<'a> {
             number,
             bytes,
             highest,
+            is_half_empty: self.end.offset < bytes / 2,
         });
         let searched_from = usize::try_from(self.end.offset).unwrap_or(usize::MAX);
         self.evidence

@@ -21,6 +21,8 @@ pub(crate) struct ClosedSegment {
     pub(crate) bytes: u64,
     /// The highest index in the segment, even if it was truncated later.
     pub(crate) highest: LogIndex,
+    /// Set if a restart has ended the segment before half of it was written.
+    pub(crate) is_half_empty: bool,
 }
 
 /// The segment that is being written.
@@ -115,6 +117,7 @@ impl Segments {
             number: self.current.number,
             bytes: self.full_bytes,
             highest: self.current.highest,
+            is_half_empty: false,
         });
         self.current = CurrentSegment::unwritten(number);
         true
@@ -131,8 +134,10 @@ impl Segments {
         }
         let newest_first = self.closed.iter().rev();
         let mut all_covered = newest_first.filter(|segment| segment.highest <= covered);
+        // A restart can leave a segment with a few entries, which would not serve that follower.
+        let is_too_short = all_covered.next().is_some_and(|last| last.is_half_empty);
         let covered = all_covered
-            .nth(1)
+            .nth(usize::from(is_too_short))
             .map_or(LogIndex::ZERO, |segment| segment.highest);
         if kept_after >= covered {
             return covered;
@@ -269,6 +274,7 @@ mod tests {
             number: SegmentNumber(number),
             bytes: FULL,
             highest: LogIndex(number * 10),
+            is_half_empty: false,
         });
         let mut segments = Segments::new(FULL, SegmentNumber(count + 1), closed.collect());
         segments.current.begin(4096, 0);
@@ -350,6 +356,14 @@ mod tests {
         assert_eq!(segments.released(LogIndex(30), LogIndex(5)), LogIndex(20));
         segments.found_no_space();
         assert_eq!(segments.released(LogIndex(30), LogIndex(5)), LogIndex(30));
+    }
+
+    #[test]
+    fn a_segment_that_a_restart_has_ended_does_not_displace_the_last_full_one() {
+        let mut segments = full_segments(3);
+        assert_eq!(segments.released(LogIndex(30), LogIndex(30)), LogIndex(20));
+        segments.closed[2].is_half_empty = true;
+        assert_eq!(segments.released(LogIndex(30), LogIndex(30)), LogIndex(10));
     }
 
     #[test]

@@ -155,6 +155,7 @@ impl Disk {
             // Only the last two, so that the server must read older ones from the log.
             recent: log.entries.iter().rev().take(2).rev().cloned().collect(),
             term_runs,
+            covered_runs: Vec::new(),
             last_index: log.entries.last().map_or(base_index, |entry| entry.index),
             last_zxid: log
                 .entries

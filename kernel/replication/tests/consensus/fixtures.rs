@@ -104,6 +104,7 @@ pub(crate) fn log(voters: u64, in_term: u64, terms: &[u64]) -> RecoveredLog {
         applied: LogIndex::ZERO,
         recent,
         term_runs,
+        covered_runs: Vec::new(),
         last_index: last.index,
         last_zxid: last.last_zxid,
         servers: Vec::new(),

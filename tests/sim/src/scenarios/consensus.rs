@@ -264,6 +264,7 @@ pub(super) fn recovered(damaged: bool) -> RecoveredLog {
         bootstrap: bootstrap(3),
         applied: LogIndex::ZERO,
         term_runs: vec![(first.index, first.term), (second.index, second.term)],
+        covered_runs: Vec::new(),
         last_index: second.index,
         last_zxid: second.last_zxid,
         servers: Vec::new(),

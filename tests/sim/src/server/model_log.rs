@@ -140,6 +140,7 @@ impl ModelLog {
             applied,
             recent: self.entries().rev().take(8).rev().cloned().collect(),
             term_runs,
+            covered_runs: Vec::new(),
             last_index: last.map_or(base_index, |entry| entry.index),
             last_zxid: last.map_or(base_zxid, |entry| entry.last_zxid),
             servers: listings.cloned().collect(),
