@@ -166,7 +166,7 @@ pub(crate) async fn with_session_or_stale<T>(
     let explain = |failure: Failure| {
         match is_local_read && failure.code == Code::NoLeader {
         true => {
-            failure.and("Raise --timeout for slow disks. If the server has restarted, it needs a leader once before it answers local reads")
+            failure.and("Raise --timeout for slow disks. If the server has restarted and cannot restore its last state, it needs a leader once before it answers local reads")
         }
         false => failure,
     }

@@ -500,6 +500,18 @@ mutations! {
     ReaderCountsAsClient = "R54",
     /// A restarted server serves streams without a session from its checkpoint, with an old document.
     ReadFromCheckpoint = "R54",
+    /// An entry is applied before the commit mark names it.
+    ApplyUnmarked = "R77",
+    /// A commit mark that was not synced counts as exact after a power failure.
+    MarkOutlastsBoot = "R77",
+    /// A commit mark counts although another run has followed the one that wrote it.
+    MarkOfAnyRun = "R77",
+    /// A server writes a commit mark below the entries that an earlier run may have applied.
+    MarkBeforeReplay = "R77",
+    /// A sealed commit mark is replaced without a sync.
+    UnsealWithoutSync = "R77",
+    /// A restarted server reads before it has applied its entries again.
+    ReadDuringReplay = "R77",
     /// A read of the logs of all plugins shows places that the reader does not manage.
     LogsWithoutRight = "R54",
     /// The lines of one team's plugins displace those of all teams.

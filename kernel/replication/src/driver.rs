@@ -15,6 +15,8 @@ pub enum ConsensusInput {
     Message(ServerId, Incarnation, ConsensusMessage),
     /// All writes up to this one are on disk.
     Durable(PersistId),
+    /// The commit mark is written.
+    Marked,
     /// Entries were read from disk.
     LogRead(LogRead),
     /// Execution proposes a batch.
@@ -59,6 +61,7 @@ pub fn consensus_turn(
                 consensus.handle_message_of(now, (from, incarnation), message);
             }
             ConsensusInput::Durable(id) => consensus.handle_durable(now, id),
+            ConsensusInput::Marked => consensus.handle_marked(now),
             ConsensusInput::LogRead(read) => consensus.handle_log_read(now, read),
             ConsensusInput::Propose(batch) => {
                 let term = batch.term;

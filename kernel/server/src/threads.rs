@@ -9,6 +9,7 @@ use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::limits::Limits;
+use folkmoot_replication::consensus::Replay;
 use folkmoot_stages::{Kind, OwnedStage, Pool, Timer};
 use folkmoot_storage::LogCommand;
 use tokio::sync::{mpsc, oneshot};
@@ -20,6 +21,7 @@ use crate::clock;
 use crate::data::Loaded;
 use crate::data::directory::{self, DataDir};
 use crate::data::log::{self, LogLink};
+use crate::data::mark;
 use crate::error::StartError;
 use crate::execution::plugins::Plugins;
 use crate::execution::{ExecutionStage, OUTPUT_TURNS_MAX};
@@ -82,7 +84,8 @@ pub(crate) fn start(
     let (plugins, mut handles) = Plugins::start(&parts, queue.clone())?;
     // Only now, because resource limits count the sandbox's pools as used memory.
     let tcp = sockets.tcp.port.clone();
-    let (mut execution, services) = create_execution(&parts, loaded.state, run, queue, tcp);
+    let (mut execution, services) =
+        create_execution(&parts, loaded.state, replica.replay, run, queue, tcp);
     let (host, state_limit) = HostThread::new(&parts.config.memory, &services);
     services.view.set_state_limit(state_limit.bytes());
     if let Some(metrics) = &services.metrics {
@@ -110,12 +113,18 @@ pub(crate) fn start(
         threads.push(("audit", Box::new(|| keeper.run(runtime))));
     }
     let (log_results, inputs) = mpsc::unbounded_channel();
+    let (marks, due_marks) = mpsc::unbounded_channel();
     let (checkpoints, jobs) = CheckpointQueue::new();
     let (output, outputs) = mpsc::channel(OUTPUT_TURNS_MAX);
     let first_keys = transport::first_reset_keys(&parts.identity, parts.config.id);
     let keys = parts.data.directory.reset_keys(first_keys);
-    let [network_stage, log_stage, clients_stage, execution_stage] =
-        start_stages(&parts, &services, &mut handles)?;
+    let [
+        network_stage,
+        log_stage,
+        mark_stage,
+        clients_stage,
+        execution_stage,
+    ] = start_stages(&parts, &services, &mut handles)?;
     let for_tcp = runtime_with("clients", clients_stage.width())?;
     let ports = (sockets.client, sockets.tcp, &keys);
     let (serving, clients, entrance) = ClientsStage::new(
@@ -131,6 +140,7 @@ pub(crate) fn start(
         outputs,
         inputs,
         log: log.clone(),
+        marks,
         checkpoints: checkpoints.clone(),
         feeds: archive.into_iter().chain(audit).collect(),
         state_limit,
@@ -141,6 +151,8 @@ pub(crate) fn start(
     let network = NetworkStage::new(&network_stage, &parts, own, replica, links, &services)?;
 
     let Parts { data, fatal, .. } = parts;
+    let mark_file = data.directory.open_mark(network.process().starts, run)?;
+    let marking = mark::run(mark_file, due_marks, log_results.clone(), fatal.clone());
     let executing = ExecutionStage {
         execution,
         plugins,
@@ -178,6 +190,7 @@ pub(crate) fn start(
         services,
     );
     fatal.start_stage(log_stage, logging);
+    fatal.start_stage(mark_stage, marking);
     fatal.start_stage(execution_stage, executing.run());
     fatal.start_stage(clients_stage, async {
         serving.run().await;
@@ -196,11 +209,12 @@ fn start_stages(
     parts: &Parts,
     services: &Services,
     handles: &mut Vec<JoinHandle<()>>,
-) -> Result<[OwnedStage; 4], StartError> {
+) -> Result<[OwnedStage; 5], StartError> {
     let width = quic::threads(&parts.config);
     let (pool, stages) = Pool::new([
         ("network", Kind::Brief(NonZeroUsize::MIN)),
         ("log", Kind::Blocking),
+        ("mark", Kind::Blocking),
         (
             "clients",
             Kind::Brief(NonZeroUsize::new(width).unwrap_or(NonZeroUsize::MIN)),
@@ -254,6 +268,7 @@ fn random() -> Result<u64, StartError> {
 fn create_execution(
     parts: &Parts,
     state: State,
+    replay: Replay,
     run: u64,
     queue: ExecutionQueue,
     tcp: tcp::Port,
@@ -269,6 +284,7 @@ fn create_execution(
         services: parts.options.services.clone(),
         read_bytes_max: buffers.bytes_max() / 4,
         watch_bytes_max: buffers.watch_bytes_max(),
+        replay,
         ..ExecutionConfig::new(server, run)
     };
     let execution = Execution::new(config, state, clock::now());

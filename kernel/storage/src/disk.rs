@@ -32,7 +32,7 @@ use crate::inventory::Inventory;
 use crate::steps::SyncSteps;
 
 /// Permissions of a segment. It contains data of clients, so only its owner can read it.
-const PRIVATE: u32 = 0o600;
+pub(crate) const PRIVATE: u32 = 0o600;
 /// Bytes of one write of zeros: large enough to be fast, and small enough not to delay the log's
 /// own writes.
 const ZEROS_BYTES: usize = 1024 * 1024;

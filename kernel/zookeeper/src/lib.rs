@@ -163,6 +163,8 @@ pub(crate) struct Shared {
     leader: Option<ServerId>,
     /// The time at which `leader` last changed.
     leader_changed: Tick,
+    /// See [`Gateway::set_replayed`].
+    has_replayed: bool,
     /// See [`Gateway::send_away`].
     is_sending_away: bool,
     is_refusing: bool,
@@ -179,6 +181,7 @@ impl Shared {
     /// Returns whether read-only sessions are offered.
     fn is_read_only(&self, now: Tick) -> bool {
         self.config.read_only_mode
+            && self.has_replayed
             && self.leader.is_none()
             && now.millis_since(self.leader_changed) >= READ_ONLY_AFTER_MS
     }
@@ -217,6 +220,7 @@ impl Gateway {
                 zxid: 0,
                 leader: None,
                 leader_changed: now,
+                has_replayed: false,
                 is_sending_away: false,
                 is_refusing: false,
                 started: now,
@@ -413,6 +417,12 @@ impl Gateway {
                 self.with_client(id, Client::close);
             }
         }
+    }
+
+    /// Sets whether the server has applied all that it had applied before its start. Until then, the
+    /// gateway offers no read-only sessions (rule R77).
+    pub fn set_replayed(&mut self, has_replayed: bool) {
+        self.shared.has_replayed = has_replayed;
     }
 
     /// Sets the feature level and the document that decide about identities (rule R54).

@@ -188,12 +188,13 @@ fn found(read: u64) -> ServerFrame {
 }
 
 /// Returns a gateway with a new client that accepts a read-only session.
-fn greeted(read_only_mode: bool, now: Tick) -> Gateway {
+fn greeted(read_only_mode: bool, has_replayed: bool, now: Tick) -> Gateway {
     let config = GatewayConfig {
         read_only_mode,
         ..GatewayConfig::new(ConnectionId(1))
     };
     let mut gateway = Gateway::new(config, NOW);
+    gateway.set_replayed(has_replayed);
     gateway.connected(now, CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
     let hello = [&[0; 28][..], &[1]].concat();
     gateway.received(now, CLIENT, &hello, || [1; 16]);
@@ -203,7 +204,7 @@ fn greeted(read_only_mode: bool, now: Tick) -> Gateway {
 #[test]
 fn r53_the_kernel_learns_which_side_closed_a_connection() {
     for by_client in [true, false] {
-        let (mut gateway, stream) = (greeted(false, NOW), CLIENT);
+        let (mut gateway, stream) = (greeted(false, true, NOW), CLIENT);
         if !by_client {
             gateway.handle_execution(NOW, ExecutionAction::CloseStream { stream });
         }
@@ -216,7 +217,7 @@ fn r53_the_kernel_learns_which_side_closed_a_connection() {
 
 /// Returns a gateway that serves one client.
 fn serving() -> Gateway {
-    let mut gateway = greeted(false, NOW);
+    let mut gateway = greeted(false, true, NOW);
     let attached = ServerFrame::Attached {
         session: SessionId(7),
         epoch: ConnEpoch(1),
@@ -281,9 +282,10 @@ fn a_sync_shares_only_a_barrier_that_is_requested_after_its_arrival() {
 fn a_read_only_session_needs_the_setting_and_ends_with_silence() {
     let later = NOW.plus_millis(READ_ONLY_AFTER_MS);
     let is_read_only = |gateway: &Gateway| gateway.clients[&CLIENT].is_read_only;
-    assert!(!is_read_only(&greeted(false, later)));
-    assert!(!is_read_only(&greeted(true, NOW)));
-    let mut gateway = greeted(true, later);
+    assert!(!is_read_only(&greeted(false, true, later)));
+    assert!(!is_read_only(&greeted(true, true, NOW)));
+    assert!(!is_read_only(&greeted(true, false, later)));
+    let mut gateway = greeted(true, true, later);
     assert!(is_read_only(&gateway));
     from_kernel(&mut gateway, later, found(1));
     sent(&mut gateway);

@@ -61,6 +61,8 @@ pub(crate) enum Happening {
     },
     /// A sync of the model log ends.
     Synced { server: ServerId, life: u64 },
+    /// A write of the commit mark ends.
+    Marked { server: ServerId, life: u64 },
     /// An operation of a disk ends.
     DiskDone {
         server: ServerId,

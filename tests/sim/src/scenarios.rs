@@ -34,6 +34,7 @@ mod previous;
 mod readers;
 mod relay;
 mod replacements;
+mod restarts;
 mod restores;
 mod revocations;
 mod servers;
@@ -103,7 +104,14 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R23" => log::lost_data_is_distinguished_from_a_torn_tail,
     "R23" => log::a_loss_raises_the_term_once,
     "R23" => log::a_segment_continues_its_own_log,
+    "R24" => log::a_restarted_leader_sends_covered_entries,
     "R25" => log::a_checkpoint_ahead_of_its_log_is_refused,
+    "R77" => restarts::a_killed_server_applies_its_entries_again,
+    "R77" => restarts::a_mark_from_before_a_power_failure_proves_too_little,
+    "R77" => restarts::a_server_without_a_leader_seals_its_mark,
+    "R77" => restarts::the_mark_of_an_earlier_run_proves_nothing,
+    "R77" => restarts::a_server_that_has_lost_data_needs_a_leader,
+    "R77" => restarts::a_reader_waits_for_the_replay,
     "R3" => imports::the_zxid_jumps_between_two_batches,
     "R13" => exports::an_export_repeats_no_token,
     "R13" => imports::an_import_revives_no_grant,

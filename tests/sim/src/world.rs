@@ -280,6 +280,9 @@ impl World {
             Happening::Synced { server, life } => {
                 self.of_life(server, life).give_log(ToLog::Synced);
             }
+            Happening::Marked { server, life } => {
+                self.servers[place(server)].finish_mark(&mut self.ctx, life);
+            }
             Happening::DiskDone { server, life, op } => {
                 self.ctx
                     .trace

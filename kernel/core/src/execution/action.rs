@@ -13,7 +13,7 @@ use folkmoot_proto::zookeeper;
 use folkmoot_proto::{
     ConnEpoch, Digest, LogIndex, ReadId, SecretHash, ServerId, SessionId, Tick, Ticket, Zxid,
 };
-use folkmoot_replication::consensus::ProposedBatch;
+use folkmoot_replication::consensus::{ProposedBatch, Replay};
 
 use super::ListenerId;
 use crate::detection::DetectorStanding;
@@ -72,6 +72,8 @@ pub struct ExecutionConfig {
     pub contains_panics: bool,
     /// This server's services, for the cluster's record. With `None`, it sends no report.
     pub services: Option<Vec<Service>>,
+    /// The condition for reads without a leader, from the start of consensus (rule R77).
+    pub replay: Replay,
 }
 
 impl ExecutionConfig {
@@ -101,6 +103,7 @@ impl ExecutionConfig {
             recount_records_max: 256,
             contains_panics: false,
             services: None,
+            replay: Replay::unknown(),
         }
     }
 }
@@ -305,8 +308,10 @@ pub struct ExecutionStatus {
     pub state_bytes: u64,
     /// The access document at that transaction, with which listeners decide on control requests.
     pub access: Option<Arc<Access>>,
-    /// Whether this run has applied an entry of a leader that it has known. Before, the state can be
-    /// as old as the last checkpoint.
+    /// Whether this run has applied all that earlier runs have applied (rule R77). Before, the state
+    /// can be as old as the last checkpoint.
+    pub has_replayed: bool,
+    /// Whether it has also applied an entry of a leader that it has known.
     pub has_caught_up: bool,
     /// Whether this server has a leader, which can be itself.
     pub has_leader: bool,

@@ -8,7 +8,7 @@ use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::servers::FEATURE_LEVEL;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
-use crate::log::{LogRecord, PersistId, RecoveredLog};
+use crate::log::{CommitMark, LogRecord, PersistId, RecoveredLog};
 
 /// The id of a [`LogReadRequest`]; increases by 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -168,6 +168,9 @@ pub enum Action {
         id: PersistId,
         records: Vec<LogRecord>,
     },
+    /// Replace the commit mark, and call `handle_marked` once a later process would read it. With
+    /// `sync`, it must be on disk by then (rule R77).
+    WriteMark { mark: CommitMark, sync: bool },
     /// Read entries from disk, and pass them to `handle_log_read`.
     ReadLog(LogReadRequest),
     /// Pass an event to execution.

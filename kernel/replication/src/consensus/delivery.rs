@@ -10,27 +10,32 @@ use super::{Action, Consensus, ConsensusEvent, LogRead, LogReadId, LogReadReques
 use crate::mutation::{self, Mutation};
 
 impl Consensus {
-    /// Delivers the entries that are committed, and durable on this server, in order and without
-    /// gaps (rule R17). The hard state must be durable too. Otherwise this server could restart in
-    /// an earlier term, and accept the log of a leader that never had these entries.
-    ///
-    /// If execution falls behind, it gets no more entries than it has room for. The rest stays on
-    /// disk instead of in memory, and votes and acknowledgements continue (rule R7).
-    pub(super) fn deliver(&mut self) {
+    /// Returns the last entry that is committed, and durable on this server (rule R17). Returns none
+    /// until the hard state is durable too. Otherwise this server could restart in an earlier term,
+    /// and accept the log of a leader that never had these entries.
+    pub(super) fn deliverable(&self) -> Option<LogIndex> {
         let term_is_durable =
             self.out.hard_state_is_durable() || mutation::is_on(Mutation::ApplyBeforeTerm);
-        if !term_is_durable || self.delivery_read.is_some() {
-            return;
-        }
         let durable = if mutation::is_on(Mutation::ApplyUndurable) {
             self.log.last_index()
         } else {
             self.out.durable()
         };
-        let up_to = self.commit.min(durable);
-        let from = self.delivered.next();
         let awaits_snapshot = self.delivered < self.log.base_index();
-        if from > up_to || awaits_snapshot {
+        (term_is_durable && !awaits_snapshot).then(|| self.commit.min(durable))
+    }
+
+    /// Delivers those entries once they are marked (rule R77), in order and without gaps.
+    ///
+    /// If execution falls behind, it gets no more entries than it has room for. The rest stays on
+    /// disk instead of in memory, and votes and acknowledgements continue (rule R7).
+    pub(super) fn deliver(&mut self) {
+        let Some(deliverable) = self.deliverable() else {
+            return;
+        };
+        let up_to = deliverable.min(self.marked());
+        let from = self.delivered.next();
+        if from > up_to || self.delivery_read.is_some() {
             return;
         }
         let bytes_max = (self.config.unapplied_bytes_max).min(self.config.allowance_bytes);

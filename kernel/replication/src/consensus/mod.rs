@@ -24,6 +24,7 @@
 //! - `replication`: sending entries and committing them.
 //! - `follower`: appending and acknowledging entries, and repairing a damaged log.
 //! - `delivery`: passing committed entries to execution, and reading old entries from disk.
+//! - `replay`: the commit mark, up to which a restarted server delivers without a leader.
 //! - `snapshot`: catching up from a snapshot when the log no longer has the entries.
 //! - `reads`: read barriers; `leadership`: changes of the servers, transfers and full disks.
 //!
@@ -50,6 +51,7 @@ mod membership;
 mod outbox;
 mod progress;
 mod reads;
+mod replay;
 mod replication;
 mod role_change;
 mod silence;
@@ -71,6 +73,7 @@ pub use action::{
 };
 pub(crate) use leadership::Vitals;
 pub use reads::READS_PENDING_MAX;
+pub use replay::Replay;
 pub use role_change::{Handicap, RoleChange};
 
 use self::admission::Admission;
@@ -81,6 +84,7 @@ use self::invariants::Checked;
 use self::log_view::LogView;
 use self::membership::Membership;
 use self::outbox::{DurableEvent, Outbox};
+use self::replay::Marks;
 use self::replication::Leadership;
 use self::role_change::RoleChanges;
 use self::silence::LeaderChecks;
@@ -124,6 +128,8 @@ pub struct Consensus {
     out: Outbox,
     /// The last entry that was passed to execution.
     delivered: LogIndex,
+    /// None unless the shell keeps a commit mark.
+    marks: Option<Marks>,
     /// The last entry that execution has applied.
     applied: LogIndex,
     /// The delivered entries that execution has not applied yet.
@@ -251,6 +257,7 @@ impl Consensus {
             commit: log.applied,
             out: Outbox::new(log.last_index, (log.term, log.vote)),
             delivered: log.applied,
+            marks: None,
             applied: log.applied,
             unapplied: Backlog::default(),
             delivery_read: None,
@@ -497,7 +504,10 @@ impl Consensus {
     /// Returns the next action. Actions must be carried out in order.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.check_last_input();
-        self.out.poll().or_else(|| self.kept_log_changed())
+        self.out
+            .poll()
+            .or_else(|| self.kept_log_changed())
+            .or_else(|| self.mark_changed())
     }
 
     #[must_use]

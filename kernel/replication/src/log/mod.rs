@@ -17,6 +17,7 @@ mod evidence;
 mod format;
 mod history;
 mod index;
+mod mark;
 mod read;
 mod record;
 mod recover_error;
@@ -34,6 +35,7 @@ pub use bytes::{Malformed, decode_state_meta, encode_state_meta};
 pub use disk::{
     BLOCK_BYTES, Disk, DiskError, DiskOp, DiskOpKind, LogFile, LogReader, OpId, SegmentNumber,
 };
+pub use mark::{BootId, CommitMark, EntryPlace, MarkOwner, RecoveredMark};
 pub use read::LogReadError;
 pub use record::{LogRecord, PersistId};
 pub use recover_error::RecoverError;

@@ -530,6 +530,7 @@ impl Cluster {
                     self.check_written(id, &records);
                 }
                 Action::ReadLog(read) => node.log_reads.push_back(read),
+                Action::WriteMark { .. } => panic!("these servers keep no commit mark"),
                 Action::KeepLogAfter(after) => node.kept_after = after,
                 Action::CheckLeader { leader, term } => {
                     if self.nodes[&leader].machine.is_none() {

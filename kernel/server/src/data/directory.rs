@@ -7,6 +7,7 @@
 //! DATA/checkpoint/               the checkpoint
 //! DATA/reserve                   reserved space, for a checkpoint or a start on a full disk
 //! DATA/starts                    the number of starts, by which peers recognise a copy
+//! DATA/commit-mark               the entry up to which a restarted server applies its log
 //! DATA/reset-keys                the keys with which a restarted server resets old connections
 //! DATA/revoked-keys              the keys that this server refuses from other servers
 //! DATA/shared-authorities        the authorities that the gateway has shared with the other ports
@@ -25,7 +26,8 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use folkmoot_proto::{ClusterId, Incarnation, ServerId};
-use folkmoot_storage::create_private_dir;
+use folkmoot_replication::log::{BootId, RecoveredMark};
+use folkmoot_storage::{MarkFile, boot_id, create_private_dir};
 use rustix::fs::{Access, FlockOperation, access, flock};
 
 use crate::clock;
@@ -35,18 +37,20 @@ use crate::private_file::sync_parent;
 use crate::transport::ResetKeys;
 
 pub(crate) const IDENTITY: &str = "identity.json";
+const COMMIT_MARK: &str = "commit-mark";
 const REFUSED: &str = "refused";
 const RESET_KEYS: &str = "reset-keys";
 const STARTS: &str = "starts";
 /// The server's own entries of the directory. Without its identity, the rest counts as damaged, so
 /// an interrupted move leaves nothing that a server would start on.
-const ENTRIES: [&str; 9] = [
+const ENTRIES: [&str; 10] = [
     IDENTITY,
     "log",
     "checkpoint",
     "compiled",
     "reserve",
     STARTS,
+    COMMIT_MARK,
     RESET_KEYS,
     crate::tls::revoked::FILE,
     REFUSED,
@@ -191,6 +195,22 @@ impl DataDir {
         count().unwrap_or_default()
     }
 
+    /// Returns the commit mark of the last start. Call it before this start is counted.
+    pub(crate) fn last_mark(&self, run: u64) -> Option<RecoveredMark> {
+        let starts = fs::read_to_string(self.path.join(STARTS)).ok()?;
+        let start = starts.trim().parse().ok()?;
+        let path = self.path.join(COMMIT_MARK);
+        MarkFile::read(&path, self.incarnation(), start, boot(run))
+    }
+
+    /// Opens the commit mark for the start that [`Self::count_start`] has returned.
+    pub(crate) fn open_mark(&self, start: u64, run: u64) -> Result<MarkFile, StartError> {
+        let path = self.path.join(COMMIT_MARK);
+        let start = (start != 0).then_some(start);
+        MarkFile::open(path, self.incarnation(), start, boot(run))
+            .map_err(|error| StartError::unusable(&self.path, format!("{COMMIT_MARK}: {error}")))
+    }
+
     /// Returns the stored keys, or stores the `first` ones. They thus outlast a new certificate.
     pub(crate) fn reset_keys(&self, first: ResetKeys) -> ResetKeys {
         let path = self.path.join(RESET_KEYS);
@@ -208,6 +228,11 @@ impl DataDir {
             tracing::error!(%error, "cannot mark the data directory: do not start this server again");
         }
     }
+}
+
+/// Returns the host's boot. If it has no id, each run counts as a boot of its own.
+fn boot(run: u64) -> BootId {
+    boot_id().unwrap_or(BootId(run.into()))
 }
 
 /// Returns whether a directory is not meant to be written, as a mounted configuration is not.

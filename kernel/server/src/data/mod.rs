@@ -4,6 +4,7 @@
 pub(crate) mod bootstrap;
 pub(crate) mod directory;
 pub(crate) mod log;
+pub(crate) mod mark;
 mod read_ahead;
 pub(crate) mod rescue;
 pub(crate) mod restored;

@@ -25,6 +25,7 @@ use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 use folkmoot_replication::consensus::{Action, Consensus, Role};
 use folkmoot_replication::driver::{ConsensusInput, consensus_turn, drain};
 use folkmoot_replication::health::REVIEW_EVERY_MS;
+use folkmoot_replication::log::CommitMark;
 use folkmoot_stages::{Timer, yield_now};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{mpsc, oneshot};
@@ -77,9 +78,11 @@ enum Founder {
 pub(crate) struct Links {
     /// From the execution stage.
     pub(crate) outputs: mpsc::Receiver<TurnOutput>,
-    /// From the log stage.
+    /// From the stages of the log and of the commit mark.
     pub(crate) inputs: mpsc::UnboundedReceiver<ConsensusInput>,
     pub(crate) log: LogLink,
+    /// To the stage of the commit mark: a mark, and whether to sync it.
+    pub(crate) marks: mpsc::UnboundedSender<(CommitMark, bool)>,
     pub(crate) checkpoints: CheckpointQueue,
     /// The recipients of committed entries: the archive and the audit log, if this server has them.
     pub(crate) feeds: Vec<LogFeed>,
@@ -403,6 +406,8 @@ impl NetworkStage {
                 Action::Persist { id, records } => {
                     self.links.log.send(LogCommand::Append { id, records });
                 }
+                // This fails only while the server stops.
+                Action::WriteMark { mark, sync } => _ = self.links.marks.send((mark, sync)),
                 Action::ReadLog(read) => self.links.log.send(LogCommand::Read(read)),
                 Action::KeepLogAfter(after) => self.links.log.send(LogCommand::KeepAfter(after)),
                 Action::Send { to, message } => {

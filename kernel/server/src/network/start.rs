@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use folkmoot_proto::Digest;
 use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::peer::PeerProcess;
-use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog};
+use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog, Replay};
 use folkmoot_stages::{Stage, Timer};
 use tokio::sync::mpsc;
 
@@ -29,6 +29,7 @@ pub(crate) struct Replica {
     consensus: Consensus,
     config: ConsensusConfig,
     founder: Founder,
+    pub(crate) replay: Replay,
 }
 
 impl Replica {
@@ -58,10 +59,12 @@ impl Replica {
         let mut consensus =
             consensus.map_err(|error| StartError::damaged(data.directory.path(), error))?;
         consensus.count_never_started(&options.never_started);
+        let replay = consensus.resume_from(data.directory.last_mark(run));
         Ok(Self {
             consensus,
             config,
             founder,
+            replay,
         })
     }
 }
@@ -133,6 +136,11 @@ impl NetworkStage {
             services: services.clone(),
             own,
         })
+    }
+
+    /// Returns the number of this start, and of this run.
+    pub(crate) fn process(&self) -> &PeerProcess {
+        &self.own.process
     }
 }
 

@@ -67,7 +67,7 @@ impl ExecutionView {
 
     pub(crate) fn has_lost_leader(&self) -> bool {
         let status = lock(&self.status);
-        status.has_caught_up && !status.has_leader
+        status.has_replayed && !status.has_leader
     }
 
     /// Returns the last applied document.

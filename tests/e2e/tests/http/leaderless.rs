@@ -91,8 +91,9 @@ fn local_reads_are_marked_without_a_leader_and_others_fail() {
     }
     assert!(http.get("/v1/nodes/a").status >= 500);
 
-    // The checkpoint lacks the node, which must not look deleted.
+    // The checkpoint lacks the node, which must not look deleted if the commit mark is lost.
     let _ = cluster.kill(1);
+    std::fs::remove_file(cluster.data(1).join("commit-mark")).unwrap();
     cluster.start_server(1);
     cluster.wait_for("the restart", |statuses| statuses.first().map(drop));
     cluster
@@ -140,4 +141,57 @@ fn r54_reads_without_a_leader_need_the_same_permissions() {
     for route in ["/v1/nodes/b?stale=true", "/v1/groups/g/map"] {
         http.get(route).refused(403, "access-denied");
     }
+}
+
+/// Starts server 1 alone, and returns its first answer for a node.
+fn restart_and_read(cluster: &mut Cluster, http: &Http, path: &str) -> Answer {
+    cluster.start_server(1);
+    cluster.wait_for("the restart", |statuses| statuses.first().map(drop));
+    let route = format!("/v1/nodes/{path}?stale=true");
+    let answered = || Some(http.get(&route)).filter(|answer| answer.status != 503);
+    wait_until("an answer without a leader", answered, String::new)
+}
+
+#[test]
+fn r77_a_restarted_server_reads_all_that_it_had_applied() {
+    let mut cluster = cluster(3);
+    apply(&cluster, "[role.app]\nmembers = ['app']\nread = ['/a']");
+    let [app, leaked] = ["app", "leaked"]
+        .map(|out| user(&cluster, "app", out).with("FOLKMOOT_ENDPOINTS", cluster.endpoint(1)));
+    let http = Http::of(&cluster, 1).with_token(&token(&cluster, "app"));
+    for line in ["put /a one", "auth revoke leaked/client.pem", "put /a two"] {
+        cluster.cli_of(1).run_ok(&words(line));
+    }
+    for id in 1..=3 {
+        let _ = cluster.kill(id);
+    }
+
+    let answer = restart_and_read(&mut cluster, &http, "a");
+    assert!(is_stale(&answer), "{answer:?}");
+    assert_eq!(answer.ok()["data"], "two");
+    let value = app.ask(&words("get /a"));
+    assert!(value["data"] == "two" && value["stale"] == true, "{value}");
+    let refused = leaked.run(&words("get /a --timeout 5"));
+    assert!(
+        refused.code != Some(0) && refused.stderr.contains("revoked key"),
+        "{refused}"
+    );
+
+    let _ = cluster.stop(1);
+    assert_eq!(
+        restart_and_read(&mut cluster, &http, "a").ok()["data"],
+        "two"
+    );
+
+    // A copy can be older than the directory that it replaces.
+    let _ = cluster.stop(1);
+    let mark = cluster.data(1).join("commit-mark");
+    let copy = mark.with_extension("copy");
+    std::fs::copy(&mark, &copy).unwrap();
+    std::fs::rename(&copy, &mark).unwrap();
+    cluster.start_server(1);
+    cluster
+        .cli_of(1)
+        .run(&words("get /a --timeout 5"))
+        .failed(3, "no-leader", "restarted");
 }

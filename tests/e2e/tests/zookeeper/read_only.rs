@@ -60,3 +60,26 @@ fn a_client_that_asks_for_it_reads_without_a_majority() {
     // Only the session that the cluster has opened continues.
     assert_eq!(sessions, [0, writer.hello.session]);
 }
+
+#[test]
+fn r77_a_restarted_server_offers_read_only_sessions_on_its_last_state() {
+    let (mut cluster, gateways) = start(3, "read_only_mode = true");
+    wait_for_services(&cluster.cli(), 3);
+    let mut writer = session(&gateways[0]);
+    writer.ask(CREATE, body().node("/last", 0)).unwrap();
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    cluster.start_server(1);
+    cluster.wait_for("the restart", |statuses| statuses.first().map(drop));
+    let is_read_only = || (command(&gateways[0], "isro") == "ro").then_some(());
+    wait_until("read-only sessions", is_read_only, String::new);
+    let hello = Hello {
+        read_only: Some(true),
+        last_seen: writer.zxid,
+        ..NEW
+    };
+    let mut reader = Connection::open(dial(&gateways[0]), hello).unwrap();
+    let read = body().text("/last").flag(false);
+    reader.ask(GET_DATA, read).unwrap();
+}

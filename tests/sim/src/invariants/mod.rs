@@ -38,6 +38,7 @@ mod reads;
 mod real_time;
 mod reentry;
 pub(crate) mod renewals;
+pub(crate) mod replays;
 mod retention;
 pub(crate) mod servers;
 mod shadows;
@@ -117,6 +118,7 @@ pub(crate) struct Checks {
     /// The zxid and the size of the newest state that a server has applied.
     size: (Zxid, u64),
     pub(crate) reached: Reached,
+    pub(crate) replays: replays::Replays,
     /// Batches are real ones, which the oracle can decode.
     decodes_batches: bool,
     /// The requests that clients have sent.
@@ -158,6 +160,7 @@ impl Checks {
             proposals: BTreeMap::new(),
             size: (Zxid::ZERO, 0),
             reached: Reached::default(),
+            replays: replays::Replays::default(),
             decodes_batches,
             requests: BTreeMap::new(),
             expiries: Vec::new(),

@@ -1,14 +1,16 @@
 //! Scenarios of a server's log on a disk.
 
 use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::peer::{AppendConflict, ConsensusMessage};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term};
-use folkmoot_replication::consensus::{PersistId, bootstrap_entry};
+use folkmoot_replication::consensus::{Action, PersistId, bootstrap_entry};
 use folkmoot_replication::log::{
-    DiskError, DiskOpKind, Log, LogConfig, LogFile, LogOrigin, LogReader, LogRecord, RecoverError,
-    Recovered, SegmentNumber,
+    DiskError, DiskOp, DiskOpKind, Log, LogConfig, LogFile, LogOrigin, LogReader, LogRecord, OpId,
+    RecoverError, Recovered, SegmentNumber,
 };
 
+use super::consensus::Machine;
 use super::followers::{entry, snapshot};
 use crate::disk::{CrashKind, SimDisk};
 use crate::server::CLUSTER;
@@ -240,4 +242,44 @@ pub(super) fn a_recovered_entry_survives_a_power_failure() -> Result<(), String>
         }
     }
     Ok(())
+}
+
+/// The first segment is removed, and the checkpoint covers the whole log. A follower lacks only the
+/// last entries, which are still on disk.
+pub(super) fn a_restarted_leader_sends_covered_entries() -> Result<(), String> {
+    const LAST: u64 = 40;
+    let mut written = Written::new(LAST)?;
+    let file = LogFile::Segment(SegmentNumber(1));
+    let id = OpId(1);
+    let kind = DiskOpKind::Remove { file };
+    written.disk.begin(DiskOp { id, kind });
+    written.disk.finish(id).map_err(|error| error.to_string())?;
+    let checkpoint = StateMeta {
+        index: LogIndex(LAST),
+        term: Term(1),
+        ..snapshot()
+    };
+    let recovered = written.recover(Some(&checkpoint));
+    let mut log = recovered.map_err(|error| error.to_string())?.state;
+    log.admitted = true;
+    let mut leader = Machine::recover(log)?.win()?;
+    let lacks = LogIndex(LAST - 10);
+    let conflict = ConsensusMessage::AppendReply {
+        term: Term(2),
+        round: 1,
+        result: Err(AppendConflict {
+            prev_index: LogIndex(LAST),
+            term: None,
+            first_index: lacks,
+        }),
+        is_voting: true,
+        is_committed: Some(false),
+    };
+    leader.done.clear();
+    leader.receive(3, conflict);
+    let reads = |action: &Action| matches!(action, Action::ReadLog(read) if read.from == lacks);
+    match leader.done.iter().any(reads) {
+        true => Ok(()),
+        false => Err(format!("the leader reads no entries: {:?}", leader.done)),
+    }
 }

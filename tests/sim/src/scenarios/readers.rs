@@ -17,7 +17,7 @@ use super::leader::{Leader, SERVER, create, request};
 use crate::world::bootstrap_with;
 
 /// Begins a stream without a session, and returns it with the server's answer.
-fn begin(leader: &mut Leader, identity: &str) -> (StreamId, Vec<ServerFrame>) {
+pub(super) fn begin(leader: &mut Leader, identity: &str) -> (StreamId, Vec<ServerFrame>) {
     leader.credential = Arc::new(Credential::named(identity));
     let (stream, (session, secret)) = (leader.testbed.new_stream(), NO_SESSION);
     let last_seen = Zxid::ZERO;

@@ -10,6 +10,7 @@ use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{LogIndex, Now, ServerId, Tick, Zxid};
 use folkmoot_replication::checkpoint::CheckpointStore as _;
+use folkmoot_replication::consensus::Replay;
 
 use super::PendingCheckpoint;
 use super::gateway_thread::GATEWAY;
@@ -61,6 +62,7 @@ pub(super) struct EngineOptions<'a> {
     pub(super) dirty_bytes: usize,
     pub(super) turn_inputs: usize,
     pub(super) container_check_ms: u64,
+    pub(super) replay: Replay,
 }
 
 impl Engine {
@@ -78,6 +80,7 @@ impl Engine {
         };
         let mut config = ExecutionConfig::new(options.server, options.run);
         config.hash_interval = 64;
+        config.replay = options.replay;
         config.contains_panics = true;
         // Small steps, so that the state changes during a recount.
         (config.recount_interval_ms, config.recount_records_max) = (10_000, 32);

@@ -8,7 +8,7 @@ use folkmoot_proto::batch::Batch;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::record::StateMeta;
-use folkmoot_proto::{ServerId, Term};
+use folkmoot_proto::{Incarnation, ServerId, Term};
 use folkmoot_replication::checkpoint::CheckpointStore as _;
 use folkmoot_replication::driver::ConsensusInput;
 
@@ -263,6 +263,9 @@ impl Server {
         ctx.checks.applied(self.id, applied)?;
         if let Some(real) = engine.real() {
             real.count(&mut ctx.seen);
+            let directory = (self.id, Incarnation(self.incarnation));
+            let has_replayed = real.execution.status().has_replayed;
+            (ctx.checks.replays).applied(directory, applied.index, has_replayed)?;
             let bytes = real.execution.state().counters().bytes;
             ctx.checks.measured(applied.zxid, bytes);
             ctx.checks

@@ -8,6 +8,7 @@ mod execution_thread;
 pub(crate) mod gateway_thread;
 mod health;
 mod log_thread;
+pub(crate) mod mark;
 mod model_log;
 mod network_thread;
 mod plain;
@@ -45,6 +46,7 @@ use crate::{Layers, MakeGuests, Options};
 use engine::{Engine, RealEngine};
 use folkmoot_zookeeper::Gateway;
 use gateway_thread::ToGateway;
+use mark::SimMark;
 use model_log::ModelLog;
 use relay_thread::RelayThread;
 
@@ -161,6 +163,7 @@ pub(crate) struct Server {
     clock: Clock,
     pub(crate) disk: SimDisk,
     model: ModelLog,
+    mark: SimMark,
     store: SimStore,
     bootstrap: Bytes,
     layers: Layers,
@@ -263,6 +266,7 @@ impl Server {
             dice,
             disk: SimDisk::new(seed, id.0),
             model: ModelLog::default(),
+            mark: SimMark::new(Dice::new(seed, &format!("mark {id}"))),
             store: SimStore::default(),
             bootstrap,
             layers: options.layers,
@@ -508,6 +512,7 @@ impl Server {
                 ctx.seen.count(Event::WriteTorn);
             }
         }
+        self.mark.crash(kind);
         if self.model.crash(&mut self.dice) {
             ctx.seen.count(Event::WritesLost);
         }

@@ -8,7 +8,7 @@ use folkmoot_replication::checkpoint::CheckpointStore as _;
 use folkmoot_replication::consensus::{Action, ConsensusEvent, PersistId, ProposeRefused, Role};
 use folkmoot_replication::driver::{ConsensusInput, consensus_turn};
 use folkmoot_replication::health::REVIEW_EVERY_MS;
-use folkmoot_replication::log::LogRecord;
+use folkmoot_replication::log::{CommitMark, LogRecord};
 
 use super::{Server, Thread, ToExecution, ToLog};
 use crate::ambushes::Opening;
@@ -142,6 +142,25 @@ impl Server {
         Ok(())
     }
 
+    fn begin_mark(&mut self, ctx: &mut Ctx, mark: CommitMark, sync: bool) {
+        let mut takes = self.mark.begin(mark, sync);
+        if sync {
+            takes += self.disk.duration(self.personality.sync);
+        }
+        let marked = Happening::Marked {
+            server: self.id,
+            life: self.life,
+        };
+        ctx.queue.push(ctx.now.plus_micros(takes), marked);
+    }
+
+    pub(crate) fn finish_mark(&mut self, ctx: &mut Ctx, life: u64) {
+        if life == self.life {
+            self.mark.finish();
+            self.give_network(ctx, ConsensusInput::Marked);
+        }
+    }
+
     fn consensus_action(&mut self, ctx: &mut Ctx, action: Action) -> Checked {
         match action {
             Action::Send { to, message } => {
@@ -149,6 +168,7 @@ impl Server {
                 ctx.send((self.id, to), PeerMessage::Consensus(message));
             }
             Action::Persist { id, records } => self.persist(ctx, id, records)?,
+            Action::WriteMark { mark, sync } => self.begin_mark(ctx, mark, sync),
             Action::ReadLog(read) => self.give_log(ctx, ToLog::Read(read)),
             Action::ServersChanged | Action::Replaced => {}
             Action::NotAdmitted { .. } => ctx.seen.count(Event::WipeDetected),

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use folkmoot_proto::{Incarnation, LogIndex, Term};
 use folkmoot_replication::checkpoint::CheckpointStore as _;
-use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog};
+use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog, Replay};
 use folkmoot_replication::log::{Log, LogConfig, LogOrigin, RecoverError, SnapshotStep};
 
 use super::engine::{Engine, EngineOptions};
@@ -173,8 +173,9 @@ impl Server {
         recovered.applied = applied;
         self.note_recovered(ctx, &recovered, applied)?;
         let term = recovered.term;
-        let engine = self.load_engine(ctx)?;
-        let consensus = self.make_consensus(ctx, recovered)?;
+        let mut consensus = self.make_consensus(ctx, recovered)?;
+        let replay = consensus.resume_from(self.mark.start(Incarnation(self.incarnation)));
+        let engine = self.load_engine(ctx, replay)?;
         ctx.checks.counts_by(self.id, consensus.servers())?;
         self.began = true;
         if let Some(process) = &mut self.process {
@@ -267,7 +268,7 @@ impl Server {
     }
 
     /// Creates execution on the state in the store.
-    fn load_engine(&mut self, ctx: &mut Ctx) -> Result<Engine, Violation> {
+    fn load_engine(&mut self, ctx: &mut Ctx, replay: Replay) -> Result<Engine, Violation> {
         let options = EngineOptions {
             layers: self.layers,
             guests: self.guests,
@@ -280,6 +281,7 @@ impl Server {
             batches_in_flight: self.personality.batches_in_flight,
             dirty_bytes: self.personality.dirty_bytes,
             container_check_ms: self.personality.container_check_ms,
+            replay,
             turn_inputs: self.personality.execution_inputs,
         };
         Engine::load(&options, &self.store)

@@ -12,6 +12,7 @@ mod streams;
 use folkmoot_proto::client::{AttachRefused, Closure, ControlReply, ServerFrame};
 use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{ConnEpoch, RequestId, ServerId, SessionId, Term, Tick, Zxid};
+use folkmoot_replication::log::EntryPlace;
 
 use self::admission::Unnamed;
 use self::heartbeats::Heartbeats;
@@ -69,9 +70,22 @@ impl Connections {
     }
 
     /// Returns whether the state has reached the term of this run's first leader.
-    pub(super) fn has_caught_up(&self, state: &State) -> bool {
+    pub(super) fn has_reached_leader(&self, state: &State) -> bool {
         self.first_term
             .is_some_and(|term| term <= state.position().term)
+    }
+
+    /// Returns whether the state has all that this server has applied before its start (rule R77).
+    /// The term of a leader does not show that alone, because the checkpoint can be from that term.
+    pub(super) fn has_replayed(&self, cx: &Context) -> bool {
+        let replay = cx.config.replay;
+        let position = cx.state().position();
+        let applied = EntryPlace {
+            term: position.term,
+            index: position.index,
+        };
+        let has_entries = applied >= replay.up_to || mutation::is_on(Mutation::ReadDuringReplay);
+        has_entries && (!replay.needs_leader || self.has_reached_leader(cx.state()))
     }
 
     pub(super) fn set_sends_away(&mut self, sends_away: bool) {

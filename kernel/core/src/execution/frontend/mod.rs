@@ -197,8 +197,13 @@ impl Frontend {
     }
 
     /// See [`ExecutionStatus::has_caught_up`](super::ExecutionStatus::has_caught_up).
-    pub(super) fn has_caught_up(&self, state: &State) -> bool {
-        self.connections.has_caught_up(state)
+    pub(super) fn has_caught_up(&self, cx: &Context) -> bool {
+        self.has_replayed(cx) && self.connections.has_reached_leader(cx.state())
+    }
+
+    /// See [`ExecutionStatus::has_replayed`](super::ExecutionStatus::has_replayed).
+    pub(super) fn has_replayed(&self, cx: &Context) -> bool {
+        self.connections.has_replayed(cx)
     }
 
     /// See [`Execution::announce`](super::Execution::announce).

@@ -103,7 +103,7 @@ impl Entrance {
         self.context.greeting.server
     }
 
-    /// Returns whether the server has lost its leader, and so serves reads without a session.
+    /// Returns whether the server has no leader, and serves reads without a session (rule R77).
     #[must_use]
     pub fn has_lost_leader(&self) -> bool {
         self.context.services.view.has_lost_leader()

@@ -57,6 +57,8 @@ pub(crate) use self::sockets::{Bound, bind, check_files};
 use self::sockets::{Slots, Socket};
 use self::tenant::Tenant;
 
+/// The time between two checks whether a restarted server has applied its entries again.
+const REPLAY_CHECK: Duration = Duration::from_millis(100);
 /// The default of [`ZooKeeper::request_bytes_max`], as in ZooKeeper.
 const REQUEST_BYTES_MAX: usize = 0xf_ffff;
 /// Minimum and maximum bytes of one read. An idle client keeps a buffer of the minimum.
@@ -273,12 +275,13 @@ impl ZooKeeperThread {
         let mut gates = shared.services.view.gates();
         gates.mark_changed();
         while !(turns.is_empty() && self.turns.has_ended()) {
-            let access = shared.services.view.status().access;
+            let status = shared.services.view.status();
             let (inputs, due) = {
                 let (mut state, service) = (shared.state(), *service.borrow_and_update());
                 let is_leaving = matches!(service, Service::SendsAway(_));
                 state.gateway.send_away(is_leaving, service.refuses());
-                state.gateway.set_access(access);
+                state.gateway.set_access(status.access);
+                state.gateway.set_replayed(status.has_replayed);
                 if gates.has_changed().unwrap_or_default() {
                     let gate = gates.borrow_and_update().clone();
                     state.gateway.set_gate(clock::now().tick, gate);
@@ -293,6 +296,11 @@ impl ZooKeeperThread {
             let wait = due.map_or(Duration::from_secs(3600), |due| {
                 Duration::from_micros(due.0.saturating_sub(clock::now().tick.0))
             });
+            // The last entry of a replay need not concern the gateway, so no turn may announce it.
+            let wait = match status.has_replayed {
+                true => wait,
+                false => wait.min(REPLAY_CHECK),
+            };
             if turns.is_empty() {
                 tokio::select! {
                     () = self.turns.arrived() => {}

@@ -67,8 +67,7 @@ impl Connections {
             return self.refuse_stream(cx, parts, id, AttachRefused::UnknownSession);
         }
         // A checkpoint can lack nodes and revocations that this server had applied before its restart.
-        let is_usable =
-            self.has_caught_up(cx.state()) || mutation::is_on(Mutation::ReadFromCheckpoint);
+        let is_usable = self.has_replayed(cx) || mutation::is_on(Mutation::ReadFromCheckpoint);
         let zxid = cx.state().zxid();
         if !is_usable || zxid < last_seen {
             return self.refuse_stream(cx, parts, id, AttachRefused::NoLeader);
