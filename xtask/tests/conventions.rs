@@ -3,7 +3,7 @@
 use crate::{assert_none, files};
 
 /// The modules of `kernel/replication`. Each imports only those before it.
-const REPLICATION: &str = "mutation log checkpoint consensus health driver";
+const REPLICATION: &str = "mutation clock log checkpoint consensus health driver";
 
 /// The modules of `kernel/core`, in the same way.
 const CORE: &str = "mutation fairness state access policy transaction audit plugin \

@@ -112,6 +112,9 @@ impl Greeted {
             }
         };
         let mut control = wire.open(version).await?;
+        if let Wire::Quic(connection) = &wire {
+            control.make_urgent(connection);
+        }
         let requests = [hello];
         let welcome = ask(&wire, &mut control, &requests, |reply| match reply {
             ControlReply::Welcome {

@@ -1,12 +1,18 @@
 //! A stream of frames over QUIC, over TCP, or over pipes.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
 use bytes::{Buf, BytesMut};
+use folkmoot_io::congestion::{URGENT_WINDOW_BYTES, wrote_urgent};
 use folkmoot_io::{pipes, tcp};
 use folkmoot_proto::frame::{self, Frame, FrameError};
 use folkmoot_proto::handshake::Version;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::transport::tcp::Response;
+use crate::transport::tls::CONNECTION_WINDOW;
 
 /// The size of a read: a few packets.
 const READ_BYTES: usize = 64 * 1024;
@@ -37,6 +43,8 @@ pub struct FrameStream {
     /// The version of the stream's connection.
     version: Version,
     halves: Halves,
+    /// The connection, if this stream may exceed its pace and its send window.
+    urgent: Option<quinn::Connection>,
     outgoing: BytesMut,
     incoming: BytesMut,
     scratch: Vec<u8>,
@@ -65,9 +73,19 @@ impl FrameStream {
         Self {
             version,
             halves,
+            urgent: None,
             outgoing: BytesMut::new(),
             incoming: BytesMut::new(),
             scratch: Vec::new(),
+        }
+    }
+
+    /// Lets this stream send before the others, so that heartbeats do not wait behind large values (rule R79).
+    pub(super) fn make_urgent(&mut self, connection: &quinn::Connection) {
+        self.urgent = Some(connection.clone());
+        if let Halves::Quic(send, _) = &self.halves {
+            // This fails only if the stream is closed, which the first write reports too.
+            let _ = send.set_priority(1);
         }
     }
 
@@ -93,7 +111,7 @@ impl FrameStream {
         let (outgoing, incoming) = (&mut self.outgoing, &mut self.incoming);
         match &mut self.halves {
             Halves::Quic(send, recv) => tokio::select! {
-                written = send.write(outgoing), if !outgoing.is_empty() => outgoing.advance(written?),
+                written = write_quic(send, outgoing, self.urgent.as_ref()), if !outgoing.is_empty() => outgoing.advance(written?),
                 chunk = recv.read_chunk(READ_BYTES, true) => {
                     incoming.extend_from_slice(&chunk?.ok_or(StreamLost::Ended)?.bytes);
                 }
@@ -136,4 +154,26 @@ impl FrameStream {
             self.progress().await?;
         }
     }
+}
+
+/// Writes some of the bytes. Those of an `urgent` stream do not wait for room that other streams have taken.
+async fn write_quic(
+    stream: &mut quinn::SendStream,
+    bytes: &[u8],
+    urgent: Option<&quinn::Connection>,
+) -> Result<usize, quinn::WriteError> {
+    let Some(connection) = urgent else {
+        return stream.write(bytes).await;
+    };
+    let window = u64::from(CONNECTION_WINDOW);
+    poll_fn(|cx| {
+        connection.set_send_window(window + URGENT_WINDOW_BYTES);
+        let written = Pin::new(&mut *stream).poll_write(cx, bytes);
+        if let Poll::Ready(Ok(length)) = written {
+            wrote_urgent(connection.congestion_state(), length);
+        }
+        connection.set_send_window(window);
+        written
+    })
+    .await
 }

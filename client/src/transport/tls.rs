@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use folkmoot_io::congestion::PacedCubic;
 use folkmoot_io::urgency::Urgency;
 use folkmoot_io::verifier::{ServerVerifier, native_provider};
 use folkmoot_io::{pem, tcp, text};
@@ -23,15 +24,12 @@ const CONNECTION_ID_BYTES: usize = 20;
 
 /// The flow control windows: 16 MiB of unread events and replies for a connection, 4 MiB for a
 /// stream.
-const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
+pub(super) const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 
 /// The time for which a server holds back the acknowledgement of a request, so that the reply can
 /// carry it. A lost request is sent again after this time.
 const ACK_DELAY: Duration = Duration::from_millis(15);
-/// The bytes that are sent before the first acknowledgement. The default of ten packets would wait
-/// for the delay.
-const INITIAL_WINDOW: u64 = 64 * 1024;
 
 /// The first packet is sent again after three times this, which is more than its longest wait in a busy
 /// server.
@@ -140,15 +138,13 @@ fn transport(idle: Duration) -> quinn::TransportConfig {
     frequency
         .ack_eliciting_threshold(quinn::VarInt::from_u32(10))
         .max_ack_delay(Some(ACK_DELAY));
-    let mut congestion = quinn::congestion::CubicConfig::default();
-    congestion.initial_window(INITIAL_WINDOW);
     let mut discovery = quinn::MtuDiscoveryConfig::default();
     discovery.minimum_change(MTU_STEP);
     let mut transport = quinn::TransportConfig::default();
     transport
         .initial_rtt(INITIAL_RTT)
         .mtu_discovery_config(Some(discovery))
-        .congestion_controller_factory(Arc::new(congestion))
+        .congestion_controller_factory(Arc::new(PacedCubic::default()))
         .ack_frequency_config(Some(frequency))
         .keep_alive_interval(Some(idle / 2))
         .max_idle_timeout(quinn::IdleTimeout::try_from(idle).ok())

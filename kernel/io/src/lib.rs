@@ -3,9 +3,11 @@
 
 pub mod accept;
 pub mod certificate;
+pub mod congestion;
 pub mod escape;
 pub mod input;
 pub mod names;
+pub mod pace;
 pub mod pem;
 pub mod pipes;
 #[cfg(target_os = "linux")]

@@ -52,6 +52,8 @@ mutations! {
     RewindLate = "R2",
     /// A server has delayed requests sent again, without asking whether they are still on their way.
     RewindUnasked = "R2",
+    /// A request that waits for its commit counts as lost.
+    RewindUncommitted = "R2",
     /// The overlay keeps the changes of transactions that have been applied.
     OverlayKeepsApplied = "R3",
     /// A leader continues to execute on its overlay after a batch was refused.
@@ -374,8 +376,26 @@ mutations! {
     NoTimeToReturn = "R53",
     /// A pause of the leader counts towards the timeouts of sessions.
     PauseAgesSessions = "R53",
-    /// Contact with a quorum counts from the time at which the reply is handled.
-    ContactFromReceipt = "R8",
+    /// A pause of a server counts towards the silence of its peers.
+    PauseAgesPeers = "R78",
+    /// Bulk data fills the queues of the network.
+    BulkUnpaced = "R79",
+    /// A ZooKeeper client counts as silent while the server does not read its pings.
+    HeldBackIsSilent = "R79",
+    /// Reads that wait for a commit leave no room for the rounds that renew leases.
+    ReadsDisplaceRounds = "R79",
+    /// Heartbeats count towards the limit of bulk data.
+    HeartbeatsPaced = "R79",
+    /// Bulk data yields to a queue of other traffic for as long as that lasts.
+    PaceYieldsForEver = "R79",
+    /// The heartbeats of clients and their acknowledgements wait behind entries.
+    TouchesBehindBulk = "R79",
+    /// A follower forwards any amount of requests.
+    ForwardWithoutLimit = "R79",
+    /// A late answer counts as silence: contact counts from the sending of the heartbeat.
+    ContactFromSending = "R8",
+    /// Timeouts do not follow the round trips.
+    FixedTimeouts = "R19",
     /// A vote is sent before it is durable.
     VoteBeforeDurable = "R17",
     /// A follower acknowledges entries before they are durable.
@@ -649,6 +669,14 @@ mutations! {
     SuspensionUnlogged = "R63",
     /// A leader never gives way to a better one.
     KeepLead = "R69",
+    /// A leader that is too late to renew leases keeps its place beside a quicker majority.
+    LateLeaderStays = "R69",
+    /// A late leader gives way only once its slow link has carried its whole log.
+    LateLeaderSendsAll = "R69",
+    /// A leader that is mostly paused keeps its place.
+    PausedLeaderStays = "R69",
+    /// A server that waits for a commit sends its clients to one that has not yet received the entry.
+    SendAwayWithoutCommit = "R69",
     /// A server never sends its clients away.
     KeepClients = "R69",
     /// A server that is paused again and again has no fault.

@@ -31,12 +31,14 @@ pub enum Version {
     V4 = 4,
     /// It adds the states of replicas, and the operations on the loss of their data.
     V5 = 5,
+    /// Servers report their round trips, and the heartbeats of clients overtake bulk data between them.
+    V6 = 6,
 }
 
 impl Version {
     pub const OLDEST: Self = Self::V1;
-    pub const NEWEST: Self = Self::V5;
-    pub const ALL: [Self; 5] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5];
+    pub const NEWEST: Self = Self::V6;
+    pub const ALL: [Self; 6] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6];
 
     #[must_use]
     pub const fn number(self) -> u32 {

@@ -1,15 +1,15 @@
 //! The frames between servers.
 //!
-//! A server sends to another one on two streams: one for [`ConsensusMessage::Append`] and
-//! [`ExecutionMessage`]s, and one with priority for votes and heartbeats. Each stream is ordered,
-//! but messages on one can overtake those on the other, and any message can be lost with the
-//! connection.
+//! A server sends to another one on two streams: one for entries and forwarded work, and one with priority
+//! for signs of life: see [`PeerMessage::is_ordered`]. Each stream is ordered, but messages on one can
+//! overtake those on the other, and any message can be lost with the connection.
 
 use crate::access::Credential;
 use crate::client::{
     NotAdmitted, PluginLogQuery, ReadOutcome, ReadRefusal, RecordingPart, Request, ServerStatus,
 };
 use crate::entry::Entry;
+use crate::handshake::Version;
 use crate::health::ServerHealth;
 use crate::partition::{LoadsQuery, PartitionLoad, RangeSamples};
 use crate::record::StateMeta;
@@ -98,6 +98,19 @@ pub enum PeerMessage {
     },
     /// In place of `Fitness`, since version 5. It also names the servers whose messages arrive at the sender.
     Health(Box<(Fitness, Latencies, Vec<ServerId>)>),
+    /// In place of `Health`, since version 6.
+    HealthReport(Box<HealthReport>),
+}
+
+/// The health of a server, for its peers (rule R69).
+#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct HealthReport {
+    pub fitness: Fitness,
+    pub latencies: Latencies,
+    /// The servers whose messages arrive at the sender.
+    pub links: Vec<ServerId>,
+    /// The round trip within which the sender reaches a majority of the voters, if it reaches one.
+    pub round_trip_ms: Option<u64>,
 }
 
 /// How quick a server is (rule R69).
@@ -128,11 +141,14 @@ pub struct Fitness {
 impl PeerMessage {
     /// Returns whether the ordered stream carries the message. Otherwise, the priority stream does.
     #[must_use]
-    pub const fn is_ordered(&self) -> bool {
-        matches!(
-            self,
-            Self::Consensus(ConsensusMessage::Append { .. }) | Self::Execution(_)
-        )
+    pub fn is_ordered(&self, version: Version) -> bool {
+        match self {
+            Self::Consensus(message) => matches!(message, ConsensusMessage::Append { .. }),
+            // An earlier server takes any acknowledgement of a touch for the answer to a probe. If that
+            // overtook the entries with its requests, it would have them sent again (rule R2).
+            Self::Execution(message) => version < Version::V6 || !message.is_sign_of_life(),
+            _ => false,
+        }
     }
 }
 
@@ -286,8 +302,8 @@ pub struct AttachAttempt {
     pub stream: u64,
 }
 
-/// A message between the execution state machines of two servers. Messages arrive in order, and can
-/// be lost with the stream.
+/// A message between the execution state machines of two servers. Messages arrive in order, except for the
+/// signs of life of clients, and can be lost with the stream.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ExecutionMessage {
     /// Ignored by a server that does not lead.
@@ -300,6 +316,21 @@ pub enum ExecutionMessage {
         zxid: Zxid,
         hash: u64,
     },
+}
+
+impl ExecutionMessage {
+    /// Returns whether the message shows that clients or their server are alive, or acknowledges that. A touch
+    /// without sessions can be a probe, which must stay behind the requests that it asks about (rule R2).
+    #[must_use]
+    pub fn is_sign_of_life(&self) -> bool {
+        match self {
+            Self::ToLeader(touch @ LeaderMessage::Touch { sessions, .. }) => {
+                !sessions.is_empty() || *touch == LeaderMessage::REPORT
+            }
+            Self::ToFrontend(FrontendMessage::TouchAck { sessions, .. }) => !sessions.is_empty(),
+            _ => false,
+        }
+    }
 }
 
 /// A message to the leader from the frontend of a server, which serves the clients there.
@@ -398,12 +429,19 @@ pub struct OpenSessionFor {
 impl LeaderMessage {
     /// Shows the leader that the sender works, even if it has no clients (rule R53). It is a touch
     /// of no session, which leaders of all releases can decode.
-    pub const REPORT: Self = Self::Touch {
-        sequence: 0,
-        arrived: Tick::ZERO,
-        rtt_micros: 0,
-        sessions: Vec::new(),
-    };
+    pub const REPORT: Self = Self::probe(0);
+
+    /// Asks the leader to answer once it has executed the earlier requests (rule R2). It is a touch of no
+    /// session at no time. A leader before protocol 6 answers it after a quorum round.
+    #[must_use]
+    pub const fn probe(sequence: u64) -> Self {
+        Self::Touch {
+            sequence,
+            arrived: Tick::ZERO,
+            rtt_micros: 0,
+            sessions: Vec::new(),
+        }
+    }
 }
 
 /// Identifies a read of a recording, or of loads, at the server that forwards it.
@@ -464,7 +502,8 @@ pub enum FrontendMessage {
         sequence: u64,
         sessions: Vec<SessionId>,
         /// The last transaction that asked an owner to release a partition, among those that the
-        /// leader had applied when the round began (rule R35).
+        /// leader had applied when the round began (rule R35). In the answer to a
+        /// [probe](LeaderMessage::probe), the last transaction that the leader has executed.
         revoked: Zxid,
     },
     /// The reply to `ReadRecording`, `ReadLoads` and `ReadPluginLog`.

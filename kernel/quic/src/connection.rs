@@ -148,7 +148,10 @@ impl Connection {
 
     /// Limits the unacknowledged bytes of all streams.
     pub fn set_send_window(&self, bytes: u64) {
-        self.change(|quic| quic.set_send_window(bytes));
+        let mut state = self.link().lock();
+        state.send_window = Some(bytes);
+        state.quic.set_send_window(bytes);
+        self.link().flush(state);
     }
 
     pub(crate) fn link(&self) -> &Arc<Link> {

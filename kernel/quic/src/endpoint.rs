@@ -166,6 +166,12 @@ impl Endpoint {
         until(&self.router().refused, next).await
     }
 
+    /// Returns the last error of sending to an address, if there was one after `since`.
+    #[must_use]
+    pub fn send_error(&self, address: SocketAddr, since: Instant) -> Option<io::Error> {
+        self.router().socket.errors.last(address, since)
+    }
+
     /// Sends a packet that has no effect unless the host refuses it.
     pub fn probe(&self, address: SocketAddr) {
         self.router().socket.probe(address);

@@ -70,6 +70,8 @@ pub(crate) struct State {
     pub(crate) is_released: bool,
     /// Its place among the driver's deadlines.
     pub(crate) queued_at: Option<u64>,
+    /// The window that a handle has set, which the state machine does not reveal.
+    pub(crate) send_window: Option<u64>,
     waiting: BTreeMap<Wait, Waker>,
 }
 
@@ -108,6 +110,7 @@ impl Link {
                 owes_close: false,
                 is_released: false,
                 queued_at: None,
+                send_window: None,
                 waiting: BTreeMap::new(),
             }),
         })

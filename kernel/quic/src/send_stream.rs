@@ -3,9 +3,11 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use folkmoot_io::congestion::{URGENT_WINDOW_BYTES, wrote_urgent};
 use quinn_proto::{ClosedStream, ConnectionError, FinishError, StreamId, VarInt};
 use tokio::io::AsyncWrite;
 
@@ -19,6 +21,7 @@ pub struct SendStream {
     connection: Connection,
     id: StreamId,
     budget: Budget,
+    is_urgent: AtomicBool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +55,7 @@ impl SendStream {
             connection,
             id,
             budget: Budget::default(),
+            is_urgent: AtomicBool::new(false),
         }
     }
 
@@ -95,13 +99,16 @@ impl SendStream {
         }
     }
 
-    /// Lets this stream send before those with a lower priority. The default is 0.
+    /// Lets this stream send before those with a lower priority. The default is 0. Above that, the stream is
+    /// *urgent*: it is exempt from the connection's [pace](folkmoot_io::pace), and may exceed the window of
+    /// [`Connection::set_send_window`].
     ///
     /// # Errors
     ///
     /// The stream has ended.
     pub fn set_priority(&self, priority: i32) -> Result<(), ClosedStream> {
         let mut state = self.connection.link().lock();
+        self.is_urgent.store(priority > 0, Ordering::Relaxed);
         state.quic.send_stream(self.id).set_priority(priority)
     }
 
@@ -138,8 +145,20 @@ impl SendStream {
         if let Some(error) = &state.error {
             return Poll::Ready(Err(error.clone().into()));
         }
-        Poll::Ready(match write(state.quic.send_stream(self.id)) {
+        let is_urgent = self.is_urgent.load(Ordering::Relaxed);
+        let widened = state.send_window.filter(|_| is_urgent);
+        if let Some(window) = widened {
+            state.quic.set_send_window(window + URGENT_WINDOW_BYTES);
+        }
+        let written = write(state.quic.send_stream(self.id));
+        if let Some(window) = widened {
+            state.quic.set_send_window(window);
+        }
+        Poll::Ready(match written {
             Ok(bytes) => {
+                if is_urgent {
+                    wrote_urgent(state.quic.congestion_state().clone_box(), bytes);
+                }
                 link.flush(state);
                 self.budget.spend(bytes);
                 Ok(bytes)

@@ -3,7 +3,7 @@
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 
-use folkmoot_io::refusals;
+use folkmoot_io::refusals::{self, SendErrors};
 use quinn_proto::Transmit;
 use quinn_udp::{EcnCodepoint, RecvMeta, UdpSocketState};
 
@@ -17,6 +17,7 @@ pub(crate) struct Socket {
     pub(crate) io: UdpSocket,
     pub(crate) state: UdpSocketState,
     pub(crate) is_ipv6: bool,
+    pub(crate) errors: SendErrors,
 }
 
 impl Socket {
@@ -24,6 +25,7 @@ impl Socket {
         Ok(Self {
             state: UdpSocketState::new((&io).into())?,
             is_ipv6: io.local_addr()?.is_ipv6(),
+            errors: SendErrors::default(),
             io,
         })
     }
@@ -47,7 +49,10 @@ impl Socket {
             segment_size: transmit.segment_size,
             src_ip: transmit.src_ip,
         };
-        refusals::send(|| self.state.try_send((&self.io).into(), &packets)).map_err(|_| Full)
+        let attempt = || self.state.try_send((&self.io).into(), &packets);
+        self.errors
+            .send(transmit.destination, attempt)
+            .map_err(|_| Full)
     }
 
     /// Sends an answer that belongs to no connection. If it does not fit, the other side asks again.
@@ -71,6 +76,6 @@ impl Socket {
 
     /// Takes the next error. Returns none for other errors than a refusal.
     pub(crate) fn take_error(&self) -> io::Result<Option<SocketAddr>> {
-        refusals::take(&self.io)
+        self.errors.take(&self.io)
     }
 }

@@ -106,3 +106,21 @@ fn a_writer_that_never_waits_yields() {
         writes.await;
     });
 }
+
+#[test]
+fn r79_a_stream_with_priority_passes_a_full_send_window() {
+    run(async |pair| {
+        let (ours, theirs) = pair.connect().await;
+        ours.set_send_window(0);
+        let mut bulk = ours.open_uni().await.unwrap();
+        let mut urgent = ours.open_uni().await.unwrap();
+        urgent.set_priority(1).unwrap();
+        urgent.write_all(b"alive").await.unwrap();
+        urgent.finish().unwrap();
+        let waiting = pin!(bulk.write_all(b"bulk")).poll(&mut Context::from_waker(Waker::noop()));
+        assert!(waiting.is_pending());
+        let _first = theirs.accept_uni().await.unwrap();
+        let mut second = theirs.accept_uni().await.unwrap();
+        assert_eq!(second.read_to_end(5).await.unwrap(), b"alive");
+    });
+}

@@ -47,8 +47,8 @@ pub enum ConsensusInput {
     TransferLeadership,
 }
 
-/// Passes inputs to consensus, and returns the resulting actions. `now` must have been read after
-/// the inputs were dequeued (rule R8).
+/// Passes inputs to consensus, and returns the resulting actions. `now` is the time on the stage's
+/// [active clock](crate::clock), which must have been read after the inputs were dequeued (rule R8).
 pub fn consensus_turn(
     consensus: &mut Consensus,
     now: Tick,

@@ -6,6 +6,7 @@
 //! A module imports only those before it in this list.
 //!
 //! - [`mutation`]: switches that turn off single rules, to prove that a check notices.
+//! - [`clock`]: time without the server's own pauses, on which it judges others.
 //! - [`log`]: how log records are encoded in segments, and how they are recovered.
 //! - [`checkpoint`]: the interface to the storage that keeps the state between restarts.
 //! - [`consensus`]: Raft, which elects a leader and commits entries.
@@ -16,6 +17,7 @@
 //! reads a clock, draws random numbers, starts a thread, does I/O or iterates in hash order.
 
 pub mod checkpoint;
+pub mod clock;
 pub mod consensus;
 pub mod driver;
 pub mod health;

@@ -78,6 +78,14 @@ impl Fatal {
         reason.as_ref().filter(lasts).map(RunError::to_string)
     }
 
+    /// Returns whether the cluster has cast this server out, so that it gets no further entries.
+    pub(crate) fn is_cast_out(&self) -> bool {
+        matches!(
+            *lock(&self.0.reason),
+            Some(RunError::Removed | RunError::Replaced | RunError::KeyRevoked { .. })
+        )
+    }
+
     /// Takes the reported reason.
     pub(crate) fn take(&self) -> Option<RunError> {
         lock(&self.0.reason).take()

@@ -161,9 +161,13 @@ impl Server {
         drop(self.stop);
         let threads = self.threads;
         let refusal = self.fatal.lasting_reason();
+        let is_cast_out = self.fatal.is_cast_out();
         let joined = tokio::task::spawn_blocking(move || {
             if let Some(reason) = refusal {
                 threads.directory.refuse(&reason);
+            }
+            if is_cast_out {
+                threads.directory.remove_commit_mark();
             }
             threads.join();
         });

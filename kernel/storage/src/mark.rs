@@ -49,13 +49,11 @@ impl MarkFile {
     ) -> io::Result<Self> {
         let open = || {
             let start = start.ok_or_else(|| io::Error::other("the start was not counted"))?;
+            // Each run has a new file. A copy of an earlier run that is restored into it then does not count.
+            let _ = fs::remove_file(&path);
             let mut options = OpenOptions::new();
-            options.write(true).create(true).mode(PRIVATE);
+            options.write(true).create_new(true).mode(PRIVATE);
             let file = patiently(|| options.open(&path))?;
-            // Bytes behind the mark would make each later one invalid.
-            if file.metadata()?.len() > CommitMark::BYTES {
-                file.set_len(0)?;
-            }
             let owner = owner(&file.metadata()?, incarnation, start);
             Ok((file, owner))
         };
@@ -173,6 +171,12 @@ mod tests {
         let copy = directory.path().join("copy");
         fs::copy(&path, &copy).expect("a disk that works");
         assert_eq!(is_exact(&copy, 1), None);
+
+        // The link keeps the inode number from being used again within one tick of the file system's clock.
+        fs::hard_link(&path, directory.path().join("link")).expect("a disk that works");
+        drop(written(&path));
+        fs::copy(&copy, &path).expect("a disk that works");
+        assert_eq!(is_exact(&path, 1), None);
     }
 
     #[test]

@@ -78,6 +78,8 @@ pub(crate) struct Client {
     last_seen: u64,
     /// The number of pings without a reply.
     pings: usize,
+    /// The number of replies to pings that have not arrived yet.
+    early_replies: usize,
     /// Replies to requests that came before the client had a session.
     early: Vec<u8>,
     /// Whether authentication has failed. The connection ends after the refusal.
@@ -205,6 +207,7 @@ impl Client {
             heard: now,
             last_seen: 0,
             pings: 0,
+            early_replies: 0,
             early: Vec::new(),
             is_refused: false,
             waiting: VecDeque::new(),

@@ -81,7 +81,7 @@ impl Lease {
     /// Ends the pause after a ping. Returns what can be sent now.
     pub(crate) fn resume(&mut self, now: Tick) -> Vec<u8> {
         self.is_paused = false;
-        match self.is_open(now) {
+        match self.is_open(now) && !self.held.is_empty() {
             true => {
                 self.sent = now;
                 core::mem::take(&mut self.held)
@@ -131,6 +131,11 @@ impl Lease {
 
     pub(crate) fn is_open(&self, now: Tick) -> bool {
         self.confirmed.is_some_and(|at| now < self.after(at, 1, 3))
+    }
+
+    /// Returns whether the client has received nothing for half of its timeout. It has tried to ping by then.
+    pub(crate) fn is_starving(&self, now: Tick) -> bool {
+        self.held.is_empty() && now >= self.after(self.sent, 1, 2)
     }
 
     fn given_up_at(&self) -> Tick {

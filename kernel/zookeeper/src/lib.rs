@@ -271,6 +271,15 @@ impl Gateway {
         self.note_heard(now, id);
     }
 
+    /// Records that the caller has no room for more of a client's bytes, so that its pings cannot arrive. The
+    /// silence is then not the client's (rule R79). Call this repeatedly while it lasts.
+    pub fn held_back(&mut self, now: Tick, id: StreamId) {
+        if !folkmoot_mutation::is_on(folkmoot_mutation::Mutation::HeldBackIsSilent) {
+            self.with_client(id, |client, shared| client.held_back(now, shared));
+            self.note_heard(now, id);
+        }
+    }
+
     /// Records that bytes of [`Action::Send`] were written to the connection of a client.
     pub fn written(&mut self, now: Tick, id: StreamId, bytes: usize) {
         let mut is_heard = false;

@@ -45,6 +45,7 @@ mod second_thoughts;
 mod servers;
 mod settings;
 mod sharded_kv;
+mod slow_networks;
 mod spare_servers;
 mod standard_plugins;
 mod status;

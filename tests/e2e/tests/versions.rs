@@ -35,7 +35,7 @@ fn servers_with_different_protocol_versions_work_together() {
     let expected = match cluster.leader_of(3) {
         // Version 1 of the protocol does not contain these versions.
         3 => [None, None],
-        _ => [Some(5), Some(1)],
+        _ => [Some(6), Some(1)],
     };
     wait_for_protocols(&cluster, expected);
 
@@ -71,7 +71,7 @@ fn servers_with_different_protocol_versions_work_together() {
         cluster.leader_of(3);
         cluster.cli_of(3).run_ok(&["set", "/by-3", "while away"]);
     }
-    wait_for_protocols(&cluster, [Some(5), Some(5)]);
+    wait_for_protocols(&cluster, [Some(6), Some(6)]);
     let total = cluster.cli().ask(&["call", "/counter", "read"]);
     assert_eq!(total["total"], 3);
     for id in 1..=3 {

@@ -37,6 +37,13 @@ pub(crate) fn round_trip<T: Debug + PartialEq + Frame>(value: &T, version: Versi
     decoded
 }
 
+/// Returns the size of a value on a connection of this version.
+pub(crate) fn frame_bytes(value: &impl Frame, version: Version) -> usize {
+    let mut bytes = Vec::new();
+    frame::encode(value, version, &mut bytes).expect("the value has made a round trip");
+    bytes.len()
+}
+
 /// Returns a full map as it arrives in the oldest version, and adds its records to `sent`.
 ///
 /// # Panics

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use folkmoot_core::execution::{ConnectionId, StreamId};
+use folkmoot_core::mutation::{self, Mutation};
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::partition::MapDetail;
@@ -13,7 +14,7 @@ use folkmoot_replication::log::OpId;
 
 use crate::ambushes::{Ambushes, Opening};
 use crate::bugs::PlantedBug;
-use crate::carriage::{map_without_states, round_trip};
+use crate::carriage::{frame_bytes, map_without_states, round_trip};
 use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::history::History;
@@ -21,6 +22,7 @@ use crate::http::Answer;
 use crate::http::exchanges::Exchanges;
 use crate::invariants::Checks;
 use crate::invariants::departures::Departures;
+use crate::links::{Cargo, Lane, Links, Transit};
 use crate::network::{Network, Parcel, PeerStream};
 use crate::seen::{Event, Seen};
 use crate::server::gateway_thread::ToGateway;
@@ -42,6 +44,8 @@ pub(crate) enum Happening {
     },
     /// A message between servers arrives.
     Parcel(Parcel),
+    /// A packet on a link takes its next step.
+    Packet(Transit),
     /// A server notices that the connection to a peer broke.
     PeerLost { server: ServerId, peer: ServerId },
     /// A packet arrives that checks whether the leader's process still runs.
@@ -118,6 +122,8 @@ pub(crate) struct Ctx {
     pub(crate) now: Moment,
     pub(crate) queue: Queue<Happening>,
     pub(crate) network: Network,
+    /// Without links, the size of a message delays nothing. They carry nothing to a server that is down.
+    pub(crate) links: Option<Links>,
     pub(crate) wires: Wires,
     pub(crate) roads: Roads,
     pub(crate) exchanges: Exchanges,
@@ -153,13 +159,85 @@ impl Ctx {
             self.seen.count(Event::OlderProtocol);
         }
         let message = round_trip(&message, version);
-        let stream = match message.is_ordered() {
+        let is_held_up = mutation::is_on(Mutation::TouchesBehindBulk)
+            && matches!(message, PeerMessage::Execution(_));
+        let stream = match message.is_ordered(version) || is_held_up {
             true => PeerStream::Ordered,
             false => PeerStream::Priority,
         };
-        for (at, parcel) in self.network.send(self.now, stream, pair, message) {
-            self.queue.push(at, Happening::Parcel(parcel));
+        let Some(parcel) = self.network.pack(self.now, stream, pair, message) else {
+            return;
+        };
+        let Some(links) = self
+            .links
+            .as_mut()
+            .filter(|_| self.services.contains_key(&pair.1))
+        else {
+            return self.deliver(Cargo::Message(parcel));
+        };
+        let lane = match stream {
+            PeerStream::Ordered => Lane::Ordered,
+            PeerStream::Priority => Lane::Priority,
+        };
+        let bytes = frame_bytes(&parcel.message, version);
+        links.send(self.now, pair, lane, bytes, Cargo::Message(parcel));
+        self.schedule_packets();
+    }
+
+    /// Sends a snapshot over the links. Without links, it `takes` so many microseconds.
+    pub(crate) fn send_snapshot(&mut self, parcel: Box<SnapshotParcel>, takes: u64) {
+        let Some(links) = self
+            .links
+            .as_mut()
+            .filter(|_| self.services.contains_key(&parcel.to))
+        else {
+            return self
+                .queue
+                .push(self.now.plus_micros(takes), Happening::Snapshot(parcel));
+        };
+        let (pair, bytes) = ((parcel.from, parcel.to), parcel.bytes());
+        links.send(
+            self.now,
+            pair,
+            Lane::Snapshot,
+            bytes,
+            Cargo::Snapshot(parcel),
+        );
+        self.schedule_packets();
+    }
+
+    pub(crate) fn move_packet(&mut self, transit: Transit) {
+        let links = self.links.as_mut().expect("only links have packets");
+        for cargo in links.handle(self.now, transit) {
+            self.deliver(cargo);
         }
+        self.schedule_packets();
+    }
+
+    fn schedule_packets(&mut self) {
+        for (at, transit) in self.links.iter_mut().flat_map(Links::take_due) {
+            self.queue.push(at, Happening::Packet(transit));
+        }
+    }
+
+    fn deliver(&mut self, cargo: Cargo) {
+        match cargo {
+            Cargo::Message(parcel) => {
+                for (at, parcel) in self.network.carry(self.now, parcel) {
+                    self.queue.push(at, Happening::Parcel(parcel));
+                }
+            }
+            Cargo::Snapshot(parcel) => self.queue.push(self.now, Happening::Snapshot(parcel)),
+        }
+    }
+
+    /// Returns the round trip that a server's transport would report for a peer.
+    pub(crate) fn round_trip_ms(&self, pair: (ServerId, ServerId)) -> Option<u64> {
+        let on_links = match &self.links {
+            Some(links) => links.round_trip_micros(pair)?,
+            None => 0,
+        };
+        Some((on_links + self.network.round_trip_micros()) / 1000)
     }
 
     /// Schedules the faults, if any, that this world has for such a moment.
@@ -180,6 +258,13 @@ impl Ctx {
     pub(crate) fn break_connection(&mut self, a: ServerId, b: ServerId) {
         let broken = self.network.break_connection(self.now, a, b);
         self.seen.count(Event::LinkBroken);
+        let lost = self.links.as_mut().map(|links| links.disconnect(a, b));
+        for cargo in lost.into_iter().flatten() {
+            // Its receiver finds it incomplete, and its sender learns of that.
+            if let Cargo::Snapshot(_) = cargo {
+                self.deliver(cargo);
+            }
+        }
         for (server, peer, at) in broken.detected {
             self.queue.push(at, Happening::PeerLost { server, peer });
         }

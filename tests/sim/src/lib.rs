@@ -25,6 +25,7 @@ mod hashes;
 mod history;
 mod http;
 mod invariants;
+mod links;
 mod network;
 mod oracle;
 mod policies;
@@ -51,7 +52,7 @@ pub use run::{Report, run_seed, run_seeds};
 pub use seen::{Event, Seen};
 pub use time::Moment;
 pub use violation::Violation;
-pub use world::slow_disks::{Outcome, run_slow_disks};
+pub use world::slowness::{Outcome, run_slow_disks, run_slow_links};
 
 /// The parts of a server that run the kernel's real code; small models replace the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! `folkmoot-sim`: runs the simulator from the command line.
 
 mod mutants;
-mod slow_disks;
+mod slowness;
 mod soak;
 
 use std::io::Write as _;
@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
-use folkmoot_sim::{Layers, Options, Reached, Report, Seen, run_seed, run_seeds};
+use folkmoot_sim::{Layers, Options, Reached, Report, Seen, run_seed, run_seeds, scenarios};
 
 /// Worlds make many small allocations, for which the system's allocator is slower.
 #[global_allocator]
@@ -53,16 +53,15 @@ enum Command {
         world: WorldArguments,
     },
     /// Run worlds with slow disks, and check their progress during the faults.
-    SlowDisks {
-        /// Range of seeds, `A..B`, without B.
-        #[arg(long, default_value = "0..100", value_parser = parse_range)]
-        seeds: std::ops::Range<u64>,
-        /// Run them again without each remedy, and fail if one gains nothing.
-        #[arg(long)]
-        remedies: bool,
-        /// Print every event.
-        #[arg(long)]
-        verbose: bool,
+    SlowDisks(SlowArguments),
+    /// Do the same with thin, distant and lossy links, large values and shared pauses.
+    SlowLinks(SlowArguments),
+    /// Run the scenarios whose name or rule contains a text.
+    Scenarios {
+        text: String,
+        /// Switch on this mutation, to see how they fail.
+        #[arg(long, value_parser = mutants::parse)]
+        mutation: Option<folkmoot_core::mutation::Mutation>,
     },
     /// Run each seed twice and compare the trace hashes, which must be equal.
     Meta {
@@ -89,6 +88,19 @@ enum Command {
         /// Search for these mutations only, and do not write the page.
         names: Vec<String>,
     },
+}
+
+#[derive(Args)]
+struct SlowArguments {
+    /// Range of seeds, `A..B`, without B.
+    #[arg(long, default_value = "0..100", value_parser = parse_range)]
+    seeds: std::ops::Range<u64>,
+    /// Run them again without each remedy, and fail if one gains nothing.
+    #[arg(long)]
+    remedies: bool,
+    /// Print every event.
+    #[arg(long)]
+    verbose: bool,
 }
 
 #[derive(Args, Clone, Copy)]
@@ -142,11 +154,18 @@ fn main() -> ExitCode {
             }
             run(seeds, threads, keep_going, &world.options(false))
         }
-        Command::SlowDisks {
-            seeds,
-            remedies,
-            verbose,
-        } => slow_disks::run(&seeds, remedies, verbose),
+        Command::SlowDisks(it) => {
+            slowness::run(&slowness::DISKS, &it.seeds, it.remedies, it.verbose)
+        }
+        Command::SlowLinks(it) => {
+            slowness::run(&slowness::LINKS, &it.seeds, it.remedies, it.verbose)
+        }
+        Command::Scenarios { text, mutation } => {
+            if let Some(mutation) = mutation {
+                folkmoot_core::mutation::switch_on(mutation);
+            }
+            run_scenarios(&text)
+        }
         Command::Soak { hours, worlds } => soak::run(soak::Length {
             time: Duration::from_secs_f64(hours * 3600.0),
             worlds,
@@ -199,6 +218,24 @@ fn run(
         done as f64 / elapsed
     );
     exit(failures == 0)
+}
+
+fn run_scenarios(text: &str) -> ExitCode {
+    let chosen = scenarios::all().filter(|it| it.name.contains(text) || it.rule == text);
+    let results = chosen.map(|scenario| {
+        let result = (scenario.run)();
+        println!(
+            "{}: {}",
+            scenario.name,
+            result.as_ref().err().map_or("holds", String::as_str)
+        );
+        result.is_ok()
+    });
+    let results = Vec::from_iter(results);
+    if results.is_empty() {
+        eprintln!("no scenario has {text:?} in its name, or as its rule");
+    }
+    exit(!results.is_empty() && !results.contains(&false))
 }
 
 fn one(seed: u64, options: &Options) -> ExitCode {

@@ -121,27 +121,34 @@ impl Network {
         version.unwrap_or(Version::NEWEST)
     }
 
-    /// Sends `message` and returns its arrivals: none if it is lost or held, and two if it is
-    /// duplicated.
-    pub(crate) fn send(
+    /// Returns the parcel for a message, or none while the connection is down.
+    pub(crate) fn pack(
         &mut self,
         now: Moment,
         stream: PeerStream,
         (from, to): (ServerId, ServerId),
         message: PeerMessage,
-    ) -> Vec<(Moment, Parcel)> {
+    ) -> Option<Parcel> {
         let connection = *self.connection(from, to);
-        if now < connection.up_at {
-            return Vec::new();
-        }
-        let parcel = Parcel {
+        (now >= connection.up_at).then_some(Parcel {
             from,
             to,
             stream,
             epoch: connection.epoch,
             message,
-        };
-        self.carry(now, parcel)
+        })
+    }
+
+    /// Returns the typical round trip.
+    pub(crate) fn round_trip_micros(&self) -> u64 {
+        2 * self.delay_and_loss().0
+    }
+
+    fn delay_and_loss(&self) -> (u64, u64) {
+        match self.storm {
+            true => (self.conditions.delay * 4, self.conditions.loss + 80),
+            false => (self.conditions.delay, self.conditions.loss),
+        }
     }
 
     pub(crate) fn refuses_checks(&self) -> bool {
@@ -224,11 +231,9 @@ impl Network {
         self.conditions.delay = self.conditions.delay.min(4_000);
     }
 
-    fn carry(&mut self, now: Moment, parcel: Parcel) -> Vec<(Moment, Parcel)> {
-        let (delay, loss) = match self.storm {
-            true => (self.conditions.delay * 4, self.conditions.loss + 80),
-            false => (self.conditions.delay, self.conditions.loss),
-        };
+    /// Returns the arrivals of a parcel: none if it is held, and two if it is duplicated.
+    pub(crate) fn carry(&mut self, now: Moment, parcel: Parcel) -> Vec<(Moment, Parcel)> {
+        let (delay, loss) = self.delay_and_loss();
         let mut delay = self.dice.delay(delay);
         if self.dice.chance(loss) {
             delay += self.dice.between(10_000, 300_000);
@@ -275,6 +280,19 @@ mod tests {
 
     fn message(term: u64) -> PeerMessage {
         PeerMessage::Consensus(ConsensusMessage::TimeoutNow { term: Term(term) })
+    }
+
+    impl Network {
+        fn send(
+            &mut self,
+            now: Moment,
+            stream: PeerStream,
+            pair: (ServerId, ServerId),
+            message: PeerMessage,
+        ) -> Vec<(Moment, Parcel)> {
+            let parcel = self.pack(now, stream, pair, message);
+            self.carry(now, parcel.expect("the connection is up"))
+        }
     }
 
     fn calm_network() -> Network {

@@ -42,6 +42,7 @@ mod sessions;
 mod sharing;
 mod sick_members;
 mod slow_disks;
+mod slow_links;
 mod stops;
 mod successions;
 mod team_policies;
@@ -86,7 +87,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R19" => consensus::a_new_commit_index_is_sent_immediately,
     "R19" => consensus::a_server_gives_way_to_a_rival_once,
     "R19" => consensus::a_leader_without_a_quorum_steps_down,
-    "R8" => consensus::contact_counts_from_sending,
+    "R8" => consensus::a_late_answer_counts_as_contact,
     "R8" => consensus::a_silence_from_before_the_election_gets_a_length,
     "R17" => consensus::a_vote_waits_for_the_disk,
     "R18" => consensus::an_earlier_terms_entry_is_not_counted,
@@ -361,6 +362,18 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R69" => slow_disks::spikes_on_all_disks_do_not_move_the_lead_around,
     "R69" => slow_disks::a_fault_that_follows_the_lead_moves_it_ever_more_rarely,
     "R69" => slow_disks::a_leader_that_hangs_beside_slow_followers_gives_way,
+    "R78" => slow_disks::shared_pauses_cause_no_election,
+    "R69" => slow_disks::a_leader_that_is_paused_again_and_again_gives_way,
+    "R79" => slow_links::a_catch_up_leaves_room_for_heartbeats_and_writes,
+    "R79" => slow_links::a_large_value_stops_no_other_client,
+    "R79" => consensus::waiting_reads_leave_room_for_leases,
+    "R79" => slow_links::heartbeats_pass_while_a_queue_drains,
+    "R79" => gateway::a_client_whose_pings_cannot_be_read_stays,
+    "R79" => slow_links::other_traffic_starves_no_write,
+    "R79" => sessions::a_follower_forwards_only_what_its_link_can_hold,
+    "R19" => slow_links::timeouts_outlast_the_losses_of_a_distant_link,
+    "R69" => slow_links::a_late_leader_gives_way_to_a_quicker_majority,
+    "R69" => slow_links::a_leader_keeps_its_clients_during_a_slow_commit,
     "R70" => replacements::only_a_related_recipe_takes_over_holders,
     "R70" => replacements::a_replacement_needs_the_expected_version,
     "R70" => replacements::endless_migrations_leave_time_for_others,

@@ -7,7 +7,7 @@ mod faults;
 mod operator;
 mod progress;
 mod restore;
-pub(crate) mod slow_disks;
+pub(crate) mod slowness;
 pub(crate) mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +37,7 @@ use crate::invariants::at_end::{self, Due};
 use crate::invariants::audit::Audit;
 use crate::invariants::departures::Departures;
 use crate::invariants::grants::{Claim, Resource};
+use crate::links::Links;
 use crate::network::{Network, Parcel};
 use crate::seen::{Event, Seen};
 use crate::server::{CLUSTER, Server, SnapshotParcel, ToExecution, ToLog};
@@ -99,7 +100,9 @@ impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
         let mut dice = Dice::new(seed, "world");
         let voters = dice.pick(&[1, 3, 3, 3, 3, 5]).copied().unwrap_or(3);
-        Self::with_voters(seed, options, voters, dice)
+        let mut world = Self::with_voters(seed, options, voters, dice);
+        world.ctx.links = Links::draw(seed, world.operator.servers());
+        world
     }
 
     fn with_voters(seed: u64, options: &Options, voters: u64, mut dice: Dice) -> Self {
@@ -139,6 +142,7 @@ impl World {
                 now: Moment::START,
                 queue: Queue::new(),
                 network: Network::new(seed, operator.servers()),
+                links: None,
                 wires: Wires::new(seed),
                 roads: Roads::new(seed),
                 exchanges: Exchanges::new(seed, heal_at),
@@ -247,6 +251,7 @@ impl World {
                 return servers[place(server)].turn(ctx, life, thread);
             }
             Happening::Parcel(parcel) => self.parcel(parcel),
+            Happening::Packet(transit) => self.ctx.move_packet(transit),
             Happening::PeerLost { server, peer } => {
                 let input = ExecutionInput::PeerStreamLost(peer);
                 self.server(server)
@@ -489,7 +494,7 @@ impl World {
         let incarnation = self.servers[place(from)].incarnation();
         let level = self.servers[place(from)].feature_level();
         self.servers[place(to)].set_peer_level(from, level);
-        self.servers[place(to)].note_message(self.ctx.now, from, &message);
+        self.servers[place(to)].note_message(from, &message);
         match message {
             PeerMessage::Consensus(message) => {
                 let input = ConsensusInput::Message(from, incarnation, message);
@@ -501,6 +506,7 @@ impl World {
             | PeerMessage::Report(_)
             | PeerMessage::Keys { .. }
             | PeerMessage::Health(_)
+            | PeerMessage::HealthReport(_)
             | PeerMessage::Fitness(_) => {}
             PeerMessage::Execution(_) if self.servers[place(to)].replaced(from, incarnation) => {}
             PeerMessage::Execution(message) => {

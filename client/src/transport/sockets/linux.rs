@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use folkmoot_io::refusals;
+use folkmoot_io::refusals::{self, SendErrors};
 use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
@@ -26,7 +26,8 @@ struct Socket {
     state: UdpSocketState,
     /// The last packet did not fit. Its connection asks for [`Writable`] next.
     was_full: AtomicBool,
-    errors: AbortHandle,
+    errors: Arc<SendErrors>,
+    reading_errors: AbortHandle,
 }
 
 pub(super) fn wrap(socket: UdpSocket, refusals: Refusals) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -37,8 +38,11 @@ pub(super) fn wrap(socket: UdpSocket, refusals: Refusals) -> io::Result<Arc<dyn 
     #[expect(unsafe_code, reason = "tokio's own socket has no choice of interest")]
     // SAFETY: The socket owns its descriptor, and nothing closes or replaces it behind the `Arc`.
     let io = Arc::new(unsafe { AsyncFd::register_with_interest(socket, interest) }?);
+    let errors = Arc::new(SendErrors::default());
+    let reading_errors = tokio::spawn(read_errors(io.clone(), errors.clone(), refusals));
     Ok(Arc::new(Socket {
-        errors: tokio::spawn(read_errors(io.clone(), refusals)).abort_handle(),
+        errors,
+        reading_errors: reading_errors.abort_handle(),
         io,
         state,
         was_full: AtomicBool::new(false),
@@ -47,13 +51,13 @@ pub(super) fn wrap(socket: UdpSocket, refusals: Refusals) -> io::Result<Arc<dyn 
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        self.errors.abort();
+        self.reading_errors.abort();
     }
 }
 
 /// Reads errors even while nothing waits for one, because they take the room of received packets.
-async fn read_errors(io: Arc<AsyncFd<UdpSocket>>, refusals: Refusals) {
-    while let Ok(refused) = io.async_io(Interest::ERROR, refusals::take).await {
+async fn read_errors(io: Arc<AsyncFd<UdpSocket>>, errors: Arc<SendErrors>, refusals: Refusals) {
+    while let Ok(refused) = io.async_io(Interest::ERROR, |io| errors.take(io)).await {
         if let Some(address) = refused {
             let _ = refusals.0.send(address);
         }
@@ -69,7 +73,9 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        refusals::send(|| self.state.try_send(self.io.get_ref().into(), transmit))
+        let attempt = || self.state.try_send(self.io.get_ref().into(), transmit);
+        self.errors
+            .send(transmit.destination, attempt)
             .inspect_err(|_| self.was_full.store(true, Ordering::Relaxed))
     }
 

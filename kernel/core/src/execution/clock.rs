@@ -1,8 +1,7 @@
-//! The two clocks of a leader: the log clock, and the clock that sessions expire by.
+//! The log clock of a leader, and the record of its stalls, which failure detectors receive.
 
 use folkmoot_proto::{LogTime, Tick};
-
-use crate::mutation::{self, Mutation};
+use folkmoot_replication::clock::PULSE_MS;
 
 /// The longest time without a transaction while a deadline is pending. A leader change loses at most this.
 pub(super) const RECORD_MS: u64 = 2_000;
@@ -32,22 +31,6 @@ impl LogClock {
     pub(super) fn tick_of(self, time: LogTime) -> Tick {
         self.since.plus_millis(time.0.saturating_sub(self.base.0))
     }
-}
-
-/// The longest interval between two readings that counts in full, in milliseconds. A leader with
-/// sessions reads the clock at least this often, so that a longer interval means that its process
-/// was stalled.
-pub(super) const PULSE_MS: u64 = 100;
-
-/// The leader's monotonic clock without the stalls of its own process (rule R16). An interval
-/// between two readings counts as at most [`PULSE_MS`]. If a stall keeps the leader from receiving
-/// heartbeats, it thereby extends the deadlines of the sessions. This clock never runs faster than
-/// the monotonic clock.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ActiveClock {
-    active: Tick,
-    seen: Tick,
-    health: Health,
 }
 
 /// Recent delays and stalls of a leader's process. Times are those of the active clock.
@@ -80,7 +63,8 @@ impl Health {
         self.stall.map_or(u64::MAX, since)
     }
 
-    fn record_interval(&mut self, gap_ms: u64, active: Tick) {
+    /// Records the time between two readings of the clock.
+    pub(super) fn record_interval(&mut self, gap_ms: u64, active: Tick) {
         let lag_ms = gap_ms.saturating_sub(PULSE_MS / 2);
         if lag_ms > 0 && lag_ms >= self.lag_ms(active) {
             self.lag = Some((lag_ms, active));
@@ -88,40 +72,6 @@ impl Health {
         if gap_ms > PULSE_MS {
             self.stall = Some((gap_ms, active));
         }
-    }
-}
-
-impl ActiveClock {
-    /// Creates a clock that starts at `now`.
-    pub(super) fn starting(now: Tick) -> Self {
-        Self {
-            active: Tick::ZERO,
-            seen: now,
-            health: Health::default(),
-        }
-    }
-
-    pub(super) fn health(&self) -> Health {
-        self.health
-    }
-
-    /// Returns the active time.
-    pub(super) fn now(&self) -> Tick {
-        self.active
-    }
-
-    /// Advances the clock to a time of the monotonic clock. Returns the milliseconds since the last
-    /// one.
-    pub(super) fn advance(&mut self, now: Tick) -> u64 {
-        let gap = now.0.saturating_sub(self.seen.0);
-        let counted = match mutation::is_on(Mutation::PauseAgesSessions) {
-            true => gap,
-            false => gap.min(PULSE_MS * 1000),
-        };
-        self.active = Tick(self.active.0.saturating_add(counted));
-        self.seen = self.seen.max(now);
-        self.health.record_interval(gap / 1000, self.active);
-        gap / 1000
     }
 }
 
@@ -139,27 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn r16_a_stall_of_the_own_process_does_not_age_sessions() {
-        let mut clock = ActiveClock::starting(Tick(1_000));
-        clock.advance(Tick(51_000));
-        assert_eq!(clock.now(), Tick(50_000));
-        clock.advance(Tick(10_051_000));
-        assert_eq!(clock.now(), Tick(150_000));
-        clock.advance(Tick(10_051_000));
-        assert_eq!(clock.now(), Tick(150_000));
-    }
-
-    #[test]
-    fn active_clock_records_delays_and_stalls() {
-        let mut clock = ActiveClock::starting(Tick(0));
-        clock.advance(Tick(50_000));
-        let health = clock.health();
+    fn delays_and_stalls_are_recorded() {
+        let mut health = Health::default();
+        health.record_interval(50, Tick(50_000));
         assert_eq!((health.lag_ms(Tick(50_000)), health.stall_ms()), (0, 0));
         assert_eq!(health.since_stall_ms(Tick(50_000)), u64::MAX);
-        clock.advance(Tick(130_000));
-        clock.advance(Tick(4_130_000));
-        let active = clock.now();
-        let health = clock.health();
+        health.record_interval(80, Tick(130_000));
+        let active = Tick(230_000);
+        health.record_interval(4_000, active);
         assert_eq!((health.lag_ms(active), health.stall_ms()), (3_950, 4_000));
         assert_eq!(health.since_stall_ms(active.plus_millis(7)), 7);
         assert_eq!(health.lag_ms(active.plus_millis(LAG_MS)), 0);

@@ -26,6 +26,7 @@ former!(enum PeerMessage = crate::peer::PeerMessage {
     Fitness(fitness: crate::peer::Fitness),
     Keys { own: Digest, revoked: Vec<Digest>, },
     Health(report: Box<(crate::peer::Fitness, crate::peer::Latencies, Vec<ServerId>)>),
+    HealthReport(report: Box<crate::peer::HealthReport>),
 });
 
 former!(enum ConsensusMessage = crate::peer::ConsensusMessage {

@@ -40,6 +40,7 @@ pub(super) const GATED: &[&str] = &[
     "PeerMessage::AskReport",
     "PeerMessage::Fitness",
     "PeerMessage::Health",
+    "PeerMessage::HealthReport",
     "PeerMessage::Keys",
     "PeerMessage::Room",
     "PeerProcess",

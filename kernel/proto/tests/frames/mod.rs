@@ -110,6 +110,13 @@ fn add_frames_of_slow_disks(frames: &mut Samples) {
         PeerMessage::Health(Box::new((FITNESS, latencies, vec![ServerId(5)]))),
         PeerMessage::Execution(ExecutionMessage::ToLeader(ceilings)),
     ]);
+    let report = folkmoot_proto::peer::HealthReport {
+        fitness: FITNESS,
+        latencies,
+        links: vec![ServerId(5)],
+        round_trip_ms: Some(6),
+    };
+    frames.extend([PeerMessage::HealthReport(Box::new(report))]);
     frames.extend([ControlReply::Unfit { is_present: true }]);
     frames.extend([ControlReply::ServerLinks(vec![ServerId(5)])]);
 }

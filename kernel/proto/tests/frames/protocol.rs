@@ -14,8 +14,9 @@ pub(super) const TYPES: &str = "types.txt";
 
 /// The first release of each version. For a new version, enter the number of the next release. The version
 /// counts as released unless the changelog calls that release "unreleased".
-const FIRST_RELEASES: [&str; Version::ALL.len()] =
-    ["6c3d24b", "6c3d24b", "c9ed6cbd", "52391498", "88c3e5c3"];
+const FIRST_RELEASES: [&str; Version::ALL.len()] = [
+    "6c3d24b", "6c3d24b", "c9ed6cbd", "52391498", "88c3e5c3", "0.1.3",
+];
 
 pub(super) fn is_released(version: Version) -> bool {
     static CHANGELOG: LazyLock<String> = LazyLock::new(|| {

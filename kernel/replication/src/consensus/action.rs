@@ -22,8 +22,8 @@ pub struct ConsensusConfig {
     pub incarnation: Incarnation,
     /// A number that is unique to this run of the process (rule R20).
     pub run: u64,
-    /// A follower waits between one and two election timeouts before it starts an election (Raft
-    /// §5.2).
+    /// On a quick network, a follower waits between one and two election timeouts before it starts an
+    /// election (Raft §5.2). Longer round trips extend that.
     pub election_timeout_ms: u64,
     /// The interval between two heartbeats of a leader.
     pub heartbeat_ms: u64,
@@ -293,9 +293,10 @@ pub struct PeerProgress {
     pub server: ServerId,
     /// The last entry known to be durable on the peer.
     pub match_index: LogIndex,
-    /// Milliseconds since the leader sent the newest heartbeat or append that the peer has answered
-    /// in this term.
+    /// Milliseconds since the peer's last answer as a voting server in this term.
     pub last_contact_ms: Option<u64>,
+    /// Whether that answer is so recent that the peer counts as working.
+    pub is_up: bool,
     /// Without such a contact, the milliseconds for which the leader has waited for an answer.
     pub awaited_ms: Option<u64>,
     /// The last entry that the peer has applied, as it reported in its last answer to a heartbeat.

@@ -19,12 +19,33 @@ impl Consensus {
         self.may_vote() && self.membership.latest().is_voter(self.config.server)
     }
 
-    /// Restarts the election timer with a random timeout between one and two election timeouts
-    /// (Raft §5.2).
+    /// Records the round trip to a peer, as the transport has measured it.
+    pub fn set_round_trip(&mut self, peer: ServerId, millis: u64) {
+        self.round_trips.set(peer, millis);
+    }
+
+    /// Returns the round trip within which this server reaches a majority, among the peers that `are_up`.
+    pub(crate) fn round_trip_to_majority(&self, are_up: impl Fn(ServerId) -> bool) -> Option<u64> {
+        self.round_trips
+            .to_majority(self.membership.latest(), are_up)
+    }
+
+    /// Restarts the election timer with a random timeout (Raft §5.2). It follows the round trip to those
+    /// that this server waits for: its leader, or else a majority.
     pub(super) fn postpone_election(&mut self) {
-        let timeout_us = self.config.election_timeout_ms.saturating_mul(1000).max(1);
-        let wait_us = timeout_us + self.rng.next_u64() % timeout_us;
-        self.election_deadline.0 = self.now.0.saturating_add(wait_us);
+        let round_trip_ms = match self.leader() {
+            Some(leader) => self.round_trips.to_peer(leader),
+            None => self.round_trip_to_majority(|_| true).unwrap_or(0),
+        };
+        let spread_us = self
+            .round_trips
+            .spread_ms(round_trip_ms)
+            .saturating_mul(1000);
+        let random_us = self.rng.next_u64() % spread_us.max(1);
+        let earliest = self
+            .now
+            .plus_millis(self.round_trips.timeout_ms(round_trip_ms));
+        self.election_deadline = Tick(earliest.0.saturating_add(random_us));
     }
 
     /// Ends the election timer within one heartbeat interval. Several followers usually do this at
@@ -392,25 +413,26 @@ impl Consensus {
         });
     }
 
-    /// Returns whether a leader has been in contact within one election timeout. This is always
-    /// true on the leader itself, because `check_quorum` has just run.
+    /// Returns whether a leader has been in contact within its timeout. This is always true on the leader
+    /// itself, because `check_quorum` has just run.
     fn has_live_leader(&self) -> bool {
-        match &self.role {
-            RoleState::Leader(_) => true,
-            _ => {
-                self.leader().is_some() && self.following.has_contact_within(&self.config, self.now)
-            }
-        }
+        let contact = self.leader().zip(self.following.last_contact);
+        let is_recent =
+            |(leader, at)| self.now.millis_since(at) < self.round_trips.patience_ms(leader);
+        self.leads() || contact.is_some_and(is_recent)
     }
 
-    /// Steps down if no quorum has answered this leader for one election timeout (rule R19, thesis
-    /// §6.2). Contact counts from the time at which the answered round was sent (rule R8).
+    /// Steps down if a quorum has stopped answering (rule R19, thesis §6.2). Its heartbeats would otherwise keep
+    /// the followers from electing a leader that works.
+    ///
+    /// A late answer counts like any other. No rule of safety depends on this check: commits, reads and leases
+    /// each need answers to their own entry or round, which a deposed leader cannot get.
     pub(super) fn check_quorum(&mut self) {
         if mutation::is_on(Mutation::StayWithoutQuorum) {
             return;
         }
         if let RoleState::Leader(leader) = &self.role
-            && !leader.has_contact(&self.config, self.membership.latest(), self.now)
+            && !leader.has_contact(&self.round_trips, self.membership.latest(), self.now)
         {
             self.note_end_of_leader(Cause::NoQuorum);
             self.become_follower(self.term, None);

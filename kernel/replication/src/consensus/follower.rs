@@ -6,7 +6,7 @@ use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 
 use super::role_change::{Cause, Change};
 use super::validation::{are_of_leader, stop_for_lost_safety};
-use super::{Action, Consensus, ConsensusConfig, RoleState};
+use super::{Action, Consensus, RoleState};
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
 
@@ -52,11 +52,6 @@ impl FollowerState {
         if mutation::is_on(Mutation::AnnouncementOutlastsTerm) {
             self.leader_durable = former.leader_durable;
         }
-    }
-
-    pub(super) fn has_contact_within(&self, config: &ConsensusConfig, now: Tick) -> bool {
-        self.last_contact
-            .is_some_and(|at| now.millis_since(at) < config.election_timeout_ms)
     }
 }
 

@@ -12,10 +12,14 @@ use super::membership::{Leading, Step};
 use super::progress::Progress;
 use super::role_change::{Cause, Change, Handicap};
 use super::{Consensus, ConsensusEvent, RoleState};
+use crate::mutation::{self, Mutation};
 
 /// Election timeouts for which a server must have led before a full disk makes it transfer its
 /// leadership. By then, its followers have reported their room.
 const LEADERSHIP_TIMEOUTS_MIN: u64 = 4;
+
+/// The round trips of a transfer, beyond an election timeout: for the last entries, and for the election.
+const TRANSFER_ROUND_TRIPS: u64 = 3;
 
 /// The state of consensus, for the judgement of this server's health.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +29,8 @@ pub(crate) struct Vitals {
     /// The voters that answer this leader, each with whether its disk has room.
     pub(crate) followers: Vec<(ServerId, bool)>,
     pub(crate) election_timeout_ms: u64,
+    /// The age of the newest round that a quorum has answered, if this server leads.
+    pub(crate) lateness_ms: u64,
     pub(crate) commit: LogIndex,
     /// Whether the log has later entries than `commit`.
     pub(crate) awaits_commit: bool,
@@ -45,6 +51,8 @@ pub(super) struct Transfer {
     /// The time at which the transfer is abandoned.
     deadline: Tick,
     is_requested: bool,
+    /// Whether the election is requested at the deadline, even if the target lacks entries.
+    is_forced: bool,
 }
 
 impl Consensus {
@@ -96,6 +104,7 @@ impl Consensus {
             leader,
             now,
             commit,
+            round_trips: &self.round_trips,
         })
     }
 
@@ -145,8 +154,13 @@ impl Consensus {
             return;
         };
         let (latest, timeout_ms) = (self.membership.latest(), self.config.election_timeout_ms);
-        let has_room = |peer: &Progress| peer.has_room(leader.since, self.now, timeout_ms);
-        let allowed = leader.quorum_value(latest, self.has_room, has_room) == Some(true);
+        let has_room = |peer, progress: &Progress| {
+            progress.has_room(leader.since, self.now, self.round_trips.patience_ms(peer))
+        };
+        let allowed = latest.has_quorum(|server| match leader.peers.get(&server) {
+            Some(progress) => has_room(server, progress),
+            None => server == self.config.server && self.has_room,
+        });
         let is_settled =
             self.now.millis_since(leader.since) >= LEADERSHIP_TIMEOUTS_MIN * timeout_ms;
         let leaves = !self.has_room && allowed && is_settled;
@@ -162,7 +176,7 @@ impl Consensus {
     }
 
     /// Transfers leadership to `target`, or to the most up-to-date peer. Proposals are refused
-    /// until the transfer ends; it is abandoned after one election timeout. Does nothing if this
+    /// until the transfer ends; it is abandoned if the target is not elected in time. Does nothing if this
     /// server does not lead, or is already transferring its leadership.
     pub fn transfer_leadership(&mut self, now: Tick, target: Option<ServerId>) {
         self.begin(now);
@@ -185,10 +199,13 @@ impl Consensus {
     pub(crate) fn take_vitals(&mut self) -> Vitals {
         let (latest, timeout_ms) = (self.membership.latest(), self.config.election_timeout_ms);
         let mut followers = Vec::new();
+        let mut lateness_ms = 0;
         if let RoleState::Leader(leader) = &self.role {
+            lateness_ms = leader.lateness_ms(latest, self.now);
             for (&peer, progress) in &leader.peers {
-                if latest.stays_voter(peer) && self.is_reachable(progress) {
-                    followers.push((peer, progress.has_room(leader.since, self.now, timeout_ms)));
+                let patience_ms = self.round_trips.patience_ms(peer);
+                if latest.stays_voter(peer) && progress.is_up(self.now, patience_ms) {
+                    followers.push((peer, progress.has_room(leader.since, self.now, patience_ms)));
                 }
             }
         }
@@ -197,6 +214,7 @@ impl Consensus {
             voters: latest.voters().to_vec(),
             followers,
             election_timeout_ms: timeout_ms,
+            lateness_ms,
             commit: self.commit,
             awaits_commit: self.log.last_index() > self.commit,
             is_overtaken: self.commit > self.out.durable(),
@@ -207,16 +225,19 @@ impl Consensus {
         }
     }
 
-    fn is_reachable(&self, peer: &Progress) -> bool {
-        peer.contact
-            .is_some_and(|at| self.now.millis_since(at) < self.config.election_timeout_ms)
-    }
-
     pub(super) fn begin_transfer(&mut self, target: Option<ServerId>, cause: Cause) {
         let Some(target) = target.or_else(|| self.most_up_to_date_peer()) else {
             return;
         };
-        let deadline = self.now.plus_millis(self.config.election_timeout_ms);
+        // The link of a late leader can need minutes for the log, and leases lapse meanwhile.
+        let is_forced = cause == Cause::Handicap(Handicap::Network)
+            && !mutation::is_on(Mutation::LateLeaderSendsAll);
+        let travel_ms = match is_forced {
+            true => 0,
+            false => TRANSFER_ROUND_TRIPS.saturating_mul(self.round_trips.to_peer(target)),
+        };
+        let deadline =
+            (self.now.plus_millis(self.config.election_timeout_ms)).plus_millis(travel_ms);
         if let RoleState::Leader(leader) = &mut self.role
             && leader.transfer.is_none()
             && leader.peers.contains_key(&target)
@@ -226,6 +247,7 @@ impl Consensus {
                 target,
                 deadline,
                 is_requested: false,
+                is_forced,
             });
             self.note(Change::Transfers(target, cause));
             self.send_appends(target);
@@ -233,13 +255,15 @@ impl Consensus {
         }
     }
 
-    /// Returns the voter with the longest log, among those that have answered within one election
-    /// timeout.
+    /// Returns the voter with the longest log, among those that answer.
     fn most_up_to_date_peer(&self) -> Option<ServerId> {
         let RoleState::Leader(leader) = &self.role else {
             return None;
         };
-        leader.most_advanced(self.membership.latest(), |peer| self.is_reachable(peer))
+        let is_up = |peer, progress: &Progress| {
+            progress.is_up(self.now, self.round_trips.patience_ms(peer))
+        };
+        leader.most_advanced(self.membership.latest(), is_up)
     }
 
     /// Requests the target to start an election, once it has the whole log.
@@ -263,13 +287,16 @@ impl Consensus {
         }
     }
 
-    /// Abandons a transfer if the target was not elected in time.
+    /// Abandons a transfer if the target was not elected in time. A forced one then asks for the election anyway:
+    /// the other voters can have what the target has, and elect it without the uncommitted entries.
     pub(super) fn end_overdue_transfer(&mut self) {
         if let RoleState::Leader(leader) = &mut self.role
-            && let Some(transfer) = &leader.transfer
-            && self.now >= transfer.deadline
+            && let Some(transfer) = leader.transfer.take_if(|it| self.now >= it.deadline)
+            && transfer.is_forced
+            && !transfer.is_requested
         {
-            leader.transfer = None;
+            let request = ConsensusMessage::TimeoutNow { term: self.term };
+            self.out.send(transfer.target, request);
         }
     }
 

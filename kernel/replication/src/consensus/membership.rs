@@ -17,6 +17,7 @@ use super::configuration::{Configuration, Configurations};
 use super::outbox::Outbox;
 use super::progress::Progress;
 use super::replication::Leadership;
+use super::round_trips::RoundTrips;
 use super::{Action, ConsensusConfig, RecoverError};
 use crate::log::RecoveredLog;
 use crate::mutation::{self, Mutation};
@@ -46,6 +47,7 @@ pub(super) struct Leading<'a> {
     pub(super) leader: &'a Leadership,
     pub(super) now: Tick,
     pub(super) commit: LogIndex,
+    pub(super) round_trips: &'a RoundTrips,
 }
 
 /// The next step of a change.
@@ -257,18 +259,20 @@ impl Membership {
             .map(Step::Append)
     }
 
-    /// Returns whether a server has answered this leader within the last election timeout.
-    fn is_up(&self, Leading { leader, now, .. }: Leading, server: ServerId) -> bool {
-        let is_recent = |at| now.millis_since(at) < self.config.election_timeout_ms;
-        let contact = leader.peers.get(&server).and_then(|peer| peer.contact);
-        server == self.config.server || contact.is_some_and(is_recent)
+    /// Returns whether a server answers this leader.
+    fn is_up(&self, leading: Leading, server: ServerId) -> bool {
+        let patience_ms = leading.round_trips.patience_ms(server);
+        let answers = |peer: &Progress| peer.is_up(leading.now, patience_ms);
+        server == self.config.server || leading.leader.peers.get(&server).is_some_and(answers)
     }
 
     /// Returns whether the leader is too new to tell a voter that is down from one that is slow.
     fn awaits_first_answers(&self, leading: Leading) -> bool {
-        let mut voters = self.latest().voters().iter();
-        leading.now.millis_since(leading.leader.since) < self.config.election_timeout_ms
-            && voters.any(|voter| !self.is_up(leading, *voter))
+        let led_ms = leading.now.millis_since(leading.leader.since);
+        let is_awaited = |voter: &ServerId| {
+            led_ms < leading.round_trips.patience_ms(*voter) && !self.is_up(leading, *voter)
+        };
+        self.latest().voters().iter().any(is_awaited)
     }
 
     /// Returns the servers with a higher feature level, if all of them work and support it (rule
@@ -314,11 +318,20 @@ impl Membership {
 
     /// Returns the servers with the new data directory of one that asks to join, and whose former
     /// directory is not used any more.
-    fn with_new_directory(&self, Leading { leader, now, .. }: Leading) -> Option<Servers> {
-        let silent_ms = SILENT_TIMEOUTS * self.config.election_timeout_ms;
+    fn with_new_directory(
+        &self,
+        Leading {
+            leader,
+            now,
+            round_trips,
+            ..
+        }: Leading,
+    ) -> Option<Servers> {
         let (server, incarnation) = leader.peers.iter().find_map(|(server, progress)| {
             let (incarnation, asked_at) = progress.joins?;
-            let is_recent = now.millis_since(asked_at) < self.config.election_timeout_ms;
+            let patience_ms = round_trips.patience_ms(*server);
+            let silent_ms = SILENT_TIMEOUTS * patience_ms;
+            let is_recent = now.millis_since(asked_at) < patience_ms;
             let record = self.servers().get(*server)?;
             let may_join = is_new(record) || progress.is_silent(leader.since, now, silent_ms);
             let is_other = record.incarnation != Some(incarnation);
@@ -336,20 +349,28 @@ impl Membership {
 
     /// Returns the learners that work, and have all entries on disk that were committed at most one
     /// election timeout ago (rule R46).
-    fn learners_caught_up(&self, Leading { leader, now, .. }: Leading) -> Vec<ServerId> {
+    fn learners_caught_up(
+        &self,
+        Leading {
+            leader,
+            now,
+            round_trips,
+            ..
+        }: Leading,
+    ) -> Vec<ServerId> {
         let is_learner = |server: &ServerId| {
             let record = self.servers().get(*server);
             record.is_some_and(|record| record.role == ServerRole::Learner)
         };
         let needed = leader.committed_before.1.max(leader.first_index);
-        let caught_up = |progress: &Progress| {
+        let caught_up = |server, progress: &Progress| {
             let has_all = progress.counted_index >= needed
-                && !progress.is_silent(leader.since, now, self.config.election_timeout_ms);
+                && !progress.is_silent(leader.since, now, round_trips.patience_ms(server));
             has_all || mutation::is_on(Mutation::LearnerVotesEarly)
         };
         let peers = leader.peers.iter();
         peers
-            .filter(|(server, progress)| is_learner(server) && caught_up(progress))
+            .filter(|(server, progress)| is_learner(server) && caught_up(**server, progress))
             .map(|(server, _)| *server)
             .collect()
     }

@@ -1,7 +1,7 @@
 //! Raft, with pre-vote, check-quorum, ReadIndex, leadership transfer and pipelined append.
 //!
-//! [`Consensus`] is a state machine without I/O. The shell passes each input with the time at which
-//! it was dequeued (rule R8), then drains [`Consensus::poll_action`], and calls
+//! [`Consensus`] is a state machine without I/O. The shell passes each input with the
+//! [active time](crate::clock) at which it was dequeued (rules R8, R78), then drains [`Consensus::poll_action`], and calls
 //! [`Consensus::handle_timeout`] at [`Consensus::poll_timeout`]. Consensus handles servers, terms
 //! and entries; it does not interpret the payload of a batch.
 //!
@@ -34,6 +34,7 @@
 //! - `membership`: the servers and their changes; `configuration`: their majorities.
 //! - `outbox`: messages and writes that wait for the disk; `log_view`: terms and recent entries.
 //! - `progress`: the leader's record of one peer; `backlog`: entries in progress, with their size.
+//! - `round_trips`: the timeouts, which follow the network.
 //! - `silence`: checks of the leader's process; `role_change`: reasons for the operator's log.
 //! - `validation`: checks of input from peers; `invariants`: the check of the state after each input.
 
@@ -54,6 +55,7 @@ mod reads;
 mod replay;
 mod replication;
 mod role_change;
+mod round_trips;
 mod silence;
 mod snapshot;
 mod validation;
@@ -87,6 +89,7 @@ use self::outbox::{DurableEvent, Outbox};
 use self::replay::Marks;
 use self::replication::Leadership;
 use self::role_change::RoleChanges;
+use self::round_trips::RoundTrips;
 use self::silence::LeaderChecks;
 use crate::log::LogRecord;
 pub use crate::log::{PersistId, RecoveredLog};
@@ -120,6 +123,7 @@ pub struct Consensus {
     leader_in_term: Option<(Term, ServerId)>,
     following: FollowerState,
     leader_checks: LeaderChecks,
+    round_trips: RoundTrips,
     election_deadline: Tick,
     /// The time of the last request for votes or pre-votes.
     votes_asked_at: Tick,
@@ -251,6 +255,7 @@ impl Consensus {
             leader_in_term: None,
             following: FollowerState::default(),
             leader_checks: LeaderChecks::default(),
+            round_trips: RoundTrips::new(config.server, config.election_timeout_ms),
             election_deadline: now,
             votes_asked_at: now,
             log: view,
@@ -516,7 +521,9 @@ impl Consensus {
             RoleState::Follower => (Role::Follower, Vec::new()),
             RoleState::PreCandidate(_) => (Role::PreCandidate, Vec::new()),
             RoleState::Candidate { .. } => (Role::Candidate, Vec::new()),
-            RoleState::Leader(leader) => (Role::Leader, leader.peers_at(self.now)),
+            RoleState::Leader(leader) => {
+                (Role::Leader, leader.peers_at(self.now, &self.round_trips))
+            }
         };
         ConsensusStatus {
             role,
@@ -545,8 +552,7 @@ impl Consensus {
     }
 
     /// Advances the time to that of an input. A leader that has lost its quorum steps down before
-    /// it handles the input (rule R19): after a pause, a process finds queued inputs before its
-    /// timeout.
+    /// it handles the input (rule R19).
     fn begin(&mut self, now: Tick) {
         self.advance_time(now);
         self.check_quorum();

@@ -32,7 +32,7 @@ pub(super) struct Progress {
     answered_round: u64,
     /// The time of the last answer to a heartbeat, or of the end of a snapshot.
     pub(super) answered_at: Option<Tick>,
-    /// The latest sending time of a round that the peer answered as a voting server (rule R8).
+    /// The arrival of the peer's last answer as a voting server (rule R19).
     pub(super) contact: Option<Tick>,
     /// The last entry that the peer has applied, for operators.
     pub(super) applied: Option<LogIndex>,
@@ -94,6 +94,12 @@ impl Progress {
     /// Returns the last contact with the peer as a voting server, but not before `since`.
     pub(super) fn last_contact(&self, since: Tick) -> Tick {
         self.contact.unwrap_or(since).max(since)
+    }
+
+    /// Returns whether the peer has answered as a voting server within `patience_ms`.
+    pub(super) fn is_up(&self, now: Tick, patience_ms: u64) -> bool {
+        self.contact
+            .is_some_and(|at| now.millis_since(at) < patience_ms)
     }
 
     /// Returns the length of the wait for a peer without a contact, such as a failed former leader.

@@ -7,7 +7,7 @@ use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 use super::{Consensus, ConsensusEvent, RoleState};
 use crate::mutation::{self, Mutation};
 
-/// Maximum number of pending barriers, on a leader and on a follower. Further ones fail
+/// Maximum number of pending barriers for reads, on a leader and on a follower. Further ones fail
 /// immediately. Execution needs few, because each barrier serves many reads.
 pub const READS_PENDING_MAX: usize = 4096;
 
@@ -33,7 +33,7 @@ impl Consensus {
         self.begin(now);
         let me = self.config.server;
         match self.leader() {
-            Some(leader) if leader == me => self.queue_read(me, context, self.read_index(), false),
+            Some(leader) if leader == me => self.admit_read(me, context, false),
             Some(leader) if self.forwarded_reads.len() < READS_PENDING_MAX => {
                 self.forwarded_reads.insert(context, self.now);
                 self.ask_leader(leader, context);
@@ -43,12 +43,17 @@ impl Consensus {
     }
 
     /// Requests a barrier that only confirms that this server still leads (rule R16). Unlike a
-    /// read, it does not wait for the disks of the followers.
+    /// read, it does not wait for the disks of the followers, and the limit does not apply: reads that wait for a
+    /// slow commit must not stop the renewal of leases.
     pub fn confirm_leadership(&mut self, now: Tick, context: ReadContext) {
         self.begin(now);
         let RoleState::Leader(leader) = &self.role else {
             return self.out.push(ConsensusEvent::ReadLost { context });
         };
+        if leader.reads.len() >= READS_PENDING_MAX && mutation::is_on(Mutation::ReadsDisplaceRounds)
+        {
+            return self.out.push(ConsensusEvent::ReadLost { context });
+        }
         let index = self.commit.max(leader.first_index);
         self.queue_read(self.config.server, context, index, false);
     }
@@ -119,7 +124,22 @@ impl Consensus {
         let is_confirmed = is_confirmed && self.commit >= leader.first_index;
         match is_confirmed && self.commit >= self.read_index() {
             true => self.answer_read(from, context, Some(self.commit)),
-            false => self.queue_read(from, context, self.read_index(), is_confirmed),
+            false => self.admit_read(from, context, is_confirmed),
+        }
+    }
+
+    /// Queues the barrier of a read, if there is room.
+    fn admit_read(&mut self, from: ServerId, context: ReadContext, is_confirmed: bool) {
+        let RoleState::Leader(leader) = &self.role else {
+            return;
+        };
+        // A follower repeats its request during a slow commit. The copies would fill the queue.
+        if leader.reads.iter().any(|read| read.context == context) {
+            return;
+        }
+        match leader.reads.len() < READS_PENDING_MAX {
+            true => self.queue_read(from, context, self.read_index(), is_confirmed),
+            false => self.answer_read(from, context, None),
         }
     }
 
@@ -170,9 +190,6 @@ impl Consensus {
         let RoleState::Leader(leader) = &mut self.role else {
             return;
         };
-        if leader.reads.len() >= READS_PENDING_MAX {
-            return self.answer_read(from, context, None);
-        }
         let mut round = leader.round + 1;
         let in_progress = leader.quorum_round(self.membership.latest()) < leader.round;
         if in_progress && mutation::is_on(Mutation::ReadJoinsRound) {

@@ -13,15 +13,19 @@ use super::leadership::Transfer;
 use super::log_view::{before, entry_bytes};
 use super::progress::{Progress, ProgressState};
 use super::reads::PendingRead;
+use super::round_trips::RoundTrips;
 use super::{
     Action, Consensus, ConsensusConfig, LogReadId, LogReadRequest, PeerProgress, RoleState,
 };
 use crate::mutation::{self, Mutation};
 
-/// The number of heartbeat rounds whose sending time is kept. With a round trip of 0.1 ms, read
-/// rounds fill this in about one election timeout; an answer to an older round does not prove
-/// contact.
+/// The number of heartbeat rounds whose sending time is kept. Reads begin rounds only as fast as a quorum
+/// answers them, so this lasts for minutes if the answers are late.
 const ROUNDS_REMEMBERED_MAX: usize = 8192;
+
+/// The size of the entries that a probe carries at most. The peer can refuse them, or answer a later probe
+/// before they are durable. They are then sent again, which would take seconds on a thin link.
+const PROBE_BYTES_MAX: usize = 16 * 1024;
 
 /// Heartbeat intervals without progress after which an empty append asks what the peer has. More
 /// than one, because a heartbeat can overtake a large append.
@@ -125,11 +129,13 @@ impl Leadership {
     pub(super) fn most_advanced(
         &self,
         configuration: &Configuration,
-        eligible: impl Fn(&Progress) -> bool,
+        eligible: impl Fn(ServerId, &Progress) -> bool,
     ) -> Option<ServerId> {
         let peers = self.peers.iter();
         peers
-            .filter(|(peer, progress)| configuration.stays_voter(**peer) && eligible(progress))
+            .filter(|(peer, progress)| {
+                configuration.stays_voter(**peer) && eligible(**peer, progress)
+            })
             .max_by_key(|(peer, progress)| (!self.avoided.contains(peer), progress.counted_index))
             .map(|(peer, _)| *peer)
     }
@@ -140,24 +146,35 @@ impl Leadership {
             .unwrap_or_default()
     }
 
-    /// Returns whether a quorum has answered rounds that were sent within the last election
-    /// timeout. A new leader has one election timeout to get these answers.
+    /// Returns whether a quorum still answers. A new leader gives each peer its timeout for the first answer.
     pub(super) fn has_contact(
         &self,
-        config: &ConsensusConfig,
+        round_trips: &RoundTrips,
         configuration: &Configuration,
         now: Tick,
     ) -> bool {
-        let of_peer = |progress: &Progress| progress.last_contact(self.since);
-        self.quorum_value(configuration, now, of_peer)
-            .is_some_and(|contact| now.millis_since(contact) < config.election_timeout_ms)
+        let answers = |server| {
+            let is_in_time = |progress: &Progress| {
+                now.millis_since(progress.last_contact(self.since))
+                    < round_trips.patience_ms(server)
+            };
+            server == self.server || self.peers.get(&server).is_some_and(is_in_time)
+        };
+        configuration.has_quorum(answers)
     }
 
-    pub(super) fn peers_at(&self, now: Tick) -> Vec<PeerProgress> {
+    /// Returns the age of the newest round that a quorum has answered. A renewal of a lease waits that long.
+    pub(super) fn lateness_ms(&self, configuration: &Configuration, now: Tick) -> u64 {
+        let sent = self.sending_time(self.quorum_round(configuration));
+        now.millis_since(sent.unwrap_or(self.since))
+    }
+
+    pub(super) fn peers_at(&self, now: Tick, round_trips: &RoundTrips) -> Vec<PeerProgress> {
         let describe = |(server, progress): (&ServerId, &Progress)| PeerProgress {
             server: *server,
             match_index: progress.match_index,
             last_contact_ms: progress.contact.map(|contact| now.millis_since(contact)),
+            is_up: progress.is_up(now, round_trips.patience_ms(*server)),
             awaited_ms: progress.awaited_ms(now),
             applied_index: progress.applied,
         };
@@ -280,7 +297,7 @@ impl Consensus {
     /// Sends an append with these entries, which begin at the peer's `next_index`; the list may be
     /// empty. Appends need not wait for the local disk (rule R17): the leader's term has been
     /// durable since before its election.
-    pub(super) fn send_append(&mut self, to: ServerId, entries: Vec<Entry>) {
+    pub(super) fn send_append(&mut self, to: ServerId, mut entries: Vec<Entry>) {
         let RoleState::Leader(leader) = &mut self.role else {
             return;
         };
@@ -291,6 +308,10 @@ impl Consensus {
         let Some(prev_term) = self.log.term_at(prev_index) else {
             return;
         };
+        let is_probe = matches!(progress.state, ProgressState::Probe { .. });
+        if is_probe && entries.iter().map(entry_bytes).sum::<usize>() > PROBE_BYTES_MAX {
+            entries.clear();
+        }
         let last = LogIndex(prev_index.0 + entries.len() as u64);
         assert!(
             entries.last().is_none_or(|entry| entry.index == last),
@@ -331,10 +352,9 @@ impl Consensus {
         if term < self.term || round == 0 || round > leader.round {
             return false;
         }
-        let sent_at = if mutation::is_on(Mutation::ContactFromReceipt) {
-            Some(self.now)
-        } else {
-            leader.sending_time(round)
+        let contact = match mutation::is_on(Mutation::ContactFromSending) {
+            true => leader.sending_time(round),
+            false => Some(self.now),
         };
         let Some(progress) = leader.peers.get_mut(&from) else {
             return false;
@@ -342,7 +362,7 @@ impl Consensus {
         if is_voting {
             progress.joins = None;
             progress.acked_round = progress.acked_round.max(round);
-            progress.contact = progress.contact.max(sent_at);
+            progress.contact = progress.contact.max(contact);
         }
         self.check_quorum();
         self.leads()

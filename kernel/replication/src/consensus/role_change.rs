@@ -47,6 +47,8 @@ pub enum Handicap {
     Disk,
     Execution,
     Plugin,
+    Network,
+    Pauses,
 }
 
 impl fmt::Display for RoleChange {
@@ -93,6 +95,10 @@ impl fmt::Display for Cause {
                 "execution has stalled for longer than the election timeout"
             }
             Self::Handicap(Handicap::Disk) => "its disk is much slower than those of the others",
+            Self::Handicap(Handicap::Network) => {
+                "a majority answers it late, and answers another server much sooner"
+            }
+            Self::Handicap(Handicap::Pauses) => "it stalls again and again",
             Self::FullDisk => "its disk is full",
             Self::Leaves => "it leaves the cluster",
         })

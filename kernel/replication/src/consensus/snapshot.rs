@@ -137,11 +137,15 @@ impl Consensus {
         let RoleState::Leader(leader) = &self.role else {
             return None;
         };
-        let patience_us = CATCH_UP_TIMEOUTS * self.config.election_timeout_ms * 1000;
-        let answered_since = Tick(self.now.0.saturating_sub(patience_us));
-        let peers = leader.peers.values();
+        let answered_since = |peer| {
+            let patience_us = CATCH_UP_TIMEOUTS * self.round_trips.patience_ms(peer) * 1000;
+            Tick(self.now.0.saturating_sub(patience_us))
+        };
+        let peers = leader.peers.iter();
         peers
-            .filter_map(|progress| progress.needs_log_after(&self.log, answered_since))
+            .filter_map(|(peer, progress)| {
+                progress.needs_log_after(&self.log, answered_since(*peer))
+            })
             .min()
     }
 

@@ -1,7 +1,8 @@
 //! The judgement of a server's health (rule R69).
 //!
 //! A delay alone decides nothing, because all servers may have it. Each server reports its latencies, and
-//! acts only if it is far slower than a majority, and another server would do better.
+//! acts only if it is far slower than a majority, and another server would do better. All times are on the
+//! network stage's [active clock](crate::clock), except for that in [`Symptoms`].
 //!
 //! ```text
 //!  writes ──┐                 ┌─► lead: whether to give way, and to which server
@@ -31,11 +32,12 @@ use self::pauses::Pauses;
 pub use self::peers::Peers;
 pub use self::verdict::{Fault, Report, Service, SlowDisk, Verdict};
 use self::writes::Writes;
+use crate::clock::ActiveClock;
 use crate::consensus::{Consensus, Handicap, Vitals};
 use crate::mutation::{self, Mutation};
 
-/// The shortest and the longest time between two reviews. Consensus takes thousands of turns in a second.
-pub const REVIEW_EVERY_MS: (u64, u64) = (25, 100);
+/// The shortest time between two reviews. Consensus takes thousands of turns in a second.
+const REVIEW_EVERY_MS: u64 = 25;
 /// The time without a leader after which a server has a fault. Noticing the loss takes up to a second more.
 const LEADERLESS_MS: u64 = 900;
 /// The same for any other delay. The fault ends below half of this.
@@ -54,7 +56,7 @@ pub struct Symptoms {
     pub is_listed: bool,
     /// The last entry that execution has applied.
     pub applied: LogIndex,
-    /// The last progress of execution, if it has work.
+    /// The last progress of execution on the real clock, if it has work.
     pub executing_since: Option<Tick>,
     /// Whether it still compiles a plugin that is in use, and whether it has failed to.
     pub is_loading: bool,
@@ -75,10 +77,11 @@ pub struct Health {
     own: ServerId,
     writes: Writes,
     lead: Lead,
-    reviewed_at: Tick,
+    /// The clock at the last review.
+    clock: ActiveClock,
     pauses: Pauses,
-    /// The start, or the end of the last pause that explains the delays before it.
-    resumed_at: Tick,
+    /// The last progress of execution, if it has work: on the real clock, and on the active one.
+    executing_since: Option<(Tick, Tick)>,
     /// The length of the present stall of execution.
     execution_ms: u64,
     /// The last time with a leader, without one, with a delay, and without a better server.
@@ -95,7 +98,8 @@ pub struct Health {
 
 impl Health {
     #[must_use]
-    pub fn new(own: ServerId, now: Tick) -> Self {
+    pub fn new(own: ServerId, clock: &ActiveClock) -> Self {
+        let now = clock.now();
         let mut lead = Lead::default();
         lead.follows(now);
         Self {
@@ -103,9 +107,9 @@ impl Health {
             own,
             writes: Writes::new(now),
             lead,
-            reviewed_at: now,
+            clock: *clock,
             pauses: Pauses::default(),
-            resumed_at: now,
+            executing_since: None,
             execution_ms: 0,
             led_at: now,
             leaderless_at: now,
@@ -120,12 +124,22 @@ impl Health {
 
     #[must_use]
     pub fn is_due(&self, now: Tick) -> bool {
-        now.millis_since(self.reviewed_at) >= REVIEW_EVERY_MS.0
+        now.millis_since(self.clock.now()) >= REVIEW_EVERY_MS
     }
 
     /// Judges this server after a turn of consensus, which can have further actions afterwards.
-    pub fn review(&mut self, now: Tick, consensus: &mut Consensus, own: Symptoms) -> Verdict {
-        let (verdict, succession) = self.judge(now, &consensus.take_vitals(), own);
+    pub fn review(
+        &mut self,
+        clock: &ActiveClock,
+        consensus: &mut Consensus,
+        own: Symptoms,
+    ) -> Verdict {
+        let now = clock.now();
+        let (mut verdict, succession) = self.judge(clock, &consensus.take_vitals(), own);
+        if let Some(report) = &mut verdict.report {
+            let links = self.peers.links.own(now);
+            report.round_trip_ms = consensus.round_trip_to_majority(|peer| links.contains(&peer));
+        }
         consensus.avoid_successors(succession.poor);
         if let Some((successor, handicap)) = succession.transfer {
             consensus.give_way(now, successor, handicap);
@@ -196,8 +210,14 @@ impl Health {
         }
     }
 
-    fn judge(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) -> (Verdict, Succession) {
-        self.observe(now, vitals, own);
+    fn judge(
+        &mut self,
+        clock: &ActiveClock,
+        vitals: &Vitals,
+        own: Symptoms,
+    ) -> (Verdict, Succession) {
+        let now = clock.now();
+        self.observe(clock, vitals, own);
         let delay_ms = self.find_fault(vitals, own);
         let is_usable =
             own.is_listed && vitals.leader.is_some() && self.fault != Some(Fault::Stalls);
@@ -238,18 +258,18 @@ impl Health {
         )
     }
 
-    /// Returns the length of a delay, without a pause of this process.
+    /// Returns the length of a delay.
     fn age(&self, since: Option<Tick>) -> u64 {
-        since.map_or(0, |since| {
-            self.reviewed_at.millis_since(since.max(self.resumed_at))
-        })
+        since.map_or(0, |since| self.clock.now().millis_since(since))
     }
 
-    fn observe(&mut self, now: Tick, vitals: &Vitals, own: Symptoms) {
-        let before = core::mem::replace(&mut self.reviewed_at, now);
-        let was_paused = self.pauses.observe(before, now);
-        if was_paused && matches!(self.fault, None | Some(Fault::Stalls)) {
-            self.resumed_at = now;
+    fn observe(&mut self, clock: &ActiveClock, vitals: &Vitals, own: Symptoms) {
+        let before = core::mem::replace(&mut self.clock, *clock);
+        let now = clock.now();
+        let was_paused = self.pauses.observe(&before, clock);
+        if was_paused {
+            // A server that is mostly paused would otherwise report so rarely that it seemed dead.
+            self.report_due = now;
         }
         if was_paused || self.pauses.fault_since.is_some() {
             self.delayed_at = now;
@@ -263,10 +283,18 @@ impl Health {
         }
         self.writes.advance(now);
         for (began, ended) in &vitals.written {
-            self.writes
-                .add(ended.millis_since(self.resumed_at.max(*began)), *ended);
+            self.writes.add(ended.millis_since(*began), *ended);
         }
-        let execution_ms = self.age(own.executing_since);
+        self.executing_since = own.executing_since.map(|real| match self.executing_since {
+            Some(known) if known.0 == real => known,
+            // A pause since the last review is not the fault of work that has begun before it.
+            _ if clock.paused_ms_since(&before) > 0 => (real, before.now()),
+            _ => {
+                let age = clock.real().0.saturating_sub(real.0);
+                (real, Tick(now.0.saturating_sub(age)))
+            }
+        });
+        let execution_ms = self.age(self.executing_since.map(|(_, active)| active));
         if execution_ms < self.execution_ms {
             self.writes.add_stall(self.execution_ms);
         }
@@ -280,13 +308,14 @@ impl Health {
         } else {
             Fault::Disk
         };
-        let mut behind_since = self.peers.ahead_since(own.applied, self.reviewed_at);
+        let executing_since = self.executing_since.map(|(_, active)| active);
+        let mut behind_since = self.peers.ahead_since(own.applied, self.clock.now());
         if vitals.leader == Some(self.own) && !mutation::is_on(Mutation::BusyLeaderIsBehind) {
             // It applies nothing during a long transaction, for which the clients of all servers wait.
-            behind_since = behind_since.and(behind_since.max(own.executing_since));
+            behind_since = behind_since.and(behind_since.max(executing_since));
         }
         let delays = [
-            (Fault::Execution, own.executing_since),
+            (Fault::Execution, executing_since),
             (disk, vitals.unwritten_since),
             (Fault::Behind, behind_since),
             // A leader whose followers cannot write would look well, but can attach no session.
@@ -312,7 +341,7 @@ impl Health {
             .or(is_leaderless.then_some(Fault::NoLeader));
         let delay_ms = delays.iter().map(|it| it.1).max().unwrap_or(0);
         if delay_ms > WELL_MS {
-            self.delayed_at = self.reviewed_at;
+            self.delayed_at = self.clock.now();
         }
         delay_ms
     }
@@ -323,7 +352,7 @@ impl Health {
         delay_ms: u64,
         comparison: Comparison,
     ) -> Service {
-        let now = self.reviewed_at;
+        let now = self.clock.now();
         // Without a leader, no heartbeat passes, so any server with one is better.
         let is_useless = vitals.leader.is_none();
         let is_better = |other: Report| {
@@ -336,7 +365,10 @@ impl Health {
                 .is_some_and(|its_ms| is_useless || is_quicker(its_ms))
         };
         let has_lasted = now.millis_since(self.equal_at) >= LASTS_MS;
-        let any_is_better = self.peers.reports(now).any(is_better);
+        // The others would wait for the same commit. They only look well until the entry has reached them.
+        let can_gain =
+            self.fault != Some(Fault::NoCommit) || mutation::is_on(Mutation::SendAwayWithoutCommit);
+        let any_is_better = can_gain && self.peers.reports(now).any(is_better);
         // An election among the others does not make this server their equal.
         let are_electing = self
             .peers
@@ -375,16 +407,14 @@ impl Health {
 
     /// Returns whether a majority may work without this server.
     fn may_be_cut_off(&self, vitals: &Vitals) -> bool {
-        let now = self.reviewed_at;
+        let now = self.clock.now();
         let is_silent = |it: &&ServerId| **it != self.own && self.peers.is_silent(**it, now);
-        let has_unread = |at| now.millis_since(at) < peers::REPORT_LASTS_MS;
         vitals.leader.is_none()
             && 2 * vitals.voters.iter().filter(is_silent).count() > vitals.voters.len()
-            && (self.service.sends_away() || !self.pauses.resumed_at.is_some_and(has_unread))
     }
 
     fn report(&mut self, vitals: &Vitals, own: Symptoms, latencies: Latencies) -> Option<Report> {
-        let now = self.reviewed_at;
+        let now = self.clock.now();
         if now < self.report_due {
             return None;
         }
@@ -397,7 +427,11 @@ impl Health {
             is_well: serves && has_lasted(self.delayed_at),
             is_loading: own.is_loading || own.lacks_plugin,
         };
-        Some(Report { fitness, latencies })
+        Some(Report {
+            fitness,
+            latencies,
+            round_trip_ms: None,
+        })
     }
 
     fn review_lead(
@@ -407,7 +441,7 @@ impl Health {
         latencies: Latencies,
         comparison: Comparison,
     ) -> Succession {
-        let now = self.reviewed_at;
+        let now = self.clock.now();
         if vitals.leader != Some(self.own) {
             self.lead.follows(now);
             return Succession::default();
@@ -418,6 +452,7 @@ impl Health {
             Some(Candidate {
                 server,
                 latencies: its,
+                round_trip_ms: self.peers.round_trip_ms(server, now),
                 is_loading: self
                     .peers
                     .fitness(server, now)
@@ -432,6 +467,9 @@ impl Health {
             write_ms: self.age(vitals.writing_since.filter(|_| vitals.is_overtaken)),
             execution_ms: self.execution_ms,
             usual_ms: self.writes.usual_ms().min(latencies.latest_ms),
+            lateness_ms: vitals.lateness_ms,
+            // By then, a peer that shares the pauses has reported the same fault.
+            has_pauses: self.age(self.pauses.fault_since) >= LASTS_MS,
             is_loading: own.is_loading,
             lacks_plugin: own.lacks_plugin,
         };

@@ -8,7 +8,10 @@ use folkmoot_proto::{LogIndex, ServerId, Tick};
 use super::{FAULT_MS, Links, Report, WELL_MS};
 
 /// The time after which a report no longer counts, and a peer is silent.
-pub(super) const REPORT_LASTS_MS: u64 = 800;
+const REPORT_LASTS_MS: u64 = 800;
+/// A peer before protocol 6 reports no round trip. It counts as quick, or a late leader would never give way
+/// during an upgrade.
+const UNKNOWN_ROUND_TRIP_MS: Option<u64> = Some(0);
 /// The time after a refused packet in which a peer is not silent. Dialling it causes further ones.
 pub(super) const ENDED_LASTS_MS: u64 = 5000;
 /// The positions of peers that are kept until this server reaches them.
@@ -45,14 +48,22 @@ impl Peers {
     /// Records any message of a peer.
     pub fn received(&mut self, peer: ServerId, message: &PeerMessage, now: Tick) {
         self.links.received(peer, now);
-        let (fitness, latencies) = match (message, self.peers.get_mut(&peer)) {
+        let (fitness, latencies, round_trip_ms) = match (message, self.peers.get_mut(&peer)) {
+            (PeerMessage::HealthReport(report), _) => {
+                self.links.record(peer, report.links.clone(), now);
+                (report.fitness, report.latencies, report.round_trip_ms)
+            }
             (PeerMessage::Health(report), _) => {
                 self.links.record(peer, report.2.clone(), now);
-                (report.0, report.1)
+                (report.0, report.1, UNKNOWN_ROUND_TRIP_MS)
             }
             (&PeerMessage::Fitness(it), _) => {
                 let delay_ms = if it.is_well { 0 } else { WELL_MS };
-                (it, estimate(it.serves.then_some(delay_ms)))
+                (
+                    it,
+                    estimate(it.serves.then_some(delay_ms)),
+                    UNKNOWN_ROUND_TRIP_MS,
+                )
             }
             (_, Some(Peer::Heard(at, _))) => {
                 *at = now;
@@ -63,7 +74,11 @@ impl Peers {
                 return;
             }
         };
-        let report = Report { fitness, latencies };
+        let report = Report {
+            fitness,
+            latencies,
+            round_trip_ms,
+        };
         self.peers
             .insert(peer, Peer::Heard(now, Some((now, report))));
         if self.marks.back().is_none_or(|last| last.0 < fitness.commit) {
@@ -91,6 +106,10 @@ impl Peers {
     #[must_use]
     pub fn fitness(&self, peer: ServerId, now: Tick) -> Option<Fitness> {
         self.report(peer, now).map(|it| it.fitness)
+    }
+
+    pub(super) fn round_trip_ms(&self, peer: ServerId, now: Tick) -> Option<u64> {
+        self.report(peer, now)?.round_trip_ms
     }
 
     pub(super) fn reports(&self, now: Tick) -> impl Iterator<Item = Report> {

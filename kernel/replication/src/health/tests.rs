@@ -12,10 +12,19 @@ fn at(millis: u64) -> Tick {
     Tick::ZERO.plus_millis(millis)
 }
 
+fn health_of(id: ServerId) -> Health {
+    Health::new(id, &ActiveClock::for_network(at(0)))
+}
+
+fn receive(health: &mut Health, from: ServerId, message: &PeerMessage) {
+    health.peers.received(from, message, health.clock.now());
+}
+
 struct Server {
     vitals: Vitals,
     own: Symptoms,
     version: Version,
+    round_trip_ms: Option<u64>,
     is_cut_off: bool,
     is_paused: bool,
 }
@@ -39,6 +48,7 @@ impl Server {
                 ..Symptoms::default()
             },
             version: Version::NEWEST,
+            round_trip_ms: None,
             is_cut_off: false,
             is_paused: false,
         }
@@ -55,7 +65,20 @@ impl Server {
     }
 
     fn verdict(&self, health: &mut Health, millis: u64) -> Verdict {
-        health.judge(at(millis), &self.vitals, self.own).0
+        self.judge(health, millis).0
+    }
+
+    /// Reviews this server at a real time. The time since its last review counts as a pause if it is long.
+    fn judge(&self, health: &mut Health, millis: u64) -> (Verdict, Succession) {
+        let mut clock = health.clock;
+        clock.advance(at(millis));
+        // Consensus would have recorded these times on the active clock.
+        let active = |real: Tick| Tick(real.0.saturating_sub(clock.real().0 - clock.now().0));
+        let mut vitals = self.vitals.clone();
+        for (began, ended) in &mut vitals.written {
+            (*began, *ended) = (active(*began), active(*ended));
+        }
+        health.judge(&clock, &vitals, self.own)
     }
 }
 
@@ -81,7 +104,7 @@ fn run(change: impl Fn(u64, u64, &mut Server)) -> Run {
 }
 
 fn run_for(end_ms: u64, change: impl Fn(u64, u64, &mut Server)) -> Run {
-    let (mut all, mut run) = (IDS.map(|id| Health::new(id, at(0))), Run::default());
+    let (mut all, mut run) = (IDS.map(health_of), Run::default());
     // A server that was paused reads these only after its next review.
     let mut unread: [Vec<(ServerId, PeerMessage)>; 3] = Default::default();
     for millis in (0..end_ms).step_by(50) {
@@ -91,9 +114,9 @@ fn run_for(end_ms: u64, change: impl Fn(u64, u64, &mut Server)) -> Run {
         }
         for (from, server) in servers.iter().enumerate().filter(|(_, it)| !it.is_paused) {
             let before = all[from].service;
-            let (verdict, succession) = all[from].judge(at(millis), &server.vitals, server.own);
+            let (verdict, succession) = server.judge(&mut all[from], millis);
             for (peer, message) in unread[from].drain(..) {
-                all[from].peers.received(peer, &message, at(millis));
+                receive(&mut all[from], peer, &message);
             }
             run.last_tolerance_ms[from] = verdict.tolerance_ms;
             if verdict.service != before {
@@ -106,6 +129,10 @@ fn run_for(end_ms: u64, change: impl Fn(u64, u64, &mut Server)) -> Run {
             );
             let message = verdict
                 .report
+                .map(|it| Report {
+                    round_trip_ms: server.round_trip_ms,
+                    ..it
+                })
                 .and_then(|it| it.to_message(server.version, &[]));
             for to in
                 (0..3).filter(|to| *to != from && !server.is_cut_off && !servers[*to].is_cut_off)
@@ -113,7 +140,7 @@ fn run_for(end_ms: u64, change: impl Fn(u64, u64, &mut Server)) -> Run {
                 let message = message.clone().unwrap_or(OTHER);
                 match servers[to].is_paused {
                     true => unread[to].push((IDS[from], message)),
-                    false => all[to].peers.received(IDS[from], &message, at(millis)),
+                    false => receive(&mut all[to], IDS[from], &message),
                 }
             }
         }
@@ -204,7 +231,7 @@ fn only_a_silent_majority_can_serve_without_this_server_knowing() {
     assert_eq!(run.changes[0], [(900, Service::SendsAway(Fault::NoLeader))]);
     assert_eq!(run.changes[1], [(900, Service::Waits)]);
 
-    let (mut health, mut server) = (Health::new(IDS[0], at(0)), Server::well(0));
+    let (mut health, mut server) = (health_of(IDS[0]), Server::well(0));
     server.vitals.leader = None;
     let until = |health: &mut Health, from, to| {
         (from..=to).step_by(100).fold(None, |_, millis| {
@@ -282,7 +309,7 @@ fn an_election_does_not_give_clients_to_a_server_with_a_lasting_fault() {
 
 #[test]
 fn a_pause_of_the_whole_process_is_no_fault_and_no_partition() {
-    let (mut health, mut server) = (Health::new(IDS[0], at(0)), Server::well(0));
+    let (mut health, mut server) = (health_of(IDS[0]), Server::well(0));
     server.hang();
     server.own.executing_since = SINCE;
     let verdict = server.verdict(&mut health, 5_000);
@@ -294,9 +321,7 @@ fn a_pause_of_the_whole_process_is_no_fault_and_no_partition() {
     server.vitals.leader = None;
     for millis in (5_100..=7_000).step_by(100) {
         if let Some(like_own) = server.verdict(&mut health, millis).report {
-            health
-                .peers
-                .received(IDS[1], &PeerMessage::Fitness(like_own.fitness), at(millis));
+            receive(&mut health, IDS[1], &PeerMessage::Fitness(like_own.fitness));
         }
     }
     assert_eq!(server.verdict(&mut health, 8_000).service, Service::Waits);
@@ -464,4 +489,32 @@ fn a_disk_is_slow_for_the_operator_if_one_write_in_a_hundred_is() {
     };
     assert_eq!(minutes(100, 10), [21, 22, 23, 24, 25]);
     assert_eq!((minutes(0, 9), minutes(1000, 10)), (vec![], vec![]));
+}
+
+#[test]
+fn r69_a_leader_keeps_its_clients_while_only_it_knows_of_a_slow_commit() {
+    let run = run(|id, _, server| {
+        server.vitals.commit = LogIndex(START_MS);
+        server.vitals.awaits_commit = id == 1;
+    });
+    assert_eq!(run.services(), [[]; 3]);
+}
+
+#[test]
+fn r69_a_late_leader_gives_way_only_to_a_server_with_a_much_shorter_round_trip() {
+    for (round_trip_ms, version, expected) in [
+        (1_200, Version::V6, None),
+        (20, Version::V6, Some((3, Handicap::Network))),
+        (1_200, Version::V5, Some((3, Handicap::Network))),
+    ] {
+        let run = run(|id, _, server| match id {
+            1 => server.vitals.lateness_ms = 1_200,
+            2 => server.round_trip_ms = Some(1_200),
+            _ => {
+                server.round_trip_ms = Some(round_trip_ms);
+                server.version = version;
+            }
+        });
+        assert_eq!(run.transfers.first().map(|it| (it.1, it.2)), expected);
+    }
 }

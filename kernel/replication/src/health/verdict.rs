@@ -2,7 +2,7 @@
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::peer::{Fitness, Latencies, PeerMessage};
+use folkmoot_proto::peer::{Fitness, HealthReport, Latencies, PeerMessage};
 
 /// The reason why a server cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +87,8 @@ pub struct Verdict {
 pub struct Report {
     pub fitness: Fitness,
     pub latencies: Latencies,
+    /// See [`HealthReport::round_trip_ms`].
+    pub round_trip_ms: Option<u64>,
 }
 
 impl Report {
@@ -101,6 +103,12 @@ impl Report {
                 self.latencies,
                 links.to_vec(),
             )))),
+            Version::V6 => Some(PeerMessage::HealthReport(Box::new(HealthReport {
+                fitness: self.fitness,
+                latencies: self.latencies,
+                links: links.to_vec(),
+                round_trip_ms: self.round_trip_ms,
+            }))),
         }
     }
 }

@@ -12,6 +12,8 @@ use crate::mutation::{self, Mutation};
 /// The number of covered segments that are kept for recycling, because filling a new file with
 /// zeros costs as much as writing it. A peer that is behind can still read them.
 const RECYCLABLE_MAX: usize = 4;
+/// The half-empty segments that are kept in addition to the last full one: enough for a rollback and a new upgrade.
+const SHORT_KEPT_MAX: usize = 2;
 
 /// A full segment.
 #[derive(Clone, Copy, Debug)]
@@ -134,10 +136,14 @@ impl Segments {
         }
         let newest_first = self.closed.iter().rev();
         let mut all_covered = newest_first.filter(|segment| segment.highest <= covered);
-        // A restart can leave a segment with a few entries, which would not serve that follower.
-        let is_too_short = all_covered.next().is_some_and(|last| last.is_half_empty);
+        // Each restart can leave a segment with a few entries, which would not serve that follower.
+        let short = all_covered
+            .clone()
+            .take(SHORT_KEPT_MAX)
+            .take_while(|it| it.is_half_empty)
+            .count();
         let covered = all_covered
-            .nth(usize::from(is_too_short))
+            .nth(short + 1)
             .map_or(LogIndex::ZERO, |segment| segment.highest);
         if kept_after >= covered {
             return covered;
@@ -364,6 +370,8 @@ mod tests {
         assert_eq!(segments.released(LogIndex(30), LogIndex(30)), LogIndex(20));
         segments.closed[2].is_half_empty = true;
         assert_eq!(segments.released(LogIndex(30), LogIndex(30)), LogIndex(10));
+        segments.closed[1].is_half_empty = true;
+        assert_eq!(segments.released(LogIndex(30), LogIndex(30)), LogIndex(0));
     }
 
     #[test]

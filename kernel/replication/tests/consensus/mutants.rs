@@ -16,8 +16,8 @@ fn scripted_tests_find_their_mutants() {
             rules_election::r3_a_batch_is_chained,
         ),
         (
-            Mutation::ContactFromReceipt,
-            rules_election::r8_contact_counts_from_the_time_of_sending,
+            Mutation::ContactFromSending,
+            rules_election::r8_contact_counts_from_the_arrival_of_an_answer,
         ),
         (
             Mutation::CommitEarlierTerm,

@@ -231,10 +231,10 @@ pub(crate) fn r19_a_leader_without_a_quorum_steps_down() {
     machine.handle_timeout(at(1050));
     machine.handle_message(at(1060), server(2), heartbeat_reply(4, 2, 3));
     drain(&mut machine);
-    machine.handle_timeout(at(1549));
+    machine.handle_timeout(at(1559));
     assert_eq!(machine.status().role, Role::Leader);
     drain(&mut machine);
-    machine.handle_timeout(at(1550));
+    machine.handle_timeout(at(1560));
     let actions = drain(&mut machine);
     assert_eq!(sent(&actions), []);
     assert_eq!(
@@ -244,16 +244,17 @@ pub(crate) fn r19_a_leader_without_a_quorum_steps_down() {
     assert_eq!(machine.status().leader, None);
 }
 
-/// R8: after a pause of the process, waiting replies do not count as recent contact, and the server
-/// does not act as a leader, whatever input comes first.
+/// R8: a late answer counts from its arrival. After a silence, the server does not act as a leader, whatever
+/// input comes first.
 #[test]
-pub(crate) fn r8_contact_counts_from_the_time_of_sending() {
+pub(crate) fn r8_contact_counts_from_the_arrival_of_an_answer() {
     let mut machine = settled_leader(3, &[3]);
     machine.handle_timeout(at(1050));
     drain(&mut machine);
-    machine.handle_message(at(1500), server(2), heartbeat_reply(4, 2, 3));
+    machine.handle_message(at(1450), server(2), heartbeat_reply(4, 2, 3));
+    machine.handle_timeout(at(1949));
     assert_eq!(machine.status().role, Role::Leader);
-    machine.handle_timeout(at(1550));
+    machine.handle_timeout(at(1950));
     assert_eq!(machine.status().role, Role::Follower);
 
     let mut machine = settled_leader(3, &[3]);

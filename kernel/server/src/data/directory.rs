@@ -222,6 +222,17 @@ impl DataDir {
         first
     }
 
+    /// Lets the next start answer no reads without a leader. A server that has left its cluster would otherwise
+    /// serve its last state for ever, also to keys that are revoked later.
+    pub(crate) fn remove_commit_mark(&self) {
+        match fs::remove_file(self.path.join(COMMIT_MARK)) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                tracing::error!(%error, "cannot remove the commit mark: do not start this server again");
+            }
+            _ => {}
+        }
+    }
+
     /// Records that no server may start on this directory again.
     pub(crate) fn refuse(&self, reason: &str) {
         if let Err(error) = write_durably(&self.path.join(REFUSED), reason.as_bytes()) {

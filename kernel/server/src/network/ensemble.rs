@@ -58,9 +58,7 @@ impl Publisher {
             self.replace_at = now.plus_millis(self.election_timeout_ms);
             self.committed = (self.committed.1, status.commit_index);
         }
-        let is_recent = |ms| ms < self.election_timeout_ms;
-        let peers = status.peers.iter();
-        let connected = peers.filter(|peer| peer.last_contact_ms.is_some_and(is_recent));
+        let connected = status.peers.iter().filter(|peer| peer.is_up);
         let synced = (connected.clone()).filter(|peer| peer.match_index >= self.committed.0);
         let mut ensemble = self.view.edit();
         ensemble.connected = connected.map(|peer| peer.server).collect();

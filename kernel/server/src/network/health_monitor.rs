@@ -7,6 +7,7 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{Fitness, PeerMessage};
 use folkmoot_proto::servers::{ServerRole, Servers};
 use folkmoot_proto::{ServerId, Tick};
+use folkmoot_replication::clock::ActiveClock;
 use folkmoot_replication::consensus::Consensus;
 use folkmoot_replication::health::{Health, Symptoms, Verdict};
 
@@ -44,19 +45,19 @@ pub(super) struct HealthMonitor {
 impl HealthMonitor {
     pub(super) fn new(
         own: ServerId,
+        clock: &ActiveClock,
         first_voters: Vec<ServerId>,
         own_limit: StateLimit,
         services: Services,
     ) -> Self {
-        let now = crate::clock::now().tick;
         Self {
-            health: Health::new(own, now),
+            health: Health::new(own, clock),
             memory: MemoryReports::new(own),
             own,
             first_voters,
             own_limit,
             published: Verdict::default(),
-            room_due: now,
+            room_due: clock.now(),
             has_state: false,
             is_level: false,
             has_loaded: false,
@@ -66,13 +67,18 @@ impl HealthMonitor {
 
     pub(super) fn review(
         &mut self,
-        now: Tick,
+        clock: &ActiveClock,
         consensus: &mut Consensus,
         peers: &Peers,
         role: Option<ServerRole>,
     ) {
+        let now = clock.now();
         if !self.health.is_due(now) {
             return;
+        }
+        for (peer, round_trip) in peers.round_trips() {
+            let millis = u64::try_from(round_trip.as_millis()).unwrap_or(u64::MAX);
+            consensus.set_round_trip(peer, millis);
         }
         (self.services.watchdog).review(self.health.peers.any_serves(now));
         let (status, view) = (consensus.status(), &self.services.view);
@@ -99,13 +105,13 @@ impl HealthMonitor {
             is_listed: self.is_level
                 && role.is_some_and(|role| role.is_voter() || role == ServerRole::Observer),
             applied: executed.applied_index,
-            executing_since: view.stalled_since(now),
+            executing_since: view.stalled_since(clock.real()),
             is_loading,
             lacks_plugin: view.lacks_plugin(),
         };
         // Later installations must not take all servers out of a load balancer.
         self.has_loaded |= self.is_level && !is_loading;
-        let verdict = self.health.review(now, consensus, symptoms);
+        let verdict = self.health.review(clock, consensus, symptoms);
         let (is_starting, pending) = (is_loading && !self.has_loaded, &self.services.pending);
         let text = "this server still compiles the plugins that are in use: wait";
         match is_starting {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use folkmoot_proto::servers::{ServerRecord, ServerRole};
 use folkmoot_proto::{Term, Tick};
+use folkmoot_replication::clock::ActiveClock;
 use folkmoot_replication::consensus::{Consensus, PeerProgress};
 use folkmoot_replication::health::Health;
 
 use super::operator::role;
-use crate::clock;
 use crate::metrics::{Metrics, Peer, Replication};
 use crate::peers::LocalServer;
 
@@ -32,8 +32,14 @@ impl Publisher {
         }
     }
 
-    pub(super) fn end_turn(&mut self, consensus: &Consensus, health: &Health, own: &LocalServer) {
-        let now = clock::now().tick;
+    pub(super) fn end_turn(
+        &mut self,
+        clock: &ActiveClock,
+        consensus: &Consensus,
+        health: &Health,
+        own: &LocalServer,
+    ) {
+        let now = clock.real();
         if now < self.due {
             return;
         }
@@ -71,7 +77,7 @@ impl Publisher {
                 ("learner", learners),
                 ("observer", observers),
             ],
-            failures_survived: health.failures_survived(now, consensus),
+            failures_survived: health.failures_survived(clock.now(), consensus),
             peers: status.peers.iter().map(peer).collect(),
         };
         let mut figures = self.metrics.figures();

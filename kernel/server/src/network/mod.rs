@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use folkmoot_core::driver::ExecutionInput;
-use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
+use folkmoot_proto::{ServerId, Tick};
+use folkmoot_replication::clock::{ActiveClock, PULSE_MS};
 use folkmoot_replication::consensus::{Action, Consensus, Role};
 use folkmoot_replication::driver::{ConsensusInput, consensus_turn, drain};
-use folkmoot_replication::health::REVIEW_EVERY_MS;
 use folkmoot_replication::log::CommitMark;
 use folkmoot_stages::{Timer, yield_now};
 use folkmoot_storage::{LogCommand, LogSpace};
@@ -56,7 +56,7 @@ const TURN_EVENTS_MAX: usize = 4096;
 /// The time in which a leader that is stopping tries to transfer its leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
 /// The maximum time between two turns of the loop.
-const IDLE: Duration = Duration::from_millis(REVIEW_EVERY_MS.1);
+const IDLE: Duration = Duration::from_millis(PULSE_MS);
 /// The least time between two pulses, which give the other stages their periodic turns. A pulse comes
 /// with a heartbeat, so an idle server does not wake up for it.
 const PULSE: Duration = Duration::from_millis(90);
@@ -145,11 +145,14 @@ impl NetworkStage {
         }
         let accepting = peers::accept(self.peer_endpoint.clone(), self.peers_context.clone());
         let accepting = self.services.fatal.spawn(accepting);
+        let clock = ActiveClock::for_network(clock::now().tick);
         let mut state = Loop {
+            clock,
             peers,
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
             health_monitor: health_monitor::HealthMonitor::new(
                 self.own.server,
+                &clock,
                 self.first_servers.voters(),
                 self.links.state_limit.clone(),
                 self.services.clone(),
@@ -170,8 +173,12 @@ impl NetworkStage {
         let mut stopping: Option<Instant> = None;
         let mut pulsed = Instant::now();
         loop {
-            let timeout = || clock::instant(self.consensus.poll_timeout(), IDLE);
-            let due = state.held_until.unwrap_or_else(timeout);
+            // Consensus does not run while it is held, so its timeout would stay due.
+            let timeout = self
+                .consensus
+                .poll_timeout()
+                .filter(|_| state.held_until.is_none());
+            let due = clock::instant(Some(state.clock.next_reading(timeout)), IDLE);
             let due = stopping.map_or(due, |deadline| due.min(deadline));
             let (mut from_peers, mut is_late) = (Vec::new(), false);
             tokio::select! {
@@ -196,7 +203,8 @@ impl NetworkStage {
             self.take_all(&mut state, from_peers);
             self.turn(&mut state);
             if let Some(metrics) = &mut metrics {
-                metrics.end_turn(&self.consensus, &state.health_monitor.health, &self.own);
+                let health = &state.health_monitor.health;
+                metrics.end_turn(&state.clock, &self.consensus, health, &self.own);
             }
             if pulsed.elapsed() >= PULSE {
                 pulsed = Instant::now();
@@ -242,6 +250,7 @@ impl NetworkStage {
     }
 
     fn operator_event(&mut self, state: &mut Loop, event: OperatorEvent) {
+        state.read_clock();
         match event {
             OperatorEvent::Request {
                 credential,
@@ -262,11 +271,8 @@ impl NetworkStage {
         match event {
             PeerEvent::Refused(address) => {
                 if let Some(peer) = state.peers.last_at(address) {
-                    state
-                        .health_monitor
-                        .health
-                        .peers
-                        .ended(peer, clock::now().tick);
+                    let now = state.read_clock();
+                    state.health_monitor.health.peers.ended(peer, now);
                 }
                 if let Some(peer) = state.peers.at(address) {
                     tracing::info!(%peer, %address, "a peer's process has ended");
@@ -298,7 +304,7 @@ impl NetworkStage {
                 }
             }
             PeerEvent::Messages(from, incarnation, messages) => {
-                let now = clock::now().tick;
+                let now = state.read_clock();
                 for message in messages {
                     state
                         .health_monitor
@@ -318,7 +324,9 @@ impl NetworkStage {
                                 .memory
                                 .reported(from, state_bytes_max, now);
                         }
-                        PeerMessage::Fitness(_) | PeerMessage::Health(_) => {}
+                        PeerMessage::Fitness(_)
+                        | PeerMessage::Health(_)
+                        | PeerMessage::HealthReport(_) => {}
                         PeerMessage::Keys { own, revoked } => {
                             self.services.keys.set_peer(from, own);
                             self.services.keys.revoke(revoked);
@@ -378,6 +386,7 @@ impl NetworkStage {
     }
 
     fn turn(&mut self, state: &mut Loop) {
+        let now = state.read_clock();
         state.held_until.take_if(|until| *until <= Instant::now());
         if state.held_until.is_some() {
             self.services.watchdog.review(false);
@@ -386,7 +395,6 @@ impl NetworkStage {
                 .queue
                 .send(std::mem::take(&mut state.execution));
         }
-        let now = clock::now().tick;
         let has_room = self.space.has_room();
         if std::mem::replace(&mut state.has_room, has_room) != has_room {
             log_disk_room(has_room);
@@ -394,10 +402,10 @@ impl NetworkStage {
         }
         let mut actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
         // The turn of consensus can have taken long.
-        let now = clock::now().tick;
-        (state.health_monitor).review(now, &mut self.consensus, &state.peers, state.role);
+        state.read_clock();
+        (state.health_monitor).review(&state.clock, &mut self.consensus, &state.peers, state.role);
         actions.extend(drain(&mut self.consensus));
-        state.ensemble.update(&self.consensus, now);
+        state.ensemble.update(&self.consensus, state.clock.real());
         for change in self.consensus.take_role_changes() {
             tracing::info!("{change}");
         }
@@ -495,6 +503,8 @@ impl NetworkStage {
 
 /// The state of the loop.
 struct Loop {
+    /// The clock of consensus, health and the connections (rule R78).
+    clock: ActiveClock,
     peers: dial::Peers,
     /// The time at which consensus begins to run, while it does not.
     held_until: Option<Instant>,
@@ -508,6 +518,18 @@ struct Loop {
     has_room: bool,
     /// The committed role of this server.
     role: Option<ServerRole>,
+}
+
+impl Loop {
+    /// Returns the active time. Call this after dequeuing the input (rule R8).
+    fn read_clock(&mut self) -> Tick {
+        let before = self.clock;
+        let now = self.clock.advance(clock::now().tick);
+        let paused = Duration::from_millis(self.clock.paused_ms_since(&before));
+        // The clock counts the beginning of each pause as active time.
+        self.peers.resume_after_pause(paused + IDLE);
+        now
+    }
 }
 
 fn log_disk_room(has_room: bool) {

@@ -20,7 +20,7 @@ impl NetworkStage {
         request: &Permitted<OperatorRequest>,
         state: &Loop,
     ) -> ControlReply {
-        let now = clock::now().tick;
+        let now = state.clock.now();
         let view = &self.services.view;
         let result = match &**request {
             OperatorRequest::Status => {
@@ -85,7 +85,7 @@ impl NetworkStage {
                 .extend(pending.is_present.then_some(pending));
         }
         let links = &state.health_monitor.health.peers.links;
-        health.set_links(links.own(clock::now().tick));
+        health.set_links(links.own(state.clock.now()));
         health.keys = self.services.keys.list(self.own.server);
         health.bootstrap = self.bootstrap.to_vec();
         health
@@ -143,7 +143,7 @@ impl NetworkStage {
                     .map(listed)
                     .collect(),
             ),
-            failures_survived: health.failures_survived(now, &self.consensus),
+            failures_survived: health.failures_survived(state.clock.now(), &self.consensus),
             last_backup_ms: self.services.last_backup.age_ms(),
         }
     }

@@ -3,15 +3,14 @@
 use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 
-use folkmoot_proto::Digest;
 use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::peer::PeerProcess;
+use folkmoot_proto::{Digest, Tick};
 use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog, Replay};
 use folkmoot_stages::{Stage, Timer};
 use tokio::sync::mpsc;
 
 use super::{EVENTS_MAX, Founder, Links, NetworkStage, for_clients};
-use crate::clock;
 use crate::data::servers_file::ServersFile;
 use crate::error::StartError;
 use crate::listeners::quic::ClientsLink;
@@ -54,8 +53,9 @@ impl Replica {
             feature_level: options.offered_level(),
             ..ConsensusConfig::new(server, data.directory.incarnation(), run)
         };
-        let (bootstrap, now) = (data.bootstrap_bytes.clone(), clock::now().tick);
-        let consensus = Consensus::start(config.clone(), log, bootstrap, seed, now);
+        let bootstrap = data.bootstrap_bytes.clone();
+        // The active clock begins at zero, when the stage starts.
+        let consensus = Consensus::start(config.clone(), log, bootstrap, seed, Tick::ZERO);
         let mut consensus =
             consensus.map_err(|error| StartError::damaged(data.directory.path(), error))?;
         consensus.count_never_started(&options.never_started);

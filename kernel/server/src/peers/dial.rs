@@ -7,22 +7,20 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_io::names::Names;
-use folkmoot_proto::handshake::{Version, server_name};
+use folkmoot_proto::ServerId;
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::servers::Servers;
-use folkmoot_proto::{Digest, ServerId};
-use rustls::pki_types::CertificateDer;
 use tokio::sync::Notify;
 
+use super::attempts::{Attempts, Connected, PATIENT_TIMEOUT, QUICK_TIMEOUT};
 use super::sender::Sender;
-use super::{
-    PeersContext, accept_streams, close, is_removed, peer_certificate, peer_version, route,
-};
+use super::{PeersContext, accept_streams, close, is_removed, peer_version, route};
 use crate::config::Moved;
 use crate::fatal::Task;
 use crate::lock::lock;
@@ -32,16 +30,9 @@ use crate::transport;
 use crate::transport::close::{Close, revoked_key, verdict};
 use crate::transport::stream::Outgoing;
 
-/// The time for which an attempt waits for a name, and for one address. It is short, because QUIC waits
-/// longer before each retransmission, while a new attempt sends a packet immediately.
-const DIAL_TIMEOUT: Duration = Duration::from_millis(750);
-/// Maximum number of addresses tried for a peer's name: two address families, and a few networks.
-const DIAL_ADDRESSES_MAX: usize = 8;
 /// The pause between two attempts, at first and at most.
 const DIAL_PAUSE_MIN: Duration = Duration::from_millis(20);
 const DIAL_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The time between two checks whether this server was paused.
-const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum bytes that wait for one stream to a peer: enough for the unacknowledged entries of
 /// consensus, and for forwarded requests. Beyond it, the connection is closed, as if it had been
 /// lost.
@@ -83,6 +74,8 @@ struct Link {
     /// The number of the connection's version, or 0 without a connection.
     version: AtomicU32,
     connection: Mutex<Option<folkmoot_quic::Connection>>,
+    /// The connection on which this server sends its messages: the dialled one, or that of the peer.
+    carrier: Mutex<Option<folkmoot_quic::Connection>>,
     last_address: Mutex<Option<SocketAddr>>,
     /// The peer has connected to this server, so that dialling it is worth another attempt.
     is_back: Notify,
@@ -140,6 +133,7 @@ impl Peers {
             names: self.names.clone(),
             link: link.clone(),
             context: self.context.clone(),
+            quick_attempts: AtomicUsize::new(0),
         };
         let task = self.context.fatal.spawn(async move {
             tokio::select! {
@@ -187,6 +181,36 @@ impl Peers {
         }
     }
 
+    /// Replaces all connections after a pause of this server in which its peers may have dropped them.
+    ///
+    /// QUIC would notice too late. It takes the acknowledgements that waited during the pause for a round
+    /// trip of that length, and extends its timeouts to several times as much.
+    pub(crate) fn resume_after_pause(&self, length: Duration) {
+        if length < transport::PEER_PAUSE_MAX || self.links.is_empty() {
+            return;
+        }
+        let millis = length.as_millis();
+        tracing::warn!(
+            millis,
+            "this server was paused: connecting to its peers again"
+        );
+        for Dialled { link, .. } in self.links.values() {
+            let carrier = lock(&link.carrier).take();
+            if let Some(carrier) = carrier {
+                close(&carrier, Close::Gone);
+            }
+            link.drop_connection(Close::Gone);
+        }
+    }
+
+    /// Returns the round trip to each connected peer, as QUIC has measured it with the messages.
+    pub(crate) fn round_trips(&self) -> impl Iterator<Item = (ServerId, Duration)> {
+        self.links.iter().filter_map(|(peer, dialled)| {
+            let carrier = lock(&dialled.link.carrier);
+            Some((*peer, carrier.as_ref()?.rtt()))
+        })
+    }
+
     /// Sends a message to all peers that have this version or a later one.
     pub(crate) fn broadcast(&self, since: Version, message: &PeerMessage) {
         for server in self.links.keys() {
@@ -227,7 +251,7 @@ impl Peers {
         let Some(version) = link.version() else {
             return;
         };
-        let outgoing = match message.is_ordered() {
+        let outgoing = match message.is_ordered(version) {
             true => &link.ordered,
             false => &link.priority,
         };
@@ -263,6 +287,7 @@ impl Link {
         if let Some(open) = &connection {
             *lock(&self.last_address) = Some(transport::canonical(open.remote_address()));
         }
+        *lock(&self.carrier) = None;
         *lock(&self.connection) = connection;
     }
 
@@ -282,77 +307,40 @@ struct Dialler {
     names: Names,
     link: Arc<Link>,
     context: PeersContext,
+    quick_attempts: AtomicUsize,
 }
 
 impl Dialler {
     /// Dials a peer, writes the messages to it, and dials again when the connection is lost.
     async fn keep_connected(&self) {
-        let (peer, link, context) = (self.peer, &self.link, &self.context);
         let mut pause = DIAL_PAUSE_MIN;
-        let mut warned = false;
-        for attempt in 0.. {
-            let address = self.address(attempt);
-            match self.connect(&address).await {
-                Ok(Connected {
-                    connection,
-                    began,
-                    version,
-                    certificate,
-                    key,
-                    chain,
-                }) => {
-                    tracing::info!(%peer, %address, %key, "connected to a peer");
-                    warned = false;
-                    let since = tokio::time::Instant::now();
-                    link.set(Some(connection.clone()));
-                    // Messages that were sent without a connection are lost too.
-                    context.send_event(PeerEvent::StreamLost(peer)).await;
-                    if route::answers(peer, context.own.server, version) {
-                        let opened = (connection.clone(), began);
-                        let answers = accept_streams(opened, certificate, version, context.clone());
-                        context.fatal.spawn(answers);
-                    }
-                    let sender = Sender {
-                        peer,
-                        dialled: &connection,
-                        version,
-                        ordered: &link.ordered,
-                        priority: &link.priority,
-                        context,
-                    };
-                    let reason = tokio::select! {
-                        biased;
-                        length = end_of_pause() => {
-                            let millis = length.as_millis();
-                            tracing::warn!(%peer, millis, "this server was paused: connecting to a peer again");
-                            sender.close_shared();
-                            None
-                        }
-                        _ = connection.closed() => None,
-                        _ = context.keys.until_revoked(&chain) => None,
-                        result = sender.run() => result.err().map(|error| error.to_string()),
-                    };
-                    link.set(None);
-                    // The error of a stream contains only that the connection was lost, so log the
-                    // connection's own reason.
-                    let cause = connection.close_reason();
-                    context.keys.revoke(cause.as_ref().and_then(revoked_key));
-                    if let Some(reason) = cause.as_ref().and_then(|cause| verdict(cause, peer)) {
-                        context.fatal.ended(reason);
-                    }
-                    let cause = cause.map(|cause| cause.to_string());
-                    close(&connection, Close::Gone);
-                    if let Some(reason) = cause.or(reason) {
-                        tracing::info!(%peer, %reason, "lost the connection to a peer");
-                    }
-                    context.send_event(PeerEvent::StreamLost(peer)).await;
-                    // A peer that refuses this server closes the connection only after the handshake.
-                    if since.elapsed() >= DIAL_PAUSE_MAX {
-                        pause = DIAL_PAUSE_MIN;
-                    }
-                }
-                Err(error) if pause == DIAL_PAUSE_MAX && !warned => {
-                    warned = true;
+        while !self.context.events.is_closed() {
+            let connected = tokio::select! {
+                biased;
+                connected = self.dial_quickly(&mut pause) => connected,
+                connected = self.dial_patiently() => connected,
+            };
+            let since = tokio::time::Instant::now();
+            self.serve(connected).await;
+            // A peer that refuses this server closes the connection only after the handshake.
+            if since.elapsed() >= DIAL_PAUSE_MAX {
+                pause = DIAL_PAUSE_MIN;
+            }
+            self.rest(&mut pause).await;
+        }
+    }
+
+    /// Repeats short attempts until one succeeds, and reports a lasting failure.
+    async fn dial_quickly(&self, pause: &mut Duration) -> Connected {
+        let peer = self.peer;
+        let attempts = self.attempts(QUICK_TIMEOUT);
+        let mut has_warned = false;
+        loop {
+            let address = self.next_address();
+            match attempts.connect(&address).await {
+                Ok(connected) => return connected,
+                Err(error) if *pause == DIAL_PAUSE_MAX && !has_warned => {
+                    has_warned = true;
                     tracing::warn!(
                         %peer,
                         %address,
@@ -362,12 +350,89 @@ impl Dialler {
                 }
                 Err(error) => tracing::debug!(%peer, %address, %error, "cannot reach a peer"),
             }
-            if context.events.is_closed() {
-                return;
-            }
-            let _ = tokio::time::timeout(pause, link.is_back.notified()).await;
-            pause = (pause * 2).min(DIAL_PAUSE_MAX);
+            self.rest(pause).await;
         }
+    }
+
+    /// Repeats long attempts beside the short ones. Behind a long queue, no short one would ever succeed.
+    async fn dial_patiently(&self) -> Connected {
+        let mut attempt = 0;
+        loop {
+            tokio::time::sleep(QUICK_TIMEOUT).await;
+            let address = self.address(attempt);
+            if let Ok(connected) = self.attempts(PATIENT_TIMEOUT).connect(&address).await {
+                return connected;
+            }
+            attempt += 1;
+        }
+    }
+
+    fn attempts(&self, timeout: Duration) -> Attempts<'_> {
+        Attempts {
+            endpoint: &self.endpoint,
+            names: &self.names,
+            context: &self.context,
+            peer: self.peer,
+            timeout,
+            began: std::time::Instant::now(),
+        }
+    }
+
+    async fn rest(&self, pause: &mut Duration) {
+        let _ = tokio::time::timeout(*pause, self.link.is_back.notified()).await;
+        *pause = (*pause * 2).min(DIAL_PAUSE_MAX);
+    }
+
+    /// Writes the messages to a peer until the connection is lost.
+    async fn serve(&self, connected: Connected) {
+        let (peer, link, context) = (self.peer, &self.link, &self.context);
+        let Connected {
+            connection,
+            address,
+            began,
+            version,
+            certificate,
+            key,
+            chain,
+        } = connected;
+        tracing::info!(%peer, %address, %key, "connected to a peer");
+        link.set(Some(connection.clone()));
+        // Messages that were sent without a connection are lost too.
+        context.send_event(PeerEvent::StreamLost(peer)).await;
+        if route::answers(peer, context.own.server, version) {
+            let opened = (connection.clone(), began);
+            let answers = accept_streams(opened, certificate, version, context.clone());
+            context.fatal.spawn(answers);
+        }
+        let sender = Sender {
+            peer,
+            dialled: &connection,
+            version,
+            ordered: &link.ordered,
+            priority: &link.priority,
+            carrier: &link.carrier,
+            context,
+        };
+        let reason = tokio::select! {
+            biased;
+            _ = connection.closed() => None,
+            _ = context.keys.until_revoked(&chain) => None,
+            result = sender.run() => result.err().map(|error| error.to_string()),
+        };
+        link.set(None);
+        // The error of a stream contains only that the connection was lost, so log the
+        // connection's own reason.
+        let cause = connection.close_reason();
+        context.keys.revoke(cause.as_ref().and_then(revoked_key));
+        if let Some(reason) = cause.as_ref().and_then(|cause| verdict(cause, peer)) {
+            context.fatal.ended(reason);
+        }
+        let cause = cause.map(|cause| cause.to_string());
+        close(&connection, Close::Gone);
+        if let Some(reason) = cause.or(reason) {
+            tracing::info!(%peer, %reason, "lost the connection to a peer");
+        }
+        context.send_event(PeerEvent::StreamLost(peer)).await;
     }
 
     /// Looks the peer's name up from time to time. Operators thus learn of a failed name server
@@ -399,146 +464,14 @@ impl Dialler {
         }
     }
 
+    /// Returns the addresses in turn, also after a connection that has ended with a refusal.
+    fn next_address(&self) -> String {
+        self.address(self.quick_attempts.fetch_add(1, Ordering::Relaxed))
+    }
+
     fn address(&self, attempt: usize) -> String {
         let known = lock(&self.addresses);
         let next = known.get(attempt % known.len().max(1));
         next.cloned().unwrap_or_default()
-    }
-
-    async fn connect(&self, address: &str) -> Result<Connected, DialError> {
-        let found = tokio::time::timeout(DIAL_TIMEOUT, self.names.addresses(address)).await;
-        let found = found.map_err(|_| DialError::ResolveTimeout)?;
-        let has_ipv6 = self.endpoint.local_addr().is_ok_and(|own| own.is_ipv6());
-        let addresses = found
-            .map_err(|error| DialError::Resolve(error.to_string()))?
-            .into_iter();
-        let addresses = addresses.filter(|address| has_ipv6 || address.is_ipv4());
-        let dial = |address| dial(&self.endpoint, self.peer, address, &self.context);
-        first_that_answers(addresses, dial).await
-    }
-}
-
-/// Waits until this thread has not run for so long that its peers may have dropped their connections.
-/// Returns the length of that pause.
-///
-/// QUIC would notice too late. It takes the acknowledgements that waited during the pause for a round
-/// trip of that length, and extends its timeouts to several times as much.
-async fn end_of_pause() -> Duration {
-    loop {
-        let began = tokio::time::Instant::now();
-        tokio::time::sleep(PAUSE_CHECK_INTERVAL).await;
-        let length = began.elapsed();
-        if length >= transport::PEER_PAUSE_MAX {
-            return length;
-        }
-    }
-}
-
-/// The reason a peer could not be reached. Another attempt follows.
-#[derive(Debug, thiserror::Error)]
-enum DialError {
-    #[error("no answer within {} ms", DIAL_TIMEOUT.as_millis())]
-    Timeout(#[from] tokio::time::error::Elapsed),
-    #[error("the name server has not answered yet")]
-    ResolveTimeout,
-    #[error("cannot resolve the address: {0}")]
-    Resolve(String),
-    #[error("it has only IPv6 addresses, which need peer.listen = \"[::]:PORT\" in server.toml")]
-    NoAddress,
-    #[error("its key is revoked")]
-    Revoked,
-    #[error(
-        "it supports no protocol version from {} to {}",
-        Version::OLDEST,
-        Version::NEWEST
-    )]
-    Version,
-    #[error("{0}")]
-    Connect(#[from] folkmoot_quic::ConnectError),
-    #[error("{0}")]
-    Connection(#[from] folkmoot_quic::ConnectionError),
-}
-
-/// A connection that this server has dialled.
-struct Connected {
-    connection: folkmoot_quic::Connection,
-    /// The beginning of the handshake (rule R52).
-    began: tokio::time::Instant,
-    version: Version,
-    certificate: CertificateDer<'static>,
-    key: Digest,
-    chain: Vec<Digest>,
-}
-
-async fn dial(
-    endpoint: &folkmoot_quic::Endpoint,
-    peer: ServerId,
-    address: SocketAddr,
-    context: &PeersContext,
-) -> Result<Connected, DialError> {
-    let config = lock(&context.dial_config).clone();
-    let began = tokio::time::Instant::now();
-    let connecting = endpoint.connect_with(config, address, &server_name(peer))?;
-    let connection = connecting.await?;
-    let (certificate, chain) = peer_certificate(&connection).ok_or(DialError::Revoked)?;
-    let key = *chain
-        .first()
-        .filter(|_| !chain.iter().any(|key| context.keys.is_revoked(*key)))
-        .ok_or(DialError::Revoked)?;
-    context.keys.set_peer(peer, key);
-    let version = peer_version(&connection).ok_or(DialError::Version)?;
-    Ok(Connected {
-        connection,
-        began,
-        version,
-        certificate,
-        key,
-        chain,
-    })
-}
-
-/// Dials one address after the other, until one answers in time. Returns the last error if none
-/// does.
-async fn first_that_answers<T, Dialling>(
-    addresses: impl Iterator<Item = SocketAddr>,
-    dial: impl Fn(SocketAddr) -> Dialling,
-) -> Result<T, DialError>
-where
-    Dialling: Future<Output = Result<T, DialError>>,
-{
-    let mut answer = Err(DialError::NoAddress);
-    for address in addresses.take(DIAL_ADDRESSES_MAX) {
-        answer = tokio::time::timeout(DIAL_TIMEOUT, dial(address))
-            .await
-            .unwrap_or_else(|elapsed| Err(elapsed.into()));
-        if answer.is_ok() {
-            break;
-        }
-    }
-    answer
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A name can have an address that is unreachable, for example in another network.
-    #[tokio::test]
-    async fn every_address_of_a_name_is_dialled() {
-        let addresses = ["192.0.2.1:1", "192.0.2.2:1", "192.0.2.3:1"];
-        let addresses = addresses.map(|address| address.parse().expect("an address"));
-        let [refuses, silent, answers] = addresses;
-        let dialled = first_that_answers(addresses.into_iter(), |address| async move {
-            if address == silent {
-                std::future::pending::<()>().await;
-            }
-            match address == refuses {
-                true => Err(DialError::Version),
-                false => Ok(address),
-            }
-        });
-        assert_eq!(dialled.await.expect("one answers"), answers);
-        let none = first_that_answers(std::iter::empty(), |_| async { Ok(()) });
-        assert!(matches!(none.await, Err(DialError::NoAddress)));
     }
 }

@@ -1,6 +1,7 @@
-//! The connections between servers. This file accepts connections and reads streams; `dial` opens
-//! connections, and `sender` writes streams.
+//! The connections between servers. This file accepts connections and reads streams; `dial` keeps
+//! connections open with `attempts`, and `sender` writes streams.
 
+mod attempts;
 pub(crate) mod dial;
 pub(crate) mod memory_reports;
 mod processes;

@@ -42,8 +42,11 @@ mod tests {
     fn one_of_two_servers_answers_since_version_5() {
         let (low, high) = (ServerId(1), ServerId(2));
         let answering = |from, to| Version::ALL.map(|version| answers(from, to, version));
-        assert_eq!(answering(high, low), [false, false, false, false, true]);
-        assert_eq!(answering(low, high), [false; 5]);
+        assert_eq!(
+            answering(high, low),
+            [false, false, false, false, true, true]
+        );
+        assert_eq!(answering(low, high), [false; 6]);
     }
 
     #[test]

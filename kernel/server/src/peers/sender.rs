@@ -1,6 +1,7 @@
 //! The streams on which this server sends to a peer: an ordered one, and one with priority.
 
 use std::convert::Infallible;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use folkmoot_proto::handshake::Version;
@@ -11,6 +12,7 @@ use tokio::sync::mpsc;
 use super::route::{self, Route};
 use super::{PeerEvent, PeersContext, close, peer_version};
 use crate::fatal::Task;
+use crate::lock::lock;
 use crate::transport;
 use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
@@ -40,6 +42,8 @@ pub(super) struct Sender<'a> {
     pub(super) version: Version,
     pub(super) ordered: &'a Outgoing,
     pub(super) priority: &'a Outgoing,
+    /// Receives each connection that is chosen for the messages.
+    pub(super) carrier: &'a Mutex<Option<folkmoot_quic::Connection>>,
     pub(super) context: &'a PeersContext,
 }
 
@@ -82,15 +86,6 @@ impl Sender<'_> {
         }
     }
 
-    /// Closes the peer's connection, if this server sends on it.
-    pub(super) fn close_shared(&self) {
-        if self.answers()
-            && let Some(shared) = self.choice().filter(|it| it.side().is_server())
-        {
-            close(&shared, Close::Gone);
-        }
-    }
-
     fn answers(&self) -> bool {
         route::answers(self.context.own.server, self.peer, self.version)
     }
@@ -122,6 +117,9 @@ impl Sender<'_> {
     /// Opens both streams, and writes them until one fails. Each has a task of its own, so that a
     /// message polls nothing else.
     async fn write(&self, connection: &folkmoot_quic::Connection) -> Result<Infallible, SendError> {
+        *lock(self.carrier) = Some(connection.clone());
+        // The priority stream can exceed only a window that is set in this way.
+        connection.set_send_window(transport::PEER_SEND_BYTES);
         let ordered = self.open(connection, StreamPurpose::Ordered).await?;
         let priority = self.open(connection, StreamPurpose::Priority).await?;
         // This fails only if the stream is closed, which the first write reports too.

@@ -154,14 +154,19 @@ async fn send_view(
     }
 }
 
-/// Writes frames. Fails if the receiver does not accept them in time.
+/// Writes frames. Fails if the receiver accepts no byte for `timeout`. A thin link can need longer for all.
 async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
-    frames: &[u8],
+    mut frames: &[u8],
     timeout: Duration,
 ) -> Result<(), SnapshotError> {
-    let written = tokio::time::timeout(timeout, stream.write_all(frames)).await;
-    Ok(written.map_err(|_| SnapshotError::Stalled(timeout))??)
+    while !frames.is_empty() {
+        let written = tokio::time::timeout(timeout, stream.write_buf(&mut frames)).await;
+        if written.map_err(|_| SnapshotError::Stalled(timeout))?? == 0 {
+            return Err(SnapshotError::Ended);
+        }
+    }
+    Ok(())
 }
 
 /// Receives a snapshot of `cluster`, and prepares it in the checkpoint store. Also returns the term of

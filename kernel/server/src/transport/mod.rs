@@ -10,9 +10,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use folkmoot_io::congestion::PacedCubic;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, Version};
-use folkmoot_quic::congestion::CubicConfig;
 use folkmoot_quic::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use folkmoot_quic::{AckFrequencyConfig, IdleTimeout, TransportConfig, VarInt};
 use folkmoot_stages::Stage;
@@ -44,7 +44,7 @@ pub(crate) const CLIENT_WINDOW_BYTES_MIN: u32 = 64 * 1024;
 /// round trip of 30 ms; for a peer, the unacknowledged entries of consensus and a frame of maximum
 /// size. The buffer of a watch comes in addition.
 const CLIENT_SEND_BYTES: u64 = 4 * 1024 * 1024;
-const PEER_SEND_BYTES: u64 = 16 * 1024 * 1024;
+pub(crate) const PEER_SEND_BYTES: u64 = 16 * 1024 * 1024;
 /// An acknowledgement costs almost as much as a request, so only every tenth packet gets one at once.
 const ACK_THRESHOLD: u32 = 10;
 /// The default of QUIC. With less, the first watchers acknowledge a change while the server still
@@ -53,9 +53,6 @@ const CLIENT_ACK_DELAY: Duration = Duration::from_millis(25);
 /// Single writes send ten packets to a peer within this time, so that no timer has to wake a server
 /// for an acknowledgement. In return, the last packet of a burst is resent later if it is lost.
 const PEER_ACK_DELAY: Duration = Duration::from_millis(15);
-/// The bytes that a new connection sends before the first acknowledgement. The default of
-/// ten packets would wait for the delay.
-const INITIAL_WINDOW_BYTES: u64 = 64 * 1024;
 
 /// The time without a packet from a peer after which the server sends a keep-alive.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -310,8 +307,6 @@ fn transport(protocol: Protocol) -> TransportConfig {
     acknowledgements
         .ack_eliciting_threshold(VarInt::from_u32(ACK_THRESHOLD))
         .max_ack_delay(Some(ack_delay));
-    let mut congestion = CubicConfig::default();
-    congestion.initial_window(INITIAL_WINDOW_BYTES);
     let (bidirectional, unidirectional) = match protocol {
         Protocol::Client => (SESSION_STREAMS_FIRST, 0),
         Protocol::Peer => (PEER_BI_STREAMS_MAX, PEER_UNI_STREAMS_MAX),
@@ -323,7 +318,7 @@ fn transport(protocol: Protocol) -> TransportConfig {
     let mut config = TransportConfig::default();
     config
         .initial_rtt(INITIAL_RTT)
-        .congestion_controller_factory(Arc::new(congestion))
+        .congestion_controller_factory(Arc::new(PacedCubic::default()))
         .enable_segmentation_offload(true)
         .ack_frequency_config(Some(acknowledgements))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))

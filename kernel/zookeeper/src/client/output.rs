@@ -59,8 +59,25 @@ impl Client {
         if self.is_greeted && cx.leader.is_some() {
             self.lease.pinged(now);
         }
+        // Some clients treat a second reply as an error. An idle one needs each reply, and may have sent fewer
+        // pings than were answered early.
+        let is_idle = self.waiting.is_empty() && self.under_way.is_empty();
+        if self.early_replies > 0 && !is_idle {
+            self.early_replies -= 1;
+            return;
+        }
+        self.early_replies = 0;
         self.pings += 1;
         self.answer_pings(now, cx);
+    }
+
+    /// Answers a ping that the server cannot read, just before the client would give up its connection.
+    pub(crate) fn held_back(&mut self, now: Tick, cx: &mut Shared) {
+        if self.lease.is_starving(now) && self.answers_pings(cx) {
+            self.early_replies += 1;
+            self.pings += 1;
+            self.answer_pings(now, cx);
+        }
     }
 
     /// Returns whether a ping would get its reply at once, within the limits of rule R44.

@@ -227,6 +227,8 @@ fn a_client_waits_for_a_server_that_has_restarted_from_before_its_role() {
     for id in 1..=3 {
         cluster.kill(id);
     }
+    // Without its mark, the server applies the role again only once it has a leader.
+    std::fs::remove_file(cluster.data(1).join("commit-mark")).unwrap();
     cluster.start_server(1);
     // With one endpoint, no attempt at another server can last until the cluster is back.
     let endpoint = cluster.endpoint(1);

@@ -10,7 +10,8 @@ use crate::oracle::Oracle;
 use crate::violation::{Checked, violation};
 
 /// The longest step of the log clock from one batch to the next, in milliseconds. A leader adds
-/// only the time that its own clock has measured, and no fault of a world lasts longer.
+/// only the time that its own clock has measured, and no fault of a world lasts longer. A commit over a slow link can:
+/// see [`Oracle::slow_commit_ms`].
 const LOG_CLOCK_STEP_MS_MAX: u64 = 60_000;
 
 /// Returns the zxid beyond which a request asks the cluster to jump.
@@ -55,7 +56,7 @@ pub(crate) fn check(oracle: &Oracle, entry: &Entry, batch: &Batch, floor: Option
             batch.log_time, oracle.log_time
         ));
     }
-    if batch.log_time.0 > oracle.log_time.0 + LOG_CLOCK_STEP_MS_MAX {
+    if batch.log_time.0 > oracle.log_time.0 + LOG_CLOCK_STEP_MS_MAX + oracle.slow_commit_ms {
         return wrong(format!(
             "log time {} jumps ahead from {}",
             batch.log_time, oracle.log_time

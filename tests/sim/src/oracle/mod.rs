@@ -98,6 +98,8 @@ pub(crate) struct Oracle {
     /// The term of the last transaction.
     pub(crate) term: Term,
     pub(crate) log_time: LogTime,
+    /// The time for which the world's slow links can hold up the next batch.
+    pub(crate) slow_commit_ms: u64,
     pub(crate) wall_time: WallTime,
     pub(crate) tree: Tree,
     pub(crate) sessions: BTreeMap<SessionId, SessionLife>,

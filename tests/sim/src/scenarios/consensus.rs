@@ -7,7 +7,7 @@ use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
 use folkmoot_replication::consensus::{
     Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposeRefused, ProposedBatch,
-    RecoverError, RecoveredLog, bootstrap_entry,
+    READS_PENDING_MAX, RecoverError, RecoveredLog, bootstrap_entry,
 };
 
 use super::followers::{entry, heartbeat};
@@ -367,29 +367,55 @@ pub(super) fn a_leader_without_a_quorum_steps_down() -> Result<(), String> {
     }
 }
 
-/// Contact with a quorum counts from the time at which a heartbeat was sent. A process that was
-/// paused for two seconds, and then handles an old answer, has no quorum (rule R8).
-pub(super) fn contact_counts_from_sending() -> Result<(), String> {
+/// A majority answers each heartbeat, but two seconds late. An election would not make it quicker (rule R8).
+pub(super) fn a_late_answer_counts_as_contact() -> Result<(), String> {
     let mut leader = leader()?;
-    leader.pass(60);
-    let (term, round) = (leader.term(), leader.round);
-    leader.now = leader.now.plus_millis(2_000);
-    leader.receive(
-        2,
-        ConsensusMessage::HeartbeatReply {
-            term,
-            round,
+    let first_round = leader.round;
+    for interval in 0..100_u64 {
+        leader.pass(50);
+        let reply = ConsensusMessage::HeartbeatReply {
+            term: leader.term(),
+            round: first_round.max(1) + interval.saturating_sub(40),
             verified: LogIndex(1),
             is_voting: true,
             applied: None,
-        },
-    );
-    leader.pass(0);
+        };
+        leader.receive(2, reply);
+    }
     match leader.was_deposed() {
-        true => Ok(()),
-        false => Err(
-            "it still leads because of an answer to a heartbeat from two seconds ago".to_owned(),
-        ),
+        true => Err("it has stepped down, although answers keep arriving".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Followers ask for barriers during a slow commit: one again and again, and then very many (rule R79).
+pub(super) fn waiting_reads_leave_room_for_leases() -> Result<(), String> {
+    let mut leader = leader()?;
+    let ask = |leader: &mut Machine, sequence| {
+        let request = ConsensusMessage::ReadRequest {
+            term: leader.term(),
+            context: ReadContext {
+                sequence,
+                ..first_read(2)
+            },
+            is_voting: Some(true),
+        };
+        leader.receive(2, request);
+    };
+    (0..=READS_PENDING_MAX).for_each(|_| ask(&mut leader, 1));
+    if leader.has_sent(|it| matches!(it, ConsensusMessage::ReadReply { .. })) {
+        return Err("the copies of one request have filled the queue".to_owned());
+    }
+    (1..=READS_PENDING_MAX as u64).for_each(|sequence| ask(&mut leader, sequence));
+    let context = first_read(1);
+    leader.consensus.confirm_leadership(leader.now, context);
+    leader.settle();
+    match leader
+        .done
+        .contains(&Action::ToExecution(ConsensusEvent::ReadLost { context }))
+    {
+        true => Err("the round for the leases is refused".to_owned()),
+        false => Ok(()),
     }
 }
 

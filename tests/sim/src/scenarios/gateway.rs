@@ -159,6 +159,44 @@ pub(super) fn a_client_is_sent_nothing_without_its_leader() -> Result<(), String
     }
 }
 
+/// A write waits for 20 s, and the server has no room for the client's further bytes. The client keeps its session
+/// and its connection, and gets no more replies than it can have sent pings (rule R79).
+pub(super) fn a_client_whose_pings_cannot_be_read_stays() -> Result<(), String> {
+    const DELETE: i32 = 2;
+    const PING: i32 = 11;
+    let mut client = Connected::new();
+    client.request(
+        at(0),
+        DELETE,
+        &bytes(&[&2_i32.to_be_bytes(), b"/a", &[255; 4]]),
+    );
+    let mut replies_ms = Vec::new();
+    for millis in (250..=20_000).step_by(250) {
+        client.sent.clear();
+        client.gateway.held_back(at(millis), CLIENT);
+        client.pass(at(millis));
+        let acknowledged = ExecutionAction::ToControl {
+            connection: CONNECTION,
+            reply: ControlReply::HeartbeatAck {
+                sequence: client.touch,
+                sessions: vec![(SESSION, None)],
+            },
+        };
+        client.gateway.handle_execution(at(millis), acknowledged);
+        client.run(at(millis));
+        replies_ms.extend((!client.sent.is_empty()).then_some(millis));
+    }
+    client.sent.clear();
+    client.request(at(20_000), PING, &[]);
+    match replies_ms == [4_500, 9_000, 13_500, 18_000] && client.sent.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "it gets replies after {replies_ms:?} ms, and then {:?}",
+            client.sent
+        )),
+    }
+}
+
 /// Passes everything between a gateway and its server, and returns the actions for the clients.
 pub(super) fn exchange(gateway: &mut Gateway, leader: &mut Leader) -> Result<Vec<Action>, String> {
     let mut actions = Vec::new();

@@ -5,10 +5,12 @@ use std::rc::Rc;
 
 use folkmoot_core::plugin::MIGRATION_MILLIS_MAX;
 use folkmoot_core::state::{View as _, progress};
+use folkmoot_proto::Tick;
 use folkmoot_proto::client::{Operation, ServerFrame};
 use folkmoot_proto::peer::{ConsensusMessage, Fitness, Latencies, PeerMessage};
 use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
 use folkmoot_proto::{Digest, ErrorKind, ServerId};
+use folkmoot_replication::clock::ActiveClock;
 use folkmoot_replication::health::{Health, Symptoms};
 
 use super::consensus;
@@ -128,6 +130,15 @@ pub(super) fn endless_migrations_leave_time_for_others() -> Result<(), String> {
     operator.fails(endless, ErrorKind::PluginFault)
 }
 
+/// Returns a clock that has run from zero to `now` without a pause.
+fn clock_at(now: Tick) -> ActiveClock {
+    let mut clock = ActiveClock::for_network(Tick::ZERO);
+    while clock.now() < now {
+        clock.advance(clock.next_reading(Some(now)));
+    }
+    clock
+}
+
 /// An earlier entry is committed during a migration, so only the followers can apply it.
 pub(super) fn a_long_migration_is_no_fault_of_the_leader() -> Result<(), String> {
     let mut leader = consensus::leader()?;
@@ -141,20 +152,21 @@ pub(super) fn a_long_migration_is_no_fault_of_the_leader() -> Result<(), String>
     let has_advanced = Rc::new(Cell::new(false));
     let observed = Rc::clone(&has_advanced);
     progress::observe(move || observed.set(true));
-    let mut health = Health::new(SERVER, leader.now);
+    let mut clock = clock_at(leader.now);
+    let mut health = Health::new(SERVER, &clock);
     let mut symptoms = Symptoms {
         is_listed: true,
         executing_since: Some(leader.now),
         ..Symptoms::default()
     };
     for millis in (0..=MIGRATION_MILLIS_MAX).step_by(50) {
-        let now = leader.now.plus_millis(millis);
+        let now = clock.advance(leader.now.plus_millis(millis));
         progress::report_migration();
         if has_advanced.take() {
             symptoms.executing_since = Some(now);
         }
         health.peers.received(ServerId(2), &report, now);
-        if let Some(fault) = health.review(now, &mut leader.consensus, symptoms).fault {
+        if let Some(fault) = health.review(&clock, &mut leader.consensus, symptoms).fault {
             return Err(format!(
                 "after {millis} ms, the leader has the fault {fault:?}"
             ));
@@ -186,11 +198,13 @@ pub(super) fn a_loading_leader_gives_way_to_no_server_that_has_stalled() -> Resu
             is_loading: true,
             ..Symptoms::default()
         };
-        let mut health = Health::new(SERVER, leader.now);
+        let mut clock = clock_at(leader.now);
+        let mut health = Health::new(SERVER, &clock);
         for _ in 0..30 {
+            clock.advance(leader.now);
             leader.acknowledge(last);
             health.peers.received(ServerId(2), &report, leader.now);
-            health.review(leader.now, &mut leader.consensus, symptoms);
+            health.review(&clock, &mut leader.consensus, symptoms);
             leader.settle();
             leader.pass(50);
         }

@@ -208,7 +208,20 @@ pub(super) fn a_server_that_has_lost_data_needs_a_leader() -> Result<(), String>
             return Err(format!("a leader ends {:?} too early", follower.replay));
         }
     }
-    Ok(())
+    // Recovery raises the term above that of the lost entries, which the server may have applied.
+    let term = Term(9);
+    let raised = RecoveredLog {
+        damaged_up_to: Some(LogIndex(LAST + 1)),
+        term,
+        ..log()
+    };
+    let replay = Follower::new(0)?
+        .restart(CrashKind::Machine, raised)?
+        .replay;
+    match replay.up_to.term == term {
+        true => Ok(()),
+        false => Err(format!("after a loss, {replay:?} ends too early")),
+    }
 }
 
 /// The checkpoint can be from the term of the present leader, so that term proves nothing.

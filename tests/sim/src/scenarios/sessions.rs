@@ -2,10 +2,12 @@
 
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::client::{MOVING, Operation, SEEN_ALL, SHARED, ServerFrame};
+use folkmoot_proto::client::{NotAdmitted, TreeOperation};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::zookeeper::{Identities, Life, NewNode, Write, WriteOperation};
 use folkmoot_proto::{RequestId, Term, Zxid};
+use folkmoot_replication::consensus::ConsensusEvent;
 
 use super::leader::{Leader, create, invoke, request};
 use crate::runtime::Known;
@@ -205,24 +207,44 @@ pub(super) fn requests_are_resent_after_a_leader_change() -> Result<(), String> 
     }
 }
 
-/// A request makes no progress. Its client is asked to resend it only after the leader has answered
-/// a later message. Until then, the request may be waiting for a slow link (rule R2).
+/// A request waits long for its commit, as behind a thin link. A copy of it would make that worse (rule R2).
 pub(super) fn delayed_requests_are_forwarded_once() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
     leader.hold_proposals();
-    leader.hold_barriers();
     let id = leader.ask(&mut client, create("/a", false));
-    leader.pass(6_500)?;
+    leader.pass(9_000)?;
     let early = leader.frames(client.stream);
     if !early.is_empty() {
         return Err(format!("during the delay, the client receives {early:?}"));
     }
-    leader.answer_barriers()?;
-    leader.pass(2_500)?;
-    match leader.frames(client.stream).as_slice() {
-        [ServerFrame::Rewind { next }] if *next == id => Ok(()),
-        other => Err(format!("after the answer, the client receives {other:?}")),
+    leader.commit()?;
+    leader.reply(&client, id).map(drop)
+}
+
+/// A follower's leader takes no requests, as behind a thin link. They must not pile up without a limit (rule R79).
+pub(super) fn a_follower_forwards_only_what_its_link_can_hold() -> Result<(), String> {
+    let mut server = Leader::new()?;
+    let mut client = server.open(1)?;
+    server.testbed.depose();
+    let change = ConsensusEvent::LeaderChanged {
+        term: server.testbed.term().next(),
+        leader: Some(folkmoot_proto::ServerId(2)),
+    };
+    server.testbed.consensus(super::leader::SERVER, change);
+    let value = TreeOperation::set("/a", vec![0; 1 << 20], None);
+    for _ in 0..40 {
+        server.ask(&mut client, Operation::Tree(value.clone()));
+    }
+    server.run()?;
+    match server.frames(client.stream).as_slice() {
+        [
+            ServerFrame::NotAdmitted {
+                id,
+                reason: NotAdmitted::Overloaded,
+            },
+        ] if id.0 == 32 => Ok(()),
+        other => Err(format!("after 40 MiB, the client receives {other:?}")),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Whole clusters with chosen delays of their disks. The leader's comes first.
 
 use crate::disk::Delay;
-use crate::world::slow_disks::{Outcome, Plan, run};
+use crate::links::Link;
+use crate::world::slowness::{Outcome, Plan, run};
 
 const HANGS: u64 = 1_000_000;
 
@@ -21,16 +22,15 @@ fn everywhere(delay: Delay) -> Plan {
 }
 
 /// Runs a world, which must keep all bounds, and have the expected outcome.
-fn check(plan: &Plan, is_expected: impl Fn(&Outcome) -> bool) -> Result<(), String> {
+pub(super) fn check(plan: &Plan, is_expected: impl Fn(&Outcome) -> bool) -> Result<(), String> {
     let outcome = run(plan, false);
-    let keeps_leases = outcome.lost_leases == 0 || plan.leases_may_lapse;
-    match outcome.violation.is_none() && keeps_leases && is_expected(&outcome) {
+    match outcome.violation.is_none() && outcome.lost_leases == 0 && is_expected(&outcome) {
         true => Ok(()),
         false => Err(format!("{plan:?} has {outcome:?}")),
     }
 }
 
-fn is_calm(outcome: &Outcome) -> bool {
+pub(super) fn is_calm(outcome: &Outcome) -> bool {
     outcome.elections_ms.is_empty() && outcome.sent_away == 0
 }
 
@@ -78,13 +78,35 @@ pub(super) fn clients_leave_a_follower_that_is_paused_again_and_again() -> Resul
             it.elections_ms.is_empty() && it.sent_away == 1
         })?;
     }
-    check(&plan(&[1], (1_500, 2_000)), is_calm)?;
-    // Each of these pauses outlasts the election timeout, and deposes the leader.
-    let shared = Plan {
-        leases_may_lapse: true,
-        ..plan(&[0, 1, 2], (600, 200))
+    check(&plan(&[1], (1_500, 2_000)), is_calm)
+}
+
+/// Each of these pauses outlasts the election timeout.
+pub(super) fn shared_pauses_cause_no_election() -> Result<(), String> {
+    for pause_ms in [(700, 4_000), (600, 200)] {
+        let plan = Plan {
+            paused: vec![0, 1, 2],
+            pause_ms,
+            ..lasting(&[0, 0, 0])
+        };
+        check(&plan, is_calm)?;
+    }
+    Ok(())
+}
+
+/// Its followers are too far away to take these pauses for its end.
+pub(super) fn a_leader_that_is_paused_again_and_again_gives_way() -> Result<(), String> {
+    let distant = Link {
+        round_trip_ms: 200,
+        ..Link::QUICK
     };
-    check(&shared, |it| it.sent_away == 0)
+    let plan = Plan {
+        paused: vec![0],
+        pause_ms: (600, 200),
+        links: vec![distant; 3],
+        ..lasting(&[0, 0, 0])
+    };
+    check(&plan, |it| matches!(it.elections_ms[..], [..=8_000]))
 }
 
 pub(super) fn a_server_that_each_commit_needs_keeps_its_place() -> Result<(), String> {

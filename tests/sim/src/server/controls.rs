@@ -46,7 +46,7 @@ impl Server {
         ctx: &mut Ctx,
         change: &ServerChange,
     ) -> Result<Servers, ChangeRefused> {
-        let tick = self.clock.tick(ctx.now);
+        let tick = self.read_clock(ctx.now);
         let process = self.process.as_mut();
         let consensus = process.and_then(|process| process.consensus.as_mut());
         let refused = ChangeRefused::NotLeading { leader: None };
@@ -56,7 +56,7 @@ impl Server {
     }
 
     pub(crate) fn transfer_leadership(&mut self, ctx: &mut Ctx, to: Option<ServerId>) {
-        let tick = self.clock.tick(ctx.now);
+        let tick = self.read_clock(ctx.now);
         let process = self.process.as_mut();
         if let Some(consensus) = process.and_then(|process| process.consensus.as_mut()) {
             consensus.transfer_leadership(tick, to);

@@ -351,10 +351,7 @@ impl Server {
         // its end, and the next snapshot must still arrive while the cluster recovers.
         let typical = self.personality.snapshot;
         let takes = self.dice.between(typical / 2, typical + typical / 2);
-        ctx.queue.push(
-            ctx.now.plus_micros(takes),
-            Happening::Snapshot(Box::new(parcel)),
-        );
+        ctx.send_snapshot(Box::new(parcel), takes);
     }
 
     /// Stores a snapshot that has arrived from a peer. Returns false if it is refused: like the

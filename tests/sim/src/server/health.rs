@@ -18,12 +18,14 @@ impl Server {
 
 /// Reviews a server if that is due, and returns the further actions of its consensus.
 pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {
-    let (own, now) = (server.id, server.clock.tick(ctx.now));
+    let own = server.id;
+    let now = server.active();
     let process = server.process.as_mut().filter(|it| it.health.is_due(now));
     let Some(Process {
         consensus: Some(consensus),
         engine: Some(engine),
         health,
+        clock,
         ..
     }) = process
     else {
@@ -36,7 +38,13 @@ pub(super) fn review(server: &mut Server, ctx: &mut Ctx) -> Vec<Action> {
             .then(|| server.clock.tick(server.stalled.start)),
         ..Symptoms::default()
     };
-    let verdict = health.review(now, consensus, symptoms);
+    let peers = Vec::from_iter(consensus.servers().servers.iter().map(|it| it.id));
+    for peer in peers.into_iter().filter(|peer| *peer != own) {
+        if let Some(millis) = ctx.round_trip_ms((own, peer)) {
+            consensus.set_round_trip(peer, millis);
+        }
+    }
+    let verdict = health.review(clock, consensus, symptoms);
     if verdict.report.is_some() {
         for peer in consensus.servers().servers.iter().filter(|it| it.id != own) {
             // Such a follower sends nothing regularly, so its connection has to suffice.

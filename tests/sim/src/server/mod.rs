@@ -28,6 +28,7 @@ use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::servers::FIRST_FEATURE_LEVEL;
 use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term, Tick};
 use folkmoot_replication::checkpoint::CheckpointStore as _;
+use folkmoot_replication::clock::ActiveClock;
 use folkmoot_replication::consensus::{Consensus, LogReadRequest, PersistId};
 use folkmoot_replication::driver::ConsensusInput;
 use folkmoot_replication::health::Health;
@@ -106,6 +107,14 @@ pub(crate) struct SnapshotParcel {
     pub(crate) records: Vec<RecordChange>,
 }
 
+impl SnapshotParcel {
+    /// Returns about the size of its frames.
+    pub(crate) fn bytes(&self) -> usize {
+        let of_record = |it: &RecordChange| it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
+        size_of::<StateMeta>() + self.records.iter().map(of_record).sum::<usize>()
+    }
+}
+
 /// A checkpoint that has begun.
 #[derive(Debug)]
 enum PendingCheckpoint {
@@ -129,6 +138,8 @@ struct Process {
     /// None until the log has started, like the engine.
     consensus: Option<Consensus>,
     engine: Option<Engine>,
+    /// The clock of the network stage (rule R78).
+    clock: ActiveClock,
     health: Health,
     log: start::LogPort,
     starting: Option<start::Starting>,
@@ -207,6 +218,8 @@ struct Personality {
     segment_bytes: u64,
     /// Entries that consensus keeps in memory, in bytes.
     cache_bytes: usize,
+    /// The bytes of one append. Four of them may be unacknowledged.
+    append_bytes: usize,
     /// Entries that execution may have received without having applied them, in bytes.
     unapplied_bytes: usize,
     /// State that may have changed since the last checkpoint, in bytes.
@@ -242,6 +255,7 @@ impl Server {
             checkpoint_every: dice.pick(&[100, 300, 1_000]).copied().unwrap_or(300),
             segment_bytes: dice.pick(&[64, 128, 512]).copied().unwrap_or(128) * 1024,
             cache_bytes: dice.pick(&[8, 16, 64]).copied().unwrap_or(16) * 1024,
+            append_bytes: 8 * 1024,
             sync: dice
                 .pick(&[100, 400, 3_000, 15_000])
                 .copied()
@@ -296,7 +310,8 @@ impl Server {
     pub(crate) fn make_roomy(&mut self) {
         self.personality = Personality {
             segment_bytes: 4 << 20,
-            cache_bytes: 1 << 20,
+            cache_bytes: 4 << 20,
+            append_bytes: 1 << 20,
             queue_requests: 65_536,
             batches_in_flight: 2,
             ..self.personality
@@ -488,6 +503,21 @@ impl Server {
 
     pub(crate) fn tick(&self, now: Moment) -> Tick {
         self.clock.tick(now)
+    }
+
+    /// Returns the time of the network stage at its last turn.
+    pub(crate) fn active(&self) -> Tick {
+        self.process
+            .as_ref()
+            .map_or(Tick::ZERO, |it| it.clock.now())
+    }
+
+    /// Reads the clock of the network stage.
+    fn read_clock(&mut self, now: Moment) -> Tick {
+        let real = self.clock.tick(now);
+        self.process
+            .as_mut()
+            .map_or(Tick::ZERO, |it| it.clock.advance(real))
     }
 
     pub(crate) fn jump_wall_clock(&mut self, millis: i64) {

@@ -7,7 +7,6 @@ use folkmoot_proto::{ServerId, Term};
 use folkmoot_replication::checkpoint::CheckpointStore as _;
 use folkmoot_replication::consensus::{Action, ConsensusEvent, PersistId, ProposeRefused, Role};
 use folkmoot_replication::driver::{ConsensusInput, consensus_turn};
-use folkmoot_replication::health::REVIEW_EVERY_MS;
 use folkmoot_replication::log::{CommitMark, LogRecord};
 
 use super::{Server, Thread, ToExecution, ToLog};
@@ -16,16 +15,15 @@ use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
 use crate::invariants::First;
 use crate::seen::Event;
-use crate::time::Moment;
 use crate::violation::Checked;
 
 /// The run in the contexts of [`Server::probe_read`]. Those of execution begin at 1.
 const PROBES: u64 = 0;
 
 impl Server {
-    pub(crate) fn note_message(&mut self, now: Moment, from: ServerId, message: &PeerMessage) {
+    pub(crate) fn note_message(&mut self, from: ServerId, message: &PeerMessage) {
         if let Some(process) = &mut self.process {
-            (process.health.peers).received(from, message, self.clock.tick(now));
+            (process.health.peers).received(from, message, process.clock.now());
         }
     }
 
@@ -49,11 +47,9 @@ impl Server {
                 _ => {}
             }
         }
-        let now = self.clock.tick(ctx.now);
+        let now = process.clock.advance(self.clock.tick(ctx.now));
         let mut actions = consensus_turn(consensus, now, inputs);
-        let due = consensus
-            .poll_timeout()
-            .map(|due| due.min(now.plus_millis(REVIEW_EVERY_MS.1)));
+        let due = process.clock.next_reading(consensus.poll_timeout());
         actions.extend(super::health::review(self, ctx));
         let servers_changed = actions.contains(&Action::ServersChanged);
         for action in actions {
@@ -62,7 +58,7 @@ impl Server {
         self.check_turn(ctx, servers_changed)?;
         if taken < waiting {
             self.wake(ctx, Thread::Network);
-        } else if let Some(due) = due {
+        } else {
             self.wake_at(ctx, Thread::Network, self.clock.moment_of(due));
         }
         Ok(())

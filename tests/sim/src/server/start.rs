@@ -6,7 +6,9 @@ use std::collections::VecDeque;
 
 use folkmoot_proto::{Incarnation, LogIndex, Term};
 use folkmoot_replication::checkpoint::CheckpointStore as _;
+use folkmoot_replication::clock::ActiveClock;
 use folkmoot_replication::consensus::{Consensus, ConsensusConfig, RecoveredLog, Replay};
+use folkmoot_replication::health::Health;
 use folkmoot_replication::log::{Log, LogConfig, LogOrigin, RecoverError, SnapshotStep};
 
 use super::engine::{Engine, EngineOptions};
@@ -63,10 +65,12 @@ impl Server {
                 }
             },
         };
+        let clock = ActiveClock::for_network(self.clock.tick(ctx.now));
         self.process = Some(Process {
             consensus: None,
             engine: None,
-            health: folkmoot_replication::health::Health::new(self.id, self.clock.tick(ctx.now)),
+            clock,
+            health: Health::new(self.id, &clock),
             log,
             starting: Some(starting),
             to_network: VecDeque::new(),
@@ -198,15 +202,15 @@ impl Server {
         ctx: &mut Ctx,
         recovered: RecoveredLog,
     ) -> Result<Consensus, Violation> {
-        let tick = self.clock.tick(ctx.now);
+        let tick = self.read_clock(ctx.now);
         let seed = self.dice.bits();
         let mut config =
             ConsensusConfig::new(self.id, Incarnation(self.incarnation), self.life + 1);
         config.feature_level = self.feature_level;
         config.cache_bytes_max = self.personality.cache_bytes;
-        config.append_bytes_max = 8 * 1024;
+        config.append_bytes_max = self.personality.append_bytes;
         config.unapplied_bytes_max = self.personality.unapplied_bytes;
-        config.inflight_bytes_max = 32 * 1024;
+        config.inflight_bytes_max = 4 * self.personality.append_bytes;
         let made = Consensus::start(config, recovered, self.bootstrap.clone(), seed, tick);
         made.map_err(|error| self.cannot_start(&error))
     }

@@ -258,6 +258,7 @@ impl World {
     pub(super) fn heal(&mut self) -> Checked {
         self.schedule.healed = true;
         self.ctx.network.calm();
+        self.ctx.links.iter_mut().for_each(Links::calm);
         self.fault(Fault::Mend)?;
         let in_use = self.ctx.checks.servers.feature_level();
         for place in 0..self.servers.len() {

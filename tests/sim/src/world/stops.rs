@@ -197,7 +197,7 @@ impl Trial {
         let World { ctx, servers, .. } = &mut self.world;
         let leader = &mut servers[place(self.first_leader)];
         if let Some((health, consensus)) = leader.health().zip(leader.consensus()) {
-            health.check_change(leader.tick(ctx.now), consensus, change)?;
+            health.check_change(leader.active(), consensus, change)?;
         }
         leader.change_servers(ctx, change).map(drop)
     }
@@ -255,16 +255,15 @@ impl Trial {
     /// Asks each server for its links, as the status does. The leader's metric must agree, once the
     /// reports have had time to arrive.
     fn status(&self, plan: &Plan) -> Result<Option<Redundancy>, Violation> {
-        let now = self.world.ctx.now;
         let links = |id: ServerId| {
             let server = &self.world.servers[place(id)];
-            Some(server.health()?.peers.links.own(server.tick(now)))
+            Some(server.health()?.peers.links.own(server.active()))
         };
         let both = self.leader().and_then(|leader| {
             let consensus = leader.consensus()?;
             let metric = leader
                 .health()?
-                .failures_survived(leader.tick(now), consensus);
+                .failures_survived(leader.active(), consensus);
             Some((consensus.redundancy(links)?, metric))
         });
         match both {

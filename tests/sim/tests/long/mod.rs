@@ -226,6 +226,11 @@ fn slow_disks_keep_every_bound() {
     run_simulator(&["slow-disks", "--seeds", "0..48"]);
 }
 
+#[test]
+fn slow_links_keep_every_bound() {
+    run_simulator(&["slow-links", "--seeds", "0..32"]);
+}
+
 fn run_simulator(arguments: &[&str]) {
     let mut simulator = Command::new(env!("CARGO_BIN_EXE_folkmoot-sim"));
     let output = simulator.args(arguments).output().expect("the simulator");

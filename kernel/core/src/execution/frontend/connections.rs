@@ -125,11 +125,18 @@ impl Connections {
         }
     }
 
-    /// Sends a heartbeat of no session, and returns its number.
+    /// Sends a probe, and returns its number.
     pub(super) fn probe(&mut self, cx: &mut Context) -> Option<u64> {
         if self.leader.is_none() || mutation::is_on(Mutation::RewindUnasked) {
             return None;
         }
+        let sequence = self.heartbeats.take_number();
+        self.send_to_leader(cx, LeaderMessage::probe(sequence));
+        Some(sequence)
+    }
+
+    /// Sends a touch of no session, which the leader acknowledges after a quorum round, and returns its number.
+    pub(super) fn ask_for_receipt(&mut self, cx: &mut Context) -> u64 {
         let sequence = self.heartbeats.take_number();
         let touch = LeaderMessage::Touch {
             sequence,
@@ -138,7 +145,7 @@ impl Connections {
             sessions: Vec::new(),
         };
         self.send_to_leader(cx, touch);
-        Some(sequence)
+        sequence
     }
 
     /// Forwards a heartbeat for those of its sessions that the connection has.

@@ -1,9 +1,7 @@
 //! Checks the rights for each frame of a client, and routes it to the part that handles it.
 
 use folkmoot_proto::SessionId;
-use folkmoot_proto::client::{
-    ClientFrame, Closure, NO_SESSION, NotAdmitted, Request, SHARED, request_bytes,
-};
+use folkmoot_proto::client::{ClientFrame, Closure, NO_SESSION, Request, SHARED, request_bytes};
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 
 use super::connections::Client;
@@ -222,11 +220,8 @@ impl Frontend {
                 connections.answer_again(cx, parts, session, id);
                 self.serve_reads(cx);
             }
-            Some(NotForwarded::NoLeader) => {
-                if let Some(frame) = parts
-                    .writes
-                    .not_admitted(session, id, NotAdmitted::NoLeader)
-                {
+            Some(NotForwarded::NotAdmitted(reason)) => {
+                if let Some(frame) = parts.writes.not_admitted(session, id, reason) {
                     connections.send_to_session(cx, parts, session, frame);
                 }
             }

@@ -327,7 +327,8 @@ impl Frontend {
                 sessions,
                 revoked,
             } => {
-                parts.writes.leader_answered(sequence, cx.tick());
+                parts.writes.forwarded.acknowledged(sequence);
+                parts.writes.leader_answered(sequence, revoked, cx.tick());
                 connections.handle_touch_ack(cx, &mut parts.watching, sequence, sessions, revoked);
             }
             FrontendMessage::Recording(part) => {
@@ -345,6 +346,7 @@ impl Frontend {
         term: Term,
     ) {
         self.parts.reads.repeat_forwarded(cx);
+        self.parts.writes.begin_stream();
         self.connections.leader_changed(cx, leader, term);
         if leader.is_some() {
             if !mutation::is_on(Mutation::RewindLate) {
@@ -359,6 +361,7 @@ impl Frontend {
     pub(super) fn peer_stream_lost(&mut self, cx: &mut Context, peer: ServerId) {
         if self.connections.leader() == Some(peer) && peer != cx.server() {
             self.parts.reads.repeat_forwarded(cx);
+            self.parts.writes.begin_stream();
             self.connections.forget_heartbeats();
             self.rewind_all(cx);
             self.connections.ask_again(cx, &mut self.parts);
@@ -387,7 +390,12 @@ impl Frontend {
     /// Does the periodic work, such as repeating requests whose answers may be lost, and sends more
     /// to watches that are behind. Returns whether there is more to send immediately.
     pub(super) fn step(&mut self, cx: &mut Context) -> bool {
-        if cx.tick() >= self.next_round {
+        let is_round_due = cx.tick() >= self.next_round;
+        let forwarded = &mut self.parts.writes.forwarded;
+        if forwarded.wants_receipt(is_round_due) {
+            forwarded.asked(self.connections.ask_for_receipt(cx));
+        }
+        if is_round_due {
             self.next_round = cx.tick().plus_millis(ROUND_MS);
             let writes = &mut self.parts.writes;
             let lost = writes.find_lost(cx, |cx| self.connections.probe(cx));

@@ -2,22 +2,26 @@
 //! the client resends them, beginning with the first one that has no reply (rule R2).
 
 pub(super) mod announcements;
+mod forwarded;
 mod refusals;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::batch::Origin;
 use folkmoot_proto::client::{NotAdmitted, Request, ServerFrame, request_bytes};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::{ConnEpoch, RequestId, ServerId, SessionId, Tick, Zxid};
 
+use self::forwarded::Forwarded;
 use crate::execution::context::Context;
+use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_NODE_WRITES, View};
 
 /// The time without progress after which a session's requests may be lost, in milliseconds.
 /// Broken streams are noticed immediately; this covers all other cases.
 const PROBE_AFTER_MS: u64 = 3000;
-/// The time that requests get for their commit after the answer to a probe, in milliseconds.
+/// The least time that requests get after the answer to a probe, in milliseconds. The answer of a leader before
+/// protocol 6 does not name them.
 const COMMIT_MS: u64 = 1000;
 const REQUESTS_PER_MESSAGE: usize = 256;
 /// Requests are joined in one message up to this size. A larger request travels alone.
@@ -31,8 +35,28 @@ pub(super) struct Writes {
     windows: BTreeMap<SessionId, RequestWindow>,
     /// The size of the requests in the last message to the leader.
     joined_bytes: usize,
-    /// The highest number that the leader has answered in this round, and the time of arrival.
-    highest_answer: Option<(u64, Tick)>,
+    pub(super) forwarded: Forwarded,
+    /// The numbers of the probes without an answer.
+    probes: BTreeSet<u64>,
+    /// The number of the last probe that the leader has answered in this round, and the answer.
+    last_answer: Option<(u64, Answer)>,
+}
+
+/// The leader's answer to a probe.
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    arrived: Tick,
+    /// The last transaction that the leader had executed. The earlier requests have their replies once this is
+    /// applied, except those that wait for a rate or a busy mount. These are sent again.
+    executed: Zxid,
+}
+
+impl Answer {
+    fn shows_loss(self, cx: &Context) -> bool {
+        let is_applied =
+            cx.state().zxid() >= self.executed || mutation::is_on(Mutation::RewindUncommitted);
+        is_applied && cx.tick().millis_since(self.arrived) >= COMMIT_MS
+    }
 }
 
 /// The ids of a session's requests that were accepted on its stream, and have no reply yet.
@@ -54,15 +78,16 @@ struct RequestWindow {
 }
 
 /// The steps by which a lost request is distinguished from a delayed one. A probe follows the
-/// request in its stream, so its answer shows that the request is no longer on its way (rule R2).
+/// request in its stream and in the leader's queue, so its answer shows that the request is no longer on its way
+/// (rule R2).
 #[derive(Clone, Copy, Debug)]
 enum Progress {
     /// The session made progress at this time, or the client was asked to resend.
     Moved(Tick),
     /// The number of the first probe since then.
     Probed(u64),
-    /// The leader's answer to that probe, or to a later one, arrived at this time.
-    Answered(Tick),
+    /// The leader's answer to that probe, or to a later one.
+    Answered(Answer),
 }
 
 /// The reason why a request is answered without the leader.
@@ -70,7 +95,7 @@ enum Progress {
 pub(super) enum NotForwarded {
     /// It gets its stored reply, unless that is acknowledged (rule R10).
     AlreadyExecuted,
-    NoLeader,
+    NotAdmitted(NotAdmitted),
 }
 
 impl Writes {
@@ -141,8 +166,12 @@ impl Writes {
             window.progress = Progress::Moved(cx.tick());
         }
         let Some(leader) = leader else {
-            return Some(NotForwarded::NoLeader);
+            return Some(NotForwarded::NotAdmitted(NotAdmitted::NoLeader));
         };
+        let bytes = request_bytes(&request.operation, &request.guards);
+        if leader != cx.server() && !self.forwarded.admit(bytes, id == last_id.next()) {
+            return Some(NotForwarded::NotAdmitted(NotAdmitted::Overloaded));
+        }
         window.refused = false;
         window.expected = id.next();
         self.forward(cx, leader, session, epoch, request);
@@ -257,15 +286,22 @@ impl Writes {
         (window.expected > next || window.refused).then(|| window.rewind_to(first, cx.tick()))
     }
 
+    /// Forgets the requests that were on their way, because the stream to the leader is another one.
+    pub(super) fn begin_stream(&mut self) {
+        self.forwarded = Forwarded::default();
+    }
+
     /// Returns the sessions that are served here, in ascending order.
     pub(super) fn sessions(&self) -> Vec<SessionId> {
         self.windows.keys().copied().collect()
     }
 
-    /// Records the leader's answer to a probe or a heartbeat, which share their numbers.
-    pub(super) fn leader_answered(&mut self, number: u64, now: Tick) {
-        // A leader may also answer reports, whose number is zero.
-        self.highest_answer = self.highest_answer.max(Some((number, now)));
+    /// Records the leader's answer to a probe. It ignores that to a heartbeat, which overtakes requests.
+    pub(super) fn leader_answered(&mut self, number: u64, executed: Zxid, arrived: Tick) {
+        if self.probes.contains(&number) {
+            self.probes.retain(|probe| *probe > number);
+            self.last_answer = Some((number, Answer { arrived, executed }));
+        }
     }
 
     /// Returns the sessions whose requests count as lost. While any are in doubt, it calls `probe`
@@ -275,7 +311,8 @@ impl Writes {
         cx: &mut Context,
         mut probe: impl FnMut(&mut Context) -> Option<u64>,
     ) -> Vec<SessionId> {
-        let (now, answer) = (cx.tick(), self.highest_answer.take());
+        let now = cx.tick();
+        let last_answer = self.last_answer.take();
         let mut sent: Option<u64> = None;
         let mut lost = Vec::new();
         for (&session, window) in &mut self.windows {
@@ -283,15 +320,16 @@ impl Writes {
             if open.is_none_or(|open| window.expected <= open.last_id.next()) {
                 continue;
             }
-            if let (Progress::Probed(first), Some((number, at))) = (window.progress, answer)
+            if let (Progress::Probed(first), Some((number, answer))) =
+                (window.progress, last_answer)
                 && first <= number
             {
-                window.progress = Progress::Answered(at);
+                window.progress = Progress::Answered(answer);
             }
             match window.progress {
                 Progress::Moved(at) if now.millis_since(at) < PROBE_AFTER_MS => {}
-                Progress::Answered(at) if now.millis_since(at) < COMMIT_MS => {}
-                Progress::Answered(_) => lost.push(session),
+                Progress::Answered(answer) if answer.shows_loss(cx) => lost.push(session),
+                Progress::Answered(_) => {}
                 // A probe can be lost too, so it is repeated.
                 Progress::Moved(_) | Progress::Probed(_) => {
                     sent = sent.or_else(|| probe(cx));
@@ -304,6 +342,11 @@ impl Writes {
                     }
                 }
             }
+        }
+        match sent {
+            Some(number) => _ = self.probes.insert(number),
+            // No session waits for an answer.
+            None => self.probes.clear(),
         }
         lost
     }

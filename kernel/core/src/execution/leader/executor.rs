@@ -4,10 +4,11 @@ use folkmoot_proto::batch::{Batch, Origin};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogIndex, LogTime, Term, Tick, Zxid};
+use folkmoot_replication::clock::ActiveClock;
 
 use super::batch::{Batches, Unproposable};
 use super::suspensions::Suspensions;
-use crate::execution::clock::{ActiveClock, Health, LogClock};
+use crate::execution::clock::{Health, LogClock};
 use crate::execution::context::Context;
 use crate::execution::{Bug, ExecutionAction};
 use crate::inspection::Recorder;
@@ -37,6 +38,7 @@ pub(in crate::execution) struct Executor {
     clock: Option<LogClock>,
     /// The clock of session deadlines.
     active: ActiveClock,
+    health: Health,
     /// Transactions that are executed and not applied yet.
     batches: Batches,
     /// The zxid before the present transaction, if that one has skipped some.
@@ -62,7 +64,8 @@ impl Executor {
             execute_after: first_index,
             dropped: false,
             clock: None,
-            active: ActiveClock::starting(now),
+            active: ActiveClock::for_execution(now),
+            health: Health::default(),
             batches: Batches::new(term, batches_in_flight_max),
             jumped_from: None,
             recorder: Recorder::default(),
@@ -87,7 +90,10 @@ impl Executor {
     /// Advances the clock of session deadlines. This happens with every input, so that a longer gap
     /// means that this process was stalled. Returns the gap in milliseconds.
     pub(super) fn advance_clock(&mut self, now: Tick) -> u64 {
-        self.active.advance(now)
+        let gap_ms = now.millis_since(self.active.real());
+        self.health
+            .record_interval(gap_ms, self.active.advance(now));
+        gap_ms
     }
 
     /// Returns the time on the clock of session deadlines.
@@ -97,7 +103,7 @@ impl Executor {
 
     /// Returns the recent delays of this process.
     pub(super) fn health(&self) -> Health {
-        self.active.health()
+        self.health
     }
 
     pub(super) fn has_started(&self) -> bool {

@@ -92,6 +92,11 @@ impl Leader {
                 self.requests.pace(cx, Some((sender, requests)));
             }
             LeaderMessage::Touch { .. } if message == LeaderMessage::REPORT => {}
+            LeaderMessage::Touch { sequence, .. } if message == LeaderMessage::probe(sequence) => {
+                let server = from;
+                self.requests
+                    .enqueue(cx, QueuedCommand::Probe { server, sequence });
+            }
             LeaderMessage::Touch {
                 sequence,
                 arrived,

@@ -216,6 +216,14 @@ impl Leader {
                 QueuedCommand::Request { sender, request } => {
                     called |= self.run_request(cx, sender, request, plugins)
                 }
+                QueuedCommand::Probe { server, sequence } => {
+                    let answer = FrontendMessage::TouchAck {
+                        sequence,
+                        sessions: Vec::new(),
+                        revoked: cx.overlay().zxid(),
+                    };
+                    cx.send_to_frontend(server, answer);
+                }
                 QueuedCommand::Examined { upload, result } => {
                     self.contain(cx, Work::Wait { ticket: upload.1 }, |leader, cx| {
                         examinations::install_examined(&mut leader.turn(cx), upload, result);

@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{SessionId, Tick};
+use folkmoot_replication::clock::PULSE_MS;
 
 use self::attachments::{Attached, Attachments};
 use self::deadlines::Deadlines;
@@ -33,7 +34,6 @@ use self::rate_limiter::SessionRateLimiter;
 use self::touches::Touches;
 use super::requests::queue::QueuedCommand;
 use super::{Attempt, Leader};
-use crate::execution::clock::PULSE_MS;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::state::{Notice, Speculative, State, View};
@@ -139,7 +139,7 @@ impl Leader {
     }
 
     /// Executes a queued command that a server has sent for a client's connection. That is each command
-    /// except the writes of sessions and the results of examinations, which the caller executes itself.
+    /// except writes, probes and the results of examinations, which the caller executes itself.
     pub(super) fn execute_connection_command(&mut self, cx: &mut Context, command: QueuedCommand) {
         assert!(
             self.executor.may_execute(cx),
@@ -188,7 +188,9 @@ impl Leader {
                 self.turn(cx).transact(|builder| builder.effect(effect));
                 None
             }
-            QueuedCommand::Request { .. } | QueuedCommand::Examined { .. } => {
+            QueuedCommand::Request { .. }
+            | QueuedCommand::Probe { .. }
+            | QueuedCommand::Examined { .. } => {
                 panic!("the command does not come from a connection");
             }
         };

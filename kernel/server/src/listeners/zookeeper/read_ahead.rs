@@ -1,7 +1,8 @@
 //! The search for pings behind requests that the listener does not accept yet.
 //!
 //! Writes can wait long for a rate or a slow disk. Without its pings, the client would lose first its
-//! connection and then its session.
+//! connection and then its session. If the pings are too far behind to be read, the gateway learns that the
+//! client is held back.
 
 use std::future::ready;
 use std::io;
@@ -74,8 +75,8 @@ impl<'a> ReadAhead<'a> {
             sleep_until(self.next_search).await;
             self.next_search = Instant::now() + PAUSE;
             if self.can_answer() {
-                self.read_available(stream).await;
-                self.search(buffer);
+                let is_full = self.read_available(stream).await;
+                self.search(buffer, is_full);
             }
         }
     }
@@ -88,8 +89,9 @@ impl<'a> ReadAhead<'a> {
             && !state.gateway.has_large_reads(self.id)
     }
 
-    /// Reads without waiting. [`ReadAhead::read`] finds the end of the stream again.
-    async fn read_available(&mut self, stream: &mut (impl AsyncRead + Unpin)) {
+    /// Reads without waiting, and returns whether no further byte fits. [`ReadAhead::read`] finds the end of
+    /// the stream again.
+    async fn read_available(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> bool {
         let buffers = &self.shared.services.buffers;
         let spare = (buffers.bytes_max() / 4).saturating_sub(buffers.bytes());
         let bytes_max = (self.ahead.len() + spare).clamp(READ_BYTES.0, AHEAD_BYTES_MAX);
@@ -102,12 +104,12 @@ impl<'a> ReadAhead<'a> {
                 () = ready(()) => 0,
             };
             if length == 0 {
-                return;
+                return limited.limit() == 0;
             }
         }
     }
 
-    fn search(&mut self, buffer: &mut BytesMut) {
+    fn search(&mut self, buffer: &mut BytesMut, is_full: bool) {
         let pings = take_pings(buffer, &mut self.ahead);
         let unfinished = &self.connection.unfinished;
         unfinished.resize(unfinished.bytes(), buffer.len() + self.ahead.len());
@@ -118,6 +120,9 @@ impl<'a> ReadAhead<'a> {
             state
                 .gateway
                 .received(now, self.id, &frame, || shared.password());
+        }
+        if is_full {
+            state.gateway.held_back(now, self.id);
         }
         shared.carry_out(&mut state);
     }

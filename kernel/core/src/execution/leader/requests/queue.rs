@@ -63,6 +63,11 @@ pub(in crate::execution::leader) enum QueuedCommand {
         sender: Sender,
         request: Request,
     },
+    /// A server asks whether its earlier requests were executed (rule R2).
+    Probe {
+        server: ServerId,
+        sequence: u64,
+    },
     /// The examination of a component has ended.
     Examined {
         upload: (Digest, Ticket),
@@ -96,7 +101,7 @@ impl QueuedCommand {
             }
             Self::Announce(announcement) => &announcement.credential,
             Self::Refusal(refusal) => &refusal.0.credential,
-            Self::Identify(_) | Self::Examined { .. } => return None,
+            Self::Identify(_) | Self::Probe { .. } | Self::Examined { .. } => return None,
         };
         view.access()?.identity_team(&credential.identity)
     }
@@ -115,6 +120,7 @@ impl QueuedCommand {
             | Self::Identify(_)
             | Self::Announce(_)
             | Self::Refusal(_)
+            | Self::Probe { .. }
             | Self::Examined { .. } => None,
         }
     }

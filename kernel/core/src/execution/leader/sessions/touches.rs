@@ -7,7 +7,8 @@
 //! 1. The client's server forwards it in a *touch*, a message with the heartbeats of one connection.
 //! 2. The touch waits for the next *round*, in which consensus asks a majority whether this server still
 //!    leads. A round is one of consensus's *read barriers*, and a [`ReadContext`] identifies it. Reads
-//!    use such barriers too. One round is in progress at a time, for all touches that arrived before it.
+//!    use such barriers too. A round confirms all touches that arrived before it. On a slow network, rounds
+//!    overlap: waiting for the end of the previous one would add a round trip to each heartbeat.
 //! 3. When the round is complete, the leader *accepts* the touch: it extends the deadlines of the
 //!    sessions, and sends the acknowledgement.
 //!
@@ -19,7 +20,7 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_proto::client::MOVING;
 use folkmoot_proto::peer::{FrontendMessage, ReadContext};
@@ -34,6 +35,8 @@ use crate::state::View;
 /// Maximum number of touches that wait for a round. After an election, each connection of the cluster can
 /// have one.
 const WAITING_MAX: usize = 256 * 1024;
+/// Maximum number of rounds in progress. They share consensus's barriers with the reads.
+const ROUNDS_MAX: usize = 64;
 
 /// Heartbeats of clients that one server forwards together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,26 +58,25 @@ struct Round {
     context: ReadContext,
     /// The leader's active time when it began.
     began: Tick,
+    /// The last applied transaction that had asked an owner to release a partition by then. An acknowledgement
+    /// extends a client's leases of partitions only if the client has seen that transaction. An owner that has
+    /// missed it would otherwise keep its lease (rule R35).
+    revoked: Zxid,
 }
 
 /// The touches that the leader has received and not yet accepted.
 #[derive(Debug)]
 pub(super) struct Touches {
-    /// The touches for the next round, the oldest first.
-    waiting: Vec<Touch>,
-    /// The touches of the round in progress. It is empty while there is none.
-    in_round: Vec<Touch>,
-    round: Option<Round>,
+    /// The touches, the oldest first.
+    touches: VecDeque<Touch>,
+    /// The rounds in progress, the oldest first. Each has the number of the first touches that arrived before it.
+    rounds: VecDeque<(Round, usize)>,
     /// The earliest time for the next round, on the monotonic clock. The pause lets many touches share
     /// a round.
     next_round: Tick,
-    /// The last applied transaction that asked an owner to release a partition, when the latest round
-    /// began. An acknowledgement extends a client's leases of partitions only if the client has seen
-    /// that transaction. An owner that has missed it would otherwise keep its lease (rule R35).
-    revoked: Zxid,
     /// The leader's active time when the last completed round began.
     confirmed: Tick,
-    /// For each session, the number of its heartbeats in `waiting` and `in_round`. It is never 0.
+    /// For each session, the number of its heartbeats in `touches`. It is never 0.
     pending: BTreeMap<SessionId, u32>,
 }
 
@@ -82,64 +84,67 @@ impl Touches {
     /// Creates an empty set for a new leader. The first round can begin at `now`.
     pub(super) fn starting(now: Tick) -> Self {
         Self {
-            waiting: Vec::new(),
-            in_round: Vec::new(),
-            round: None,
+            touches: VecDeque::new(),
+            rounds: VecDeque::new(),
             next_round: now,
-            revoked: Zxid::ZERO,
             confirmed: Tick::ZERO,
             pending: BTreeMap::new(),
         }
     }
 
-    /// Adds a touch for the next round. It cannot join the one in progress, because the majority may
+    /// Adds a touch for the next round. It cannot join one in progress, because the majority may
     /// have answered that before the touch arrived.
     fn receive(&mut self, touch: Touch) {
         // While no round completes, touches would fill the memory. Dropping one is safe: it extends no
         // lease, and its client sends another heartbeat.
-        if self.waiting.len() >= WAITING_MAX {
+        if self.touches.len() >= WAITING_MAX {
             return;
         }
         for (session, _) in &touch.sessions {
             *self.pending.entry(*session).or_default() += 1;
         }
-        self.waiting.push(touch);
+        self.touches.push_back(touch);
     }
 
     /// Returns whether a round should begin at `now`. A passed deadline needs a round even without
     /// touches, because a session expires only after one: see [`Touches::confirmed`].
     fn wants_round(&self, now: Tick, is_deadline_due: bool) -> bool {
-        let is_needed = is_deadline_due || !self.waiting.is_empty();
-        let may_begin = self.round.is_none() && now >= self.next_round;
-        is_needed && may_begin
+        let is_needed = self.has_touches_for_round() || (is_deadline_due && self.rounds.is_empty());
+        is_needed && now >= self.next_round
     }
 
-    /// Moves all waiting touches into a new round. The one after it can begin `interval_ms` after `now`.
-    /// `revoked` becomes [`Touches::revoked`].
-    fn begin_round(&mut self, round: Round, now: Tick, interval_ms: u64, revoked: Zxid) {
-        assert!(
-            self.round.is_none() && self.in_round.is_empty(),
-            "{round:?} begins during {:?}, which has {} touches",
-            self.round,
-            self.in_round.len()
-        );
-        self.revoked = revoked;
-        self.in_round.append(&mut self.waiting);
-        self.round = Some(round);
+    /// Returns whether touches have arrived since the last round in progress, and another one may begin.
+    fn has_touches_for_round(&self) -> bool {
+        let in_rounds = self.rounds.back().map_or(0, |(_, count)| *count);
+        self.touches.len() > in_rounds && self.rounds.len() < ROUNDS_MAX
+    }
+
+    /// Begins a round for all touches so far. The one after it can begin `interval_ms` after `now`.
+    fn begin_round(&mut self, round: Round, now: Tick, interval_ms: u64) {
+        self.rounds.push_back((round, self.touches.len()));
         self.next_round = now.plus_millis(interval_ms);
     }
 
-    /// Completes the round that a majority has answered, and returns its touches for the caller to
-    /// accept. Returns none, and changes nothing, if `context` is not the round in progress.
-    fn finish_round(&mut self, context: ReadContext) -> Option<Vec<Touch>> {
-        let round = self.round.take_if(|round| round.context == context)?;
+    fn place_of(&self, context: ReadContext) -> Option<usize> {
+        self.rounds
+            .iter()
+            .position(|(round, _)| round.context == context)
+    }
+
+    /// Completes the round that a majority has answered, and any earlier one. Returns it with the touches for the
+    /// caller to accept. Returns none, and changes nothing, if `context` is no round in progress.
+    fn finish_round(&mut self, context: ReadContext) -> Option<(Round, Vec<Touch>)> {
+        let (round, count) = self.rounds.drain(..=self.place_of(context)?).next_back()?;
         assert!(
             round.began >= self.confirmed,
             "{round:?} began before the previous one, at {:?}",
             self.confirmed
         );
         self.confirmed = round.began;
-        let touches = core::mem::take(&mut self.in_round);
+        let touches = Vec::from_iter(self.touches.drain(..count));
+        for (_, later_count) in &mut self.rounds {
+            *later_count -= count;
+        }
         for touch in &touches {
             assert!(
                 touch.at <= round.began,
@@ -152,11 +157,11 @@ impl Touches {
         }
         // A heartbeat that stayed pending would keep its session from expiring for the whole term.
         assert!(
-            !self.waiting.is_empty() || self.pending.is_empty(),
+            !self.touches.is_empty() || self.pending.is_empty(),
             "no touch waits, but {} sessions have pending heartbeats",
             self.pending.len()
         );
-        Some(touches)
+        Some((round, touches))
     }
 
     /// Subtracts a heartbeat whose round is complete from the count of its session.
@@ -171,16 +176,12 @@ impl Touches {
     }
 
     /// Ends a round without accepting its touches. They wait for the next one, so that their clients
-    /// lose no heartbeat. Returns false, and changes nothing, if `context` is not the round in progress.
+    /// lose no heartbeat. Returns false, and changes nothing, if `context` is no round in progress.
     fn lose_round(&mut self, context: ReadContext) -> bool {
-        let lost = self.round.take_if(|round| round.context == context);
-        if lost.is_none() {
-            return false;
-        }
-        // The round's touches are older than the waiting ones, and stay before them.
-        self.in_round.append(&mut self.waiting);
-        self.waiting = core::mem::take(&mut self.in_round);
-        true
+        let lost = self
+            .place_of(context)
+            .and_then(|place| self.rounds.remove(place));
+        lost.is_some()
     }
 
     /// Returns the leader's active time when the last completed round began. All messages of peers that
@@ -195,10 +196,9 @@ impl Touches {
         self.pending.contains_key(&session)
     }
 
-    /// Returns when the leader must wake up to begin a round for the waiting touches. During a round,
-    /// it needs no timer, because the end of the round wakes it.
+    /// Returns when the leader must wake up to begin a round for the waiting touches.
     pub(super) fn timeout(&self) -> Option<Tick> {
-        (self.round.is_none() && !self.waiting.is_empty()).then_some(self.next_round)
+        self.has_touches_for_round().then_some(self.next_round)
     }
 }
 
@@ -222,7 +222,7 @@ impl Leader {
         let skips_round = mutation::is_on(Mutation::TouchWithoutQuorum)
             || (mutation::is_on(Mutation::MovingWithoutQuorum) && has_moving());
         if skips_round {
-            return self.accept_touch(cx, touch);
+            return self.accept_touch(cx, touch, cx.state().last_revoke());
         }
         self.sessions.touches.receive(touch);
     }
@@ -247,15 +247,15 @@ impl Leader {
         if !touches.wants_round(cx.tick(), is_deadline_due) {
             return;
         }
-        let revoked = cx.state().last_revoke();
         let round = Round {
             context: cx.confirm_leadership(),
             began: active,
+            revoked: cx.state().last_revoke(),
         };
-        touches.begin_round(round, cx.tick(), cx.config.touch_round_ms, revoked);
+        touches.begin_round(round, cx.tick(), cx.config.touch_round_ms);
     }
 
-    /// Handles a read barrier that a majority has confirmed. If it is the round in progress, the leader
+    /// Handles a read barrier that a majority has confirmed. If it is a round in progress, the leader
     /// accepts the round's touches. Otherwise, it returns false, and the caller passes the barrier on to
     /// the reads.
     pub(in crate::execution) fn barrier_ready(
@@ -268,16 +268,16 @@ impl Leader {
         if !self.may_accept_touches(cx) {
             return self.barrier_lost(context);
         }
-        let Some(touches) = self.sessions.touches.finish_round(context) else {
+        let Some((round, touches)) = self.sessions.touches.finish_round(context) else {
             return false;
         };
         for touch in touches {
-            self.accept_touch(cx, touch);
+            self.accept_touch(cx, touch, round.revoked);
         }
         true
     }
 
-    /// Handles a read barrier that consensus has given up. If it is the round in progress, its touches
+    /// Handles a read barrier that consensus has given up. If it is a round in progress, its touches
     /// wait for the next one. Otherwise, it returns false, and the caller passes the barrier on to the
     /// reads.
     pub(in crate::execution) fn barrier_lost(&mut self, context: ReadContext) -> bool {
@@ -287,9 +287,9 @@ impl Leader {
     /// Extends the deadlines of a touch's sessions, after its round. The acknowledgement lists only the
     /// sessions that were extended, because it renews the lease of each one that it lists.
     ///
-    /// It is sent even if it lists none. The server waits for it to answer the client's heartbeat, and also uses
-    /// it to find out whether earlier requests were lost (rule R2).
-    fn accept_touch(&mut self, cx: &mut Context, touch: Touch) {
+    /// It is sent even if it lists none. The server waits for it to answer the client's heartbeat. One before
+    /// protocol 6 also uses it to find out whether earlier requests were lost (rule R2).
+    fn accept_touch(&mut self, cx: &mut Context, touch: Touch, revoked: Zxid) {
         let mut accepted = Vec::new();
         for &(id, epoch) in &touch.sessions {
             // If the session has ended in the overlay, that end can be committed at any moment.
@@ -310,8 +310,8 @@ impl Leader {
             // If an operator or the access document has cut the session off, its lease must run out, so
             // that it can expire safely (rules R49, R54).
             if self.is_cut_off(cx, id) {
-                // In the names of these two mutants, a revocation is such a cut. It is unrelated to the field
-                // `revoked` below, which concerns partitions.
+                // In the names of these two mutants, a revocation is such a cut. It is unrelated to the
+                // parameter `revoked`, which concerns partitions.
                 if mutation::is_on(Mutation::RevokedAcknowledged) {
                     accepted.push(id);
                 }
@@ -331,7 +331,7 @@ impl Leader {
         let ack = FrontendMessage::TouchAck {
             sequence: touch.sequence,
             sessions: accepted,
-            revoked: self.sessions.touches.revoked,
+            revoked,
         };
         cx.send_to_frontend(touch.arrival.server, ack);
     }
@@ -355,6 +355,7 @@ mod tests {
         Round {
             context: context(sequence),
             began: Tick(7),
+            revoked: Zxid(sequence),
         }
     }
 
@@ -371,14 +372,20 @@ mod tests {
         }
     }
 
+    fn finish(touches: &mut Touches, sequence: u64) -> Option<Vec<Touch>> {
+        let (finished, accepted) = touches.finish_round(context(sequence))?;
+        assert_eq!(finished.revoked, round(sequence).revoked);
+        Some(accepted)
+    }
+
     #[test]
     fn r16_a_touch_is_accepted_only_by_a_round_that_began_after_it() {
         let mut touches = Touches::starting(Tick::ZERO);
         touches.receive(touch(1));
         assert!(touches.wants_round(Tick::ZERO, false));
-        touches.begin_round(round(1), Tick::ZERO, 50, Zxid::ZERO);
+        touches.begin_round(round(1), Tick::ZERO, 50);
         touches.receive(touch(2));
-        assert_eq!(touches.finish_round(context(1)), Some(vec![touch(1)]));
+        assert_eq!(finish(&mut touches, 1), Some(vec![touch(1)]));
         assert_eq!(touches.confirmed(), Tick(7));
         assert!(!touches.is_pending(SessionId(1)));
         assert!(touches.is_pending(SessionId(2)));
@@ -387,18 +394,30 @@ mod tests {
     }
 
     #[test]
+    fn r16_overlapping_rounds_accept_only_their_own_touches() {
+        let mut touches = Touches::starting(Tick::ZERO);
+        for sequence in 1..=3 {
+            touches.receive(touch(sequence));
+            assert!(touches.wants_round(Tick::ZERO, false));
+            touches.begin_round(round(sequence), Tick::ZERO, 0);
+            assert!(!touches.wants_round(Tick::ZERO, true));
+        }
+        touches.receive(touch(4));
+        assert_eq!(finish(&mut touches, 2), Some(vec![touch(1), touch(2)]));
+        assert_eq!(finish(&mut touches, 1), None);
+        assert_eq!(finish(&mut touches, 3), Some(vec![touch(3)]));
+    }
+
+    #[test]
     fn touches_of_a_lost_round_go_into_the_next() {
         let mut touches = Touches::starting(Tick::ZERO);
         touches.receive(touch(1));
-        touches.begin_round(round(1), Tick::ZERO, 0, Zxid::ZERO);
+        touches.begin_round(round(1), Tick::ZERO, 0);
         touches.receive(touch(2));
         assert!(!touches.lose_round(context(9)));
         assert!(touches.lose_round(context(1)));
-        touches.begin_round(round(2), Tick::ZERO, 0, Zxid::ZERO);
-        assert_eq!(touches.finish_round(context(1)), None);
-        assert_eq!(
-            touches.finish_round(context(2)),
-            Some(vec![touch(1), touch(2)])
-        );
+        touches.begin_round(round(2), Tick::ZERO, 0);
+        assert_eq!(finish(&mut touches, 1), None);
+        assert_eq!(finish(&mut touches, 2), Some(vec![touch(1), touch(2)]));
     }
 }

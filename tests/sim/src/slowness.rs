@@ -1,16 +1,36 @@
-//! `folkmoot-sim slow-disks`: the cost of slow disks, with all remedies and without each.
+//! `folkmoot-sim slow-disks` and `slow-links`: the cost of slow disks or links, with all remedies and without each.
 
 use std::ops::Range;
 use std::process::ExitCode;
 
 use folkmoot_core::mutation::{Mutation, switch_on};
-use folkmoot_sim::{Outcome, run_slow_disks};
+use folkmoot_sim::{Outcome, run_slow_disks, run_slow_links};
 
-const REMEDIES: [(&str, Mutation); 3] = [
-    ("without transfers", Mutation::KeepLead),
-    ("without sending away", Mutation::KeepClients),
-    ("without renewal in a move", Mutation::NoRenewalWhileMoving),
-];
+/// A kind of slow worlds.
+pub(crate) struct Slowness {
+    world: fn(u64, bool) -> Outcome,
+    remedies: &'static [(&'static str, Mutation)],
+}
+
+pub(crate) const DISKS: Slowness = Slowness {
+    world: run_slow_disks,
+    remedies: &[
+        ("without transfers", Mutation::KeepLead),
+        ("without sending away", Mutation::KeepClients),
+        ("without renewal in a move", Mutation::NoRenewalWhileMoving),
+    ],
+};
+
+pub(crate) const LINKS: Slowness = Slowness {
+    world: run_slow_links,
+    remedies: &[
+        ("without late answers", Mutation::ContactFromSending),
+        ("without longer timeouts", Mutation::FixedTimeouts),
+        ("without the active clock", Mutation::PauseAgesPeers),
+        ("without the pace", Mutation::BulkUnpaced),
+        ("without overtaking", Mutation::TouchesBehindBulk),
+    ],
+};
 
 /// Prints a row of the table, and returns its lost leases and its time without service.
 fn row(name: &str, outcomes: &[Outcome]) -> (usize, u64) {
@@ -24,11 +44,11 @@ fn row(name: &str, outcomes: &[Outcome]) -> (usize, u64) {
     (lost, unserved_ms)
 }
 
-pub(crate) fn run(seeds: &Range<u64>, remedies: bool, verbose: bool) -> ExitCode {
+pub(crate) fn run(kind: &Slowness, seeds: &Range<u64>, remedies: bool, verbose: bool) -> ExitCode {
     let worlds = || {
         let world = |seed| {
             eprint!("seed {seed}\r");
-            run_slow_disks(seed, verbose)
+            (kind.world)(seed, verbose)
         };
         Vec::from_iter(seeds.clone().map(world))
     };
@@ -38,7 +58,7 @@ pub(crate) fn run(seeds: &Range<u64>, remedies: bool, verbose: bool) -> ExitCode
         code = ExitCode::FAILURE;
     }
     let with_all = row("with all remedies", &outcomes);
-    for (name, mutation) in REMEDIES.into_iter().filter(|_| remedies) {
+    for &(name, mutation) in kind.remedies.iter().filter(|_| remedies) {
         switch_on(mutation);
         // A lost lease counts for more than any delay.
         if row(name, &worlds()) <= with_all {

@@ -1,13 +1,18 @@
-//! Worlds whose only faults are slow disks, pauses, a dead server and transfers. They check the bounds of
-//! the guarantees while these faults last.
+//! Worlds whose only faults are slow disks, slow links, pauses, a dead server and transfers. They check the
+//! bounds of the guarantees while these faults last.
 
-use folkmoot_proto::client::Operation;
+mod plan;
+
+use folkmoot_proto::client::{NodeKind, Operation, TreeOperation};
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation};
 use folkmoot_proto::{SessionId, Term};
 
+use self::plan::{LARGE_BYTES, LARGE_WRITERS, MISSED_VALUES};
+pub(crate) use self::plan::{LargeValues, Plan};
 use super::*;
 use crate::client::worker::{GROUP, PARTITIONS};
-use crate::disk::{CrashKind, Delay};
+use crate::disk::CrashKind;
+use crate::links::Link;
 use crate::runtime::{Known, installation};
 
 const TIMEOUT_MS: u64 = 10_000;
@@ -16,6 +21,8 @@ const TIMER_MS: u64 = 18_000;
 const STEP_MS: u64 = 50;
 /// The least time that the faults last. They continue until all bounds are checked.
 const FAULTS_MS: u64 = 60_000;
+/// The least time between two large values of one client.
+const LARGE_EVERY_MS: u64 = 8_000;
 
 /// The clients that wait for a timer, die, and open a session during the faults.
 const SLEEPER: usize = 0;
@@ -27,57 +34,6 @@ const OWNERS: std::ops::Range<usize> = 8..10;
 /// The others only keep their leases.
 const CLIENTS: usize = 12;
 
-/// The faults of a world. The servers count from the first leader.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Plan {
-    pub(crate) seed: u64,
-    pub(crate) disks: Vec<Option<Delay>>,
-    /// Whether the disks count from each new leader.
-    pub(crate) follows_lead: bool,
-    /// The server that dies after 5 s.
-    pub(crate) dead: Option<usize>,
-    /// The servers that are paused again and again.
-    pub(crate) paused: Vec<usize>,
-    /// The length of each pause, and of the time between two.
-    pub(crate) pause_ms: (u64, u64),
-    /// Whether the faults are too severe for clients to renew their leases. All other bounds still hold.
-    pub(crate) leases_may_lapse: bool,
-    pub(crate) transfer_every_ms: Option<u64>,
-    /// Whether the writers rest.
-    pub(crate) is_idle: bool,
-}
-
-impl Plan {
-    pub(crate) fn draw(seed: u64) -> Self {
-        let mut dice = Dice::new(seed, "slow disks");
-        let draw = |dice: &mut Dice| {
-            let millis = dice.one_of(&[10, 40, 120, 300, 700, 1_000, 2_000, 3_000, 5_000]);
-            Delay::spikes(millis, dice.one_of(&[10, 100, 1000, 1000]))
-        };
-        let (voters, share) = (dice.one_of(&[3, 3, 5]), dice.one_of(&[400, 700, 1000]));
-        let common = dice.chance(500).then(|| draw(&mut dice));
-        let disk = |_| {
-            dice.chance(share)
-                .then(|| common.unwrap_or_else(|| draw(&mut dice)))
-        };
-        Self {
-            seed,
-            disks: (0..voters).map(disk).collect(),
-            dead: dice.chance(400).then(|| dice.below(voters) as usize),
-            is_idle: dice.chance(150),
-            ..Self::default()
-        }
-    }
-
-    /// Returns the longest time for a write, on any disk that does not hang.
-    fn write_ms(&self) -> u64 {
-        let longest = self.disks.iter().flatten().map(|it| it.millis.1);
-        longest
-            .filter(|millis| *millis < FAULTS_MS)
-            .fold(STEP_MS, u64::max)
-    }
-}
-
 /// The cost of the faults, in their first minute.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
@@ -85,6 +41,8 @@ pub struct Outcome {
     pub lost_leases: usize,
     /// The time by which writes have exceeded 0.1 s.
     pub unserved_ms: u64,
+    /// The longest time that a write has taken.
+    pub longest_write_ms: u64,
     /// The time of each election after the faults began.
     pub elections_ms: Vec<u64>,
     /// How often a server began to send its clients away.
@@ -96,7 +54,20 @@ pub struct Outcome {
 /// Runs the world with slow disks of one seed.
 #[must_use]
 pub fn run_slow_disks(seed: u64, verbose: bool) -> Outcome {
-    run(&Plan::draw(seed), verbose)
+    run(&Plan::draw_disks(seed), verbose)
+}
+
+/// Runs the world with slow links of one seed. Only the death of its leader may cause elections.
+#[must_use]
+pub fn run_slow_links(seed: u64, verbose: bool) -> Outcome {
+    let plan = Plan::draw_links(seed);
+    let mut outcome = run(&plan, verbose);
+    let elections = &outcome.elections_ms;
+    if plan.dead != Some(0) && !elections.is_empty() && outcome.violation.is_none() {
+        let violation = violation!("leader_kept", "elections after {elections:?}, in {plan:?}");
+        outcome.violation = Some(violation);
+    }
+    outcome
 }
 
 pub(crate) fn run(plan: &Plan, verbose: bool) -> Outcome {
@@ -125,6 +96,11 @@ pub(crate) fn run(plan: &Plan, verbose: bool) -> Outcome {
     world.schedule.healed = true;
     world.ctx.network.calm();
     world.ctx.wires.calm();
+    let quick = vec![Link::QUICK; plan.links.len()];
+    world.ctx.links = (!quick.is_empty()).then(|| Links::new(seed, quick));
+    if !plan.links.is_empty() {
+        world.ctx.checks.oracle.slow_commit_ms = 2 * plan.write_ms();
+    }
     let mut trial = Trial {
         plan,
         world,
@@ -137,7 +113,10 @@ pub(crate) fn run(plan: &Plan, verbose: bool) -> Outcome {
         asked_ms: [0; CLIENTS],
         lapsed: BTreeSet::new(),
         has_crashed: false,
-        excused_until_ms: if plan.leases_may_lapse { u64::MAX } else { 0 },
+        excused_until_ms: 0,
+        large_values: 0,
+        large_due_ms: [plan.large_from_ms; LARGE_WRITERS],
+        missed: None,
     };
     let failure = trial.set_up().and_then(|()| trial.suffer()).err();
     let violation = failure.or(trial.outcome.violation.take());
@@ -168,6 +147,11 @@ struct Trial<'a> {
     has_crashed: bool,
     /// One timeout after that election, if it has taken more than a third of one.
     excused_until_ms: u64,
+    /// The number of large values so far, and when each of their writers sends its next one.
+    large_values: usize,
+    large_due_ms: [u64; LARGE_WRITERS],
+    /// The returning server, and the last entry that it has missed.
+    missed: Option<(usize, LogIndex)>,
 }
 
 impl Trial<'_> {
@@ -221,6 +205,7 @@ impl Trial<'_> {
         let steps = installation(Known::Queue.bytes(), "Queue").into_iter();
         // The leader must have led for a while, and the owners must have joined.
         (0..4_000 / STEP_MS).try_for_each(|_| self.step())?;
+        self.leave_server_behind()?;
         self.world.clients[SLEEPER].ask(Operation::Map {
             group: GROUP.to_owned(),
             operation: MapOperation::Create {
@@ -245,19 +230,60 @@ impl Trial<'_> {
             },
             put,
         ]) {
-            self.world.clients[SLEEPER].ask(operation);
-            self.elapsed_ms = 0;
-            while !self.is_settled(SLEEPER) {
-                self.step()?;
-                self.elapsed_ms += STEP_MS;
-                if self.elapsed_ms > FAULTS_MS {
-                    return Err(violation!("progress", "the queue cannot be set up"));
-                }
-            }
+            self.call(operation)?;
         }
         self.world.clients[SLEEPER]
             .ask(call("take", r#"{"name":"0","wait_ms":1000000}"#.to_owned()));
         Ok(())
+    }
+
+    /// Sends a request of the set-up, and waits for its reply. The time counts from the last one.
+    fn call(&mut self, operation: Operation) -> Checked {
+        self.world.clients[SLEEPER].ask(operation);
+        self.elapsed_ms = 0;
+        while !self.is_settled(SLEEPER) {
+            self.step()?;
+            self.elapsed_ms += STEP_MS;
+            if self.elapsed_ms > FAULTS_MS {
+                return Err(violation!(
+                    "progress",
+                    "a request of the set-up gets no reply"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the returning server, and writes the values that it misses.
+    fn leave_server_behind(&mut self) -> Checked {
+        let Some(number) = self.plan.returning else {
+            return Ok(());
+        };
+        let returning = (self.first_leader()?.0 + number) % self.plan.disks.len();
+        self.world
+            .crash(ServerId(returning as u64 + 1), CrashKind::Process);
+        for _ in 0..MISSED_VALUES {
+            let operation = self.next_large_value();
+            self.call(operation)?;
+        }
+        self.missed = Some((returning, self.world.ctx.checks.last_committed()));
+        // The pace forgets the speed of these values, so that the faults do not change a link under a burst.
+        (0..2_500 / STEP_MS).try_for_each(|_| self.step())
+    }
+
+    fn next_large_value(&mut self) -> Operation {
+        self.large_values += 1;
+        let path = format!("/large-{}", self.large_values);
+        Operation::Tree(TreeOperation::create(
+            path,
+            vec![7; LARGE_BYTES],
+            NodeKind::PERSISTENT,
+        ))
+    }
+
+    fn first_leader(&mut self) -> Result<(usize, Term), Violation> {
+        self.leader()
+            .ok_or_else(|| violation!("progress", "there is no leader"))
     }
 
     /// Returns the number of partitions that each owner can serve.
@@ -299,13 +325,21 @@ impl Trial<'_> {
     }
 
     fn suffer(&mut self) -> Checked {
-        let (first, term) = self
-            .leader()
-            .ok_or_else(|| violation!("progress", "there is no leader"))?;
+        let (first, term) = self.first_leader()?;
         let (plan, began_ms) = (self.plan, self.elapsed_ms);
         let place = |number: usize| (first + number) % plan.disks.len();
         self.delay_disks(first);
         self.term = term;
+        let World { ctx, servers, .. } = &mut self.world;
+        for (number, link) in plan.links.iter().enumerate() {
+            let links = ctx.links.as_mut().expect("the plan has links");
+            links.set(ctx.now, servers[place(number)].id, *link);
+        }
+        if let Some((returning, _)) = self.missed {
+            servers[returning].start(ctx)?;
+            servers[returning].widen_relay();
+            servers[returning].give_execution(ctx, ToExecution::Heal);
+        }
         self.world.clients[VICTIM].pause(&mut self.world.ctx);
         self.world.clients[NEWCOMER].begin(&mut self.world.ctx);
         loop {
@@ -377,12 +411,27 @@ impl Trial<'_> {
             let (session, waited_ms) =
                 (self.world.clients[id].session(), millis - self.asked_ms[id]);
             if waited_ms > 100 && session.is_open() && session.is_settled() {
-                self.world.clients[id].ask(Operation::Sync);
+                let operation = self.next_write(id - WRITERS.start, millis);
+                self.world.clients[id].ask(operation);
                 self.asked_ms[id] = millis;
             } else if waited_ms > 100 {
                 self.outcome.unserved_ms += STEP_MS;
+                self.outcome.longest_write_ms = self.outcome.longest_write_ms.max(waited_ms);
             }
         }
+    }
+
+    fn next_write(&mut self, writer: usize, millis: u64) -> Operation {
+        let (writers, pause_ms) = match self.plan.large_values {
+            LargeValues::Never => (0, 0),
+            LargeValues::Once => (1, FAULTS_MS),
+            LargeValues::Repeated => (LARGE_WRITERS, LARGE_EVERY_MS),
+        };
+        if writer >= writers || millis < self.large_due_ms[writer] {
+            return Operation::Sync;
+        }
+        self.large_due_ms[writer] = millis + pause_ms;
+        self.next_large_value()
     }
 
     fn require(&mut self, holds: bool, bound: &'static str) {
@@ -454,6 +503,14 @@ impl Trial<'_> {
             has_opened || now_ms <= TIMEOUT_MS + 3 * commit_ms + lost_ms,
             "sessions_open",
         );
-        !(is_dead && has_fired && has_opened)
+        let has_caught_up = self.missed.is_none_or(|(returning, last)| {
+            let engine = self.world.servers[returning].engine();
+            engine.is_some_and(|it| it.applied().index >= last)
+        });
+        // A snapshot also has the values that were written since.
+        let state_ms = self.plan.transfer_ms(self.large_values * LARGE_BYTES);
+        let catch_up_ms = (1 + elections) * (TIMEOUT_MS + 2 * state_ms) + lost_ms;
+        self.require(has_caught_up || now_ms <= catch_up_ms, "servers_catch_up");
+        !(is_dead && has_fired && has_opened && has_caught_up)
     }
 }
