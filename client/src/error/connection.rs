@@ -153,7 +153,7 @@ pub enum ConnectError {
     /// A server answered, but no session was opened in time. Most likely the cluster has no leader:
     /// retry, and check `folkmoot cluster status`.
     #[error(
-        "a server answers, but no session was opened within {} ms: the cluster may have no leader, or very slow disks, see `folkmoot cluster status`",
+        "a server answers, but no session was opened within {} ms: the cluster may have no leader, or very slow disks or links, see `folkmoot cluster status`",
         .after.as_millis()
     )]
     NoLeader {

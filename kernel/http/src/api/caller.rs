@@ -287,7 +287,7 @@ impl Caller {
             if !self.0.entrance.has_leader() {
                 break "this server cannot reach a leader: try again, or try another server";
             } else if began.elapsed() >= OPEN_TIMEOUT {
-                break "the leader commits nothing: see `folkmoot cluster status`";
+                break "the leader commits nothing, or this server's link to it is full: see `folkmoot cluster status`";
             }
         };
         Err(Code::NoLeader.because(text).into())

@@ -5,7 +5,7 @@
 //! When a connection is lost, consensus sends its messages again by itself. Execution is notified
 //! that the ordered stream was lost, and requests resends (rule R2).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::servers::Servers;
 use tokio::sync::Notify;
 
-use super::attempts::{Attempts, Connected, PATIENT_TIMEOUT, QUICK_TIMEOUT};
+use super::attempts::{Attempts, Connected, DialError, PATIENT_TIMEOUT, QUICK_TIMEOUT};
 use super::sender::Sender;
 use super::{PeersContext, accept_streams, close, is_removed, peer_version, route};
 use crate::config::Moved;
@@ -33,6 +33,8 @@ use crate::transport::stream::Outgoing;
 /// The pause between two attempts, at first and at most.
 const DIAL_PAUSE_MIN: Duration = Duration::from_millis(20);
 const DIAL_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The different errors that the log reports until the next connection. Some contain a text of the peer.
+const REPORTED_MAX: usize = 8;
 /// Maximum bytes that wait for one stream to a peer: enough for the unacknowledged entries of
 /// consensus, and for forwarded requests. Beyond it, the connection is closed, as if it had been
 /// lost.
@@ -330,17 +332,16 @@ impl Dialler {
         }
     }
 
-    /// Repeats short attempts until one succeeds, and reports a lasting failure.
+    /// Repeats short attempts until one succeeds, and reports each cause of a lasting failure once.
     async fn dial_quickly(&self, pause: &mut Duration) -> Connected {
         let peer = self.peer;
         let attempts = self.attempts(QUICK_TIMEOUT);
-        let mut has_warned = false;
+        let mut reported = BTreeSet::new();
         loop {
             let address = self.next_address();
             match attempts.connect(&address).await {
                 Ok(connected) => return connected,
-                Err(error) if *pause == DIAL_PAUSE_MAX && !has_warned => {
-                    has_warned = true;
+                Err(error) if *pause == DIAL_PAUSE_MAX && is_new(&mut reported, &error) => {
                     tracing::warn!(
                         %peer,
                         %address,
@@ -473,5 +474,28 @@ impl Dialler {
         let known = lock(&self.addresses);
         let next = known.get(attempt % known.len().max(1));
         next.cloned().unwrap_or_default()
+    }
+}
+
+/// Adds an error to those that were `reported`, and returns whether to report it.
+fn is_new(reported: &mut BTreeSet<String>, error: &DialError) -> bool {
+    reported.len() < REPORTED_MAX && reported.insert(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn each_cause_is_reported_once() {
+        let mut reported = BTreeSet::new();
+        let causes = [ErrorKind::ConnectionRefused, ErrorKind::PermissionDenied].repeat(2);
+        let failure = |kind: ErrorKind| DialError::Send(([127, 0, 0, 1], 1).into(), kind.into());
+        let are_new = causes
+            .into_iter()
+            .map(|kind| is_new(&mut reported, &failure(kind)));
+        assert_eq!(Vec::from_iter(are_new), [true, true, false, false]);
     }
 }
