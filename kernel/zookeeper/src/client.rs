@@ -364,6 +364,7 @@ impl Client {
         random: impl FnOnce() -> [u8; 16],
         cx: &mut Shared,
     ) -> Result<(), Malformed> {
+        self.forget_early_replies_if_idle();
         let mut frame = Reader(bytes);
         self.heard = now;
         self.traffic.received(bytes.len(), &mut cx.totals);

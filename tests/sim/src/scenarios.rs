@@ -372,6 +372,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R79" => slow_links::other_traffic_starves_no_write,
     "R79" => sessions::a_follower_forwards_only_what_its_link_can_hold,
     "R19" => slow_links::timeouts_outlast_the_losses_of_a_distant_link,
+    "R69" => consensus::a_late_leader_asks_only_a_server_that_can_win,
     "R69" => slow_links::a_late_leader_gives_way_to_a_quicker_majority,
     "R69" => slow_links::a_leader_keeps_its_clients_during_a_slow_commit,
     "R70" => replacements::only_a_related_recipe_takes_over_holders,

@@ -294,10 +294,31 @@ impl Consensus {
             && let Some(transfer) = leader.transfer.take_if(|it| self.now >= it.deadline)
             && transfer.is_forced
             && !transfer.is_requested
+            && let Some(successor) = self.electable_without_leader(transfer.target)
         {
             let request = ConsensusMessage::TimeoutNow { term: self.term };
-            self.out.send(transfer.target, request);
+            self.out.send(successor, request);
         }
+    }
+
+    /// Returns a voter that the others can elect although this leader refuses its shorter log, `preferred` if
+    /// possible. The election of any other would depose this leader for nothing.
+    fn electable_without_leader(&self, preferred: ServerId) -> Option<ServerId> {
+        let RoleState::Leader(leader) = &self.role else {
+            return None;
+        };
+        let latest = self.membership.latest();
+        let log_end = |peer| {
+            let progress = leader.peers.get(&peer)?;
+            let is_up = progress.is_up(self.now, self.round_trips.patience_ms(peer));
+            is_up.then_some(progress.counted_index)
+        };
+        let can_win = |candidate: &ServerId| {
+            let grants = |voter| log_end(voter).is_some_and(|end| Some(end) <= log_end(*candidate));
+            latest.stays_voter(*candidate) && latest.has_quorum(grants)
+        };
+        let mut candidates = core::iter::once(preferred).chain(leader.peers.keys().copied());
+        candidates.find(can_win)
     }
 
     /// Starts an election immediately, because the leader requests it.

@@ -225,7 +225,8 @@ impl DataDir {
     /// Lets the next start answer no reads without a leader. A server that has left its cluster would otherwise
     /// serve its last state for ever, also to keys that are revoked later.
     pub(crate) fn remove_commit_mark(&self) {
-        match fs::remove_file(self.path.join(COMMIT_MARK)) {
+        let removed = fs::remove_file(self.path.join(COMMIT_MARK));
+        match removed.and_then(|()| fs::File::open(&self.path)?.sync_all()) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 tracing::error!(%error, "cannot remove the commit mark: do not start this server again");
             }

@@ -59,21 +59,26 @@ impl Client {
         if self.is_greeted && cx.leader.is_some() {
             self.lease.pinged(now);
         }
-        // Some clients treat a second reply as an error. An idle one needs each reply, and may have sent fewer
-        // pings than were answered early.
-        let is_idle = self.waiting.is_empty() && self.under_way.is_empty();
-        if self.early_replies > 0 && !is_idle {
+        // Some clients treat a second reply as an error.
+        if self.early_replies > 0 {
             self.early_replies -= 1;
             return;
         }
-        self.early_replies = 0;
         self.pings += 1;
         self.answer_pings(now, cx);
     }
 
+    /// Forgets the early replies once the requests that have held the client back are done. It may have sent fewer
+    /// pings than were answered, and needs the replies to its next ones.
+    pub(super) fn forget_early_replies_if_idle(&mut self) {
+        if self.waiting.is_empty() && self.under_way.is_empty() {
+            self.early_replies = 0;
+        }
+    }
+
     /// Answers a ping that the server cannot read, just before the client would give up its connection.
     pub(crate) fn held_back(&mut self, now: Tick, cx: &mut Shared) {
-        if self.lease.is_starving(now) && self.answers_pings(cx) {
+        if !self.is_read_only && self.lease.is_starving(now) && self.answers_pings(cx) {
             self.early_replies += 1;
             self.pings += 1;
             self.answer_pings(now, cx);

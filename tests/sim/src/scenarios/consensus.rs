@@ -6,8 +6,8 @@ use bytes::Bytes;
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
 use folkmoot_replication::consensus::{
-    Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposeRefused, ProposedBatch,
-    READS_PENDING_MAX, RecoverError, RecoveredLog, bootstrap_entry,
+    Action, Consensus, ConsensusConfig, ConsensusEvent, Handicap, PersistId, ProposeRefused,
+    ProposedBatch, READS_PENDING_MAX, RecoverError, RecoveredLog, bootstrap_entry,
 };
 
 use super::followers::{entry, heartbeat};
@@ -417,6 +417,35 @@ pub(super) fn waiting_reads_leave_room_for_leases() -> Result<(), String> {
         true => Err("the round for the leases is refused".to_owned()),
         false => Ok(()),
     }
+}
+
+/// Server 2 would be a quick leader, but lacks an entry of server 3, which would not vote for it (rule R69).
+pub(super) fn a_late_leader_asks_only_a_server_that_can_win() -> Result<(), String> {
+    for (answering, expected) in [(&[2, 3][..], vec![ServerId(3)]), (&[2], vec![])] {
+        let mut leader = leader()?;
+        let last = leader.consensus.status().last_index;
+        leader
+            .consensus
+            .give_way(leader.now, ServerId(2), Handicap::Network);
+        for _ in 0..12 {
+            for from in answering {
+                leader.acknowledge_from(*from, LogIndex(last.0 + from - 3));
+            }
+            leader.pass(50);
+        }
+        let asked = leader.done.iter().filter_map(|action| match action {
+            Action::Send {
+                to,
+                message: ConsensusMessage::TimeoutNow { .. },
+            } => Some(*to),
+            _ => None,
+        });
+        let asked = Vec::from_iter(asked);
+        if asked != expected {
+            return Err(format!("with answers of {answering:?}, it asks {asked:?}"));
+        }
+    }
+    Ok(())
 }
 
 /// A vote is sent only after it is on disk: a server that lost it could vote twice (rule R17).
