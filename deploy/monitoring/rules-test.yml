@@ -45,7 +45,7 @@ tests:
       - eval_time: 6m
         expr: ALERTS{alertstate="firing"}
         exp_samples:
-          - labels: ALERTS{alertname="FolkmootClusterReplaced", alertstate="firing", severity="critical", job="j", cluster_id="former"}
+          - labels: ALERTS{alertname="FolkmootClusterReplaced", alertstate="firing", severity="critical", class="operator", job="j", cluster_id="former"}
             value: 1
 
   - name: servers are down, stale and not scraped; a rolling restart of three servers raises nothing
@@ -128,6 +128,20 @@ tests:
           - {labels: '{alertname="FolkmootMemoryFull", cluster_id="bad"}', value: 1}
           - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="audit"}', value: 1}
           - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="buffers"}', value: 1}
+
+  - name: the alert of a problem has its class
+    interval: 1m
+    input_series:
+      - {series: 'folkmoot_problem_present{cluster_id="bad", server_id="1", code="quota"}', values: 1x5}
+      - {series: 'folkmoot_problem_present{cluster_id="bad", server_id="1", code="plugin"}', values: 1x5}
+      - {series: 'folkmoot_problem_present{cluster_id="bad", server_id="1", code="audit"}', values: 1x5}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: count by (code, class) (ALERTS{alertname="FolkmootProblem", alertstate="firing"})
+        exp_samples:
+          - {labels: '{code="quota", class="team"}', value: 1}
+          - {labels: '{code="plugin", class="stop"}', value: 1}
+          - {labels: '{code="audit", class="operator"}', value: 1}
 
   - name: the cluster lacks a service, voters and its history
     interval: 1m
@@ -235,7 +249,7 @@ tests:
       - eval_time: 9m
         alertname: FolkmootMountThrottled
         exp_alerts:
-          - exp_labels: {severity: warning, cluster_id: bad, mount: /a}
+          - exp_labels: {severity: warning, class: team, cluster_id: bad, mount: /a}
             exp_annotations:
               summary: Cluster bad refuses calls of /a.
               runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmountthrottled
@@ -266,11 +280,11 @@ tests:
       - eval_time: 9m
         alertname: FolkmootMemberAwaited
         exp_alerts:
-          - exp_labels: {severity: warning, cluster_id: bad, group: g, member: a, ends: command}
+          - exp_labels: {severity: warning, class: team, cluster_id: bad, group: g, member: a, ends: command}
             exp_annotations:
               summary: Partitions of g in cluster bad wait for the data of a, until you run `folkmoot partition accept-loss`.
               runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemberawaited
-          - exp_labels: {severity: warning, cluster_id: bad, ends: timeout}
+          - exp_labels: {severity: warning, class: team, cluster_id: bad, ends: timeout}
             exp_annotations:
               summary: Partitions of a group in cluster bad wait for the data of a member, until its delay ends.
               runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemberawaited

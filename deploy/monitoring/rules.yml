@@ -1,4 +1,5 @@
 # Alerts for Folkmoot. A `critical` one should wake somebody, and a `warning` can wait for the day.
+# The label `class` is that of the problem: `stop`, `operator` or `team`. A team's alert is never critical.
 # Each keeps the label `namespace`, by which an AlertmanagerConfig routes them. Only `absent`
 # has no labels, because it fires without any target.
 # Most follow a problem that a server reports, so that `folkmoot cluster status` shows their cause.
@@ -18,7 +19,7 @@ groups:
           group by (namespace, cluster_id) (folkmoot:up) unless on (cluster_id) folkmoot_staleness_seconds < 5
           or absent(folkmoot:up)
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: critical, class: stop}
         annotations:
           summary: No server of cluster {{ $labels.cluster_id }} serves current data.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootunavailable
@@ -28,14 +29,14 @@ groups:
           max by (namespace, cluster_id) (folkmoot_failures_survived) == 0
           and on (cluster_id) folkmoot_servers{role="voter"} > 1
         for: 5m
-        labels: {severity: critical}
+        labels: {severity: critical, class: stop}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} stops if one more server fails.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootnoredundancy
 
       - alert: FolkmootStateDiffers
         expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="state-differs"}) == 1
-        labels: {severity: critical}
+        labels: {severity: critical, class: operator}
         annotations:
           summary: The servers of cluster {{ $labels.cluster_id }} had different states.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootstatediffers
@@ -45,7 +46,7 @@ groups:
         expr: |
           max by (namespace, cluster_id) (folkmoot_applied_zxid and folkmoot_staleness_seconds < 5)
           < max by (namespace, cluster_id) (max_over_time(folkmoot_applied_zxid[1d] offset 2m))
-        labels: {severity: critical}
+        labels: {severity: critical, class: operator}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} has lost writes, and repeats fencing tokens.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootzxidwentback
@@ -55,7 +56,7 @@ groups:
         expr: |
           (group by (namespace, job, cluster_id) (max_over_time(folkmoot_live[1h])) unless on (job, cluster_id) folkmoot:up)
           and on (job) (folkmoot_live unless on (job, cluster_id) max_over_time(folkmoot_live[1h] offset 1h))
-        labels: {severity: critical}
+        labels: {severity: critical, class: operator}
         annotations:
           summary: A new cluster has taken the place of cluster {{ $labels.cluster_id }}.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootclusterreplaced
@@ -64,7 +65,7 @@ groups:
       - alert: FolkmootDiskFull
         expr: max_over_time(folkmoot_disk_full[1m]) == 1 or folkmoot_disk_free_bytes < 1024 * 1024
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: critical, class: stop}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has a full disk.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootdiskfull
@@ -72,7 +73,7 @@ groups:
       - alert: FolkmootMemoryFull
         expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="memory"}) == 1
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: critical, class: operator}
         annotations:
           summary: The state of cluster {{ $labels.cluster_id }} has little or no room to grow.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemoryfull
@@ -82,14 +83,14 @@ groups:
           folkmoot_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
           unless ignoring (code) folkmoot_problem_present{code="certificate"} == 0
         for: 10m
-        labels: {severity: critical}
+        labels: {severity: critical, class: operator}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has a certificate that expires within a week.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootcertificateexpires
 
       - alert: FolkmootWorkSuspended
         expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="suspended"}) == 1
-        labels: {severity: critical}
+        labels: {severity: critical, class: operator}
         annotations:
           summary: The leader of cluster {{ $labels.cluster_id }} leaves work undone because of a bug.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootworksuspended
@@ -102,7 +103,7 @@ groups:
             label_replace(folkmoot_peer_silence_seconds > 5, "server_id", "$1", "peer", "(.*)")
           ) unless on (cluster_id, server_id) folkmoot:up
         for: 2m
-        labels: {severity: warning}
+        labels: {severity: warning, class: stop}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} does not answer.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootserverdown
@@ -110,14 +111,14 @@ groups:
       - alert: FolkmootServerStale
         expr: folkmoot_staleness_seconds >= 5 and on (cluster_id) folkmoot_staleness_seconds < 5
         for: 2m
-        labels: {severity: warning}
+        labels: {severity: warning, class: stop}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} runs, but is behind the others.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootserverstale
 
       - alert: FolkmootInternalError
         expr: increase(folkmoot_problems_total{code="internal-error"}[10m]) > 0
-        labels: {severity: warning}
+        labels: {severity: warning, class: operator}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has survived a bug.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootinternalerror
@@ -127,7 +128,12 @@ groups:
           folkmoot_problem_present{code!~"memory|suspended|ownerless|throttled|slow-.*|elections|expiries|disk-space|backup-old|state-differs|client-expiry"} == 1
           or increase(folkmoot_problems_total{code="buffers"}[10m]) > 0
         for: 2m
-        labels: {severity: warning}
+        labels:
+          severity: warning
+          class: >-
+            {{ if match "^(client-expiry|connection-share|expiries|ownerless|policy-stopped|quota|replicas|stuck-events|throttled)$" $labels.code }}team
+            {{- else if match "^(plugin|restart|unfit)$" $labels.code }}stop
+            {{- else }}operator{{ end }}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} reports the problem {{ $labels.code }}.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootproblem
@@ -135,7 +141,7 @@ groups:
       - alert: FolkmootSlowDisk
         expr: max without (code) (folkmoot_problem_present{code="slow-disk"}) == 1
         for: 10m
-        labels: {severity: warning}
+        labels: {severity: warning, class: operator}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} writes its log slowly.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootslowdisk
@@ -143,21 +149,21 @@ groups:
       - alert: FolkmootSlowCommits
         expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="slow-commits"}) == 1
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, class: operator}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} commits slowly.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootslowcommits
 
       - alert: FolkmootFrequentElections
         expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="elections"}) == 1
-        labels: {severity: warning}
+        labels: {severity: warning, class: operator}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} keeps changing its leader.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootfrequentelections
 
       - alert: FolkmootSessionsExpire
         expr: max by (namespace, cluster_id) (folkmoot_problem_present{code="expiries"}) == 1
-        labels: {severity: warning}
+        labels: {severity: warning, class: team}
         annotations:
           summary: Many sessions of cluster {{ $labels.cluster_id }} have expired.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootsessionsexpire
@@ -165,7 +171,7 @@ groups:
       - alert: FolkmootDiskFillsUp
         expr: max without (code) (folkmoot_problem_present{code="disk-space"}) == 1
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, class: operator}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has less than a tenth of its disk left.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootdiskfillsup
@@ -175,7 +181,7 @@ groups:
         expr: |
           min by (namespace, cluster_id) (folkmoot_problem_present{code="backup-old"} and ignoring (code) folkmoot_backup_interval_seconds) == 1
         for: 20m
-        labels: {severity: warning}
+        labels: {severity: warning, class: operator}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} has no recent backup.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootbackupold
@@ -183,7 +189,7 @@ groups:
       - alert: FolkmootMountThrottled
         expr: max by (namespace, cluster_id, mount) (max_over_time(folkmoot_throttled_mounts[1m])) > 0
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, class: team}
         annotations:
           summary: Cluster {{ $labels.cluster_id }} refuses calls of {{ or $labels.mount "a mount" }}.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmountthrottled
@@ -191,7 +197,7 @@ groups:
       - alert: FolkmootPartitionsOwnerless
         expr: max by (namespace, cluster_id, group) (folkmoot_ownerless_partitions) > 0
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, class: team}
         annotations:
           summary: Partitions of {{ or $labels.group "a group" }} in cluster {{ $labels.cluster_id }} have no owner.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootpartitionsownerless
@@ -199,7 +205,7 @@ groups:
       - alert: FolkmootMemberAwaited
         expr: max by (namespace, cluster_id, group, member, ends) (folkmoot_awaiting_partitions) > 0
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, class: team}
         annotations:
           summary: >-
             Partitions of {{ or $labels.group "a group" }} in cluster {{ $labels.cluster_id }} wait for the data of {{ or $labels.member "a member" }},
@@ -208,7 +214,7 @@ groups:
 
       - alert: FolkmootPartitionDataLost
         expr: time() - max by (namespace, cluster_id, group, on_loss) (folkmoot_partition_loss_timestamp_seconds) < 600
-        labels: {severity: warning}
+        labels: {severity: warning, class: team}
         annotations:
           summary: The map of {{ or $labels.group "a group" }} in cluster {{ $labels.cluster_id }} has given up the newest data of partitions.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootpartitiondatalost

@@ -549,6 +549,7 @@ export type ServerReport = {
   applied_index: number;
   applied_zxid: number | string;
   can_restart?: boolean;
+  classes?: Record<string, string>;
   cluster: string;
   commit: string | null;
   commit_index: number;
@@ -652,6 +653,7 @@ export type Status = {
   headline: {
     attention: Array<string>;
     lead: string;
+    teams: Array<string>;
     title: string;
     verdict: string;
   };

@@ -58,6 +58,8 @@ pub enum ProblemKind {
     DamagedNode,
     /// New connections are refused, for lack of time or of memory.
     Connections,
+    /// New connections of one team are refused, because it has its share.
+    ConnectionShare,
     /// The server sends its clients to the others.
     Unfit,
     /// Partitions have no owner. This and the next six kinds come only from the leader.
@@ -93,7 +95,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 37] = [
+    pub(crate) const ALL: [Self; 38] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::LostService,
@@ -115,6 +117,7 @@ impl ProblemKind {
         Self::Suspended,
         Self::DamagedNode,
         Self::Connections,
+        Self::ConnectionShare,
         Self::Unfit,
         Self::Ownerless,
         Self::Replicas,
@@ -133,7 +136,8 @@ impl ProblemKind {
         Self::PacketLoss,
     ];
 
-    /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`].
+    /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`], and needs a class
+    /// in `client/admin/src/status/classes.rs`.
     pub(crate) const fn code(self) -> &'static str {
         match self {
             Self::LogOutput => "log-output",
@@ -157,6 +161,7 @@ impl ProblemKind {
             Self::Suspended => "suspended",
             Self::DamagedNode => "damaged-node",
             Self::Connections => "connections",
+            Self::ConnectionShare => "connection-share",
             Self::Unfit => "unfit",
             Self::Ownerless => "ownerless",
             Self::Replicas => "replicas",

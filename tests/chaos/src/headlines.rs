@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(240);
 /// The time for which the headlines must stay right.
 const LASTS: Duration = Duration::from_secs(8);
 
-/// Returns the words of which one must be in the headline, or among what needs attention.
+/// Returns the words of which one must be in the headline, or among its problems.
 fn words(fault: Fault) -> &'static [&'static str] {
     match fault {
         Fault::KilledLeader | Fault::KilledFollower | Fault::PausedLeader | Fault::Replaced => {
@@ -89,10 +89,16 @@ pub(crate) fn run(case: Case, servers: &mut Servers, created: Zxid, seed: u64) -
         let texts = all
             .iter()
             .take(1)
-            .flat_map(|of| of.attention.iter().chain([&of.title]));
+            .flat_map(|of| of.attention.iter().chain(&of.teams).chain([&of.title]));
         let is_named = |text: &String| words(fault).iter().any(|word| text.contains(word));
         // Each of these faults leaves a majority with a leader, or no server that answers.
-        let is_wrong = |one: &Headline| matches!(one.verdict, Verdict::Healthy | Verdict::NoLeader);
+        let is_wrong = |one: &Headline| match one.verdict {
+            // Expired sessions concern a team, so the cluster can be healthy while it shows them.
+            Verdict::Healthy if matches!(fault, Fault::PausedClient | Fault::IsolatedClients) => {
+                !one.teams.iter().any(is_named)
+            }
+            verdict => matches!(verdict, Verdict::Healthy | Verdict::NoLeader),
+        };
         texts.into_iter().any(is_named) && !all.iter().any(is_wrong)
     };
     // The time of the first agreement, and the last answers. Those after it must agree as well.

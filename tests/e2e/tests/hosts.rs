@@ -144,6 +144,25 @@ fn r31_a_leader_that_still_loads_gives_way_to_one_that_is_ready() {
 }
 
 #[test]
+fn r72_no_stop_is_approved_while_another_server_still_loads_a_plugin() {
+    let mut cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.install("lock");
+    cli.run_ok(&["mount", "add", "/locks", "lock"]);
+    let slow = cluster.leader();
+    let _ = cluster.stop(slow);
+    let release = hold_up_loading(&cluster, slow);
+    cluster.start_server(slow);
+    cluster.wait_for_agreement();
+    let check = || cli.run(&["cluster", "upgrade-check"]);
+    let reason = format!("server {slow} cannot run all plugins");
+    check().failed(1, "not-ready", &reason);
+    release();
+    let passes = || (check().code == Some(0)).then_some(());
+    wait_until("the approval", passes, || check().to_string());
+}
+
+#[test]
 fn r31_commands_wait_for_a_leader_that_still_compiles() {
     let mut cluster = Cluster::init(1);
     let address = cluster.serve_monitor().remove(0);

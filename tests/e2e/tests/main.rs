@@ -36,6 +36,7 @@ mod monitor;
 mod new_servers;
 mod nodes;
 mod partitions;
+mod problem_classes;
 mod python;
 mod recipes;
 mod recordings;

@@ -218,7 +218,8 @@ fn r12_the_status_names_a_failing_event_and_the_command_that_skips_it() {
     assert!(problem.contains(&event), "{problem}");
     assert!(problem.contains("unwanted: SessionClosed"), "{problem}");
     let status = cli.run(&["cluster", "status", "--output", "text"]);
-    assert!(status.stderr.contains("needs attention"), "{status}");
+    let shown = "[stuck-events, once] (concerns a team)";
+    assert!(status.stderr.contains(shown), "{status}");
     let command = problem.rsplit('`').nth(1).unwrap();
     let skip = Vec::from_iter(command.split(' ').skip(1));
     let other = cli.run(&["mount", "skip", "/hostile", "00000000"]);

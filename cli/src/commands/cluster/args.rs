@@ -98,7 +98,7 @@ pub(crate) enum Cluster {
     /// Waits within --timeout if no server answers, one is busy, or an election runs. The exit code
     /// is 0 if the cluster has a leader.
     Status {
-        /// Exit with 1 if the cluster has a leader, but needs attention.
+        /// Exit with 1 if the cluster has a leader, but needs attention. Problems of a team do not count.
         #[arg(long)]
         require_healthy: bool,
     },

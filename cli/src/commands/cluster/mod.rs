@@ -9,7 +9,6 @@ pub(crate) mod servers;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
 
 use folkmoot_admin::Admin;
 use folkmoot_admin::access::SHORT_KEY_DIGITS;
@@ -108,25 +107,28 @@ pub(crate) fn admin(global: &Global) -> Result<Admin<'static>, Failure> {
     })
 }
 
+/// An element of the status in JSON. That document is a list, so each element has the cluster's verdict.
+#[derive(serde::Serialize)]
+struct Judged<'a> {
+    #[serde(flatten)]
+    endpoint: &'a Endpoint,
+    verdict: Verdict,
+}
+
 async fn status(global: &Global, require_healthy: bool, out: Output) -> Result<(), Failure> {
-    let admin = admin(global)?;
-    // Only the headline needs to know whether a server stays behind.
-    let needs_headline = out.format == Format::Text || require_healthy;
-    let settle = if needs_headline {
-        SETTLE
-    } else {
-        Duration::ZERO
-    };
-    let seen = admin.observe(settle).await?;
-    let endpoints = &seen.status.endpoints;
-    let rows: Vec<_> = endpoints.iter().map(|asked| row(asked, &seen)).collect();
-    out.table(&HEADINGS, &rows, endpoints)?;
+    let seen = admin(global)?.observe(SETTLE).await?;
     let Assessment {
         headline,
         advice,
         failure,
         ..
     } = seen.assess();
+    let (endpoints, verdict) = (&seen.status.endpoints, headline.verdict);
+    let rows: Vec<_> = endpoints.iter().map(|asked| row(asked, &seen)).collect();
+    let judged = endpoints
+        .iter()
+        .map(|endpoint| Judged { endpoint, verdict });
+    out.table(&HEADINGS, &rows, &Vec::from_iter(judged))?;
     if out.format == Format::Text {
         note(format!("{}.", headline.title));
         // An error has the details itself.
@@ -136,7 +138,11 @@ async fn status(global: &Global, require_healthy: bool, out: Output) -> Result<(
     }
     for advice in advice {
         if out.format == Format::Text || advice.topic <= Topic::DiskFull {
-            note(advice.message);
+            let mut teams = headline.teams.iter();
+            match teams.any(|text| advice.message.starts_with(text)) {
+                true => note(format!("{} (concerns a team)", advice.message)),
+                false => note(advice.message),
+            }
         }
     }
     match failure {

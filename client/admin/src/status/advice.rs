@@ -4,7 +4,7 @@ use folkmoot_client::{LogIndex, PeerStatus, Problem, ServerHealth, ServerId};
 use folkmoot_proto::health::{CLIENT_EXPIRY, UNANSWERED};
 use serde::{Deserialize, Serialize};
 
-use super::checks::MOMENTARY;
+use super::classes::MOMENTARY;
 use super::{Answer, ClusterStatus, Endpoint, Listed, Reported, Server, ServerRole};
 
 /// Milliseconds without an answer after which a server counts as failed.

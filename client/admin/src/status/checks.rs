@@ -2,15 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use folkmoot_client::{LogIndex, Problem};
-use folkmoot_proto::health::CLIENT_EXPIRY;
+use folkmoot_client::LogIndex;
 use serde::Serialize;
 
 use super::{ClusterStatus, Server};
-
-/// The problems that end at once, and the milliseconds for which they count.
-pub(super) const MOMENTARY: [&str; 2] = ["internal-error", "buffers"];
-const MOMENTARY_COUNT_MS: u64 = 10 * 60_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "_schemas", derive(schemars::JsonSchema))]
@@ -89,22 +84,8 @@ impl ClusterStatus {
     }
 
     fn no_problems(&self) -> Check {
-        let problems = self.problems();
-        Check::from_findings("problems", "no server reports a present problem", problems)
-    }
-
-    /// Describes the problems that are present or pending, and those for which an alert still fires.
-    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
-        let is_recent = |problem: &Problem| {
-            MOMENTARY.contains(&problem.code.as_str()) && problem.age_ms < MOMENTARY_COUNT_MS
-        };
-        self.healths().flat_map(move |(own, health)| {
-            let all = health.problems.iter().chain(&own.pending);
-            // A team's credential must not stop an operator's rollout. The advice has the warning.
-            let all = all.filter(|problem| problem.code != CLIENT_EXPIRY);
-            let present = all.filter(move |problem| problem.is_present || is_recent(problem));
-            present.map(|problem| format!("server {}: {}", own.server, problem.message))
-        })
+        let passed = "no server reports a problem for the operator";
+        Check::from_findings("problems", passed, self.operator_problems())
     }
 
     /// Compares the servers that happen to be at the same entry (rule R27).
@@ -132,7 +113,7 @@ impl ClusterStatus {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_client::ServerHealth;
+    use folkmoot_client::{Problem, ServerHealth};
 
     use super::*;
     use crate::status::stop::tests::cluster;

@@ -30,6 +30,8 @@ pub struct Headline {
     pub lead: String,
     /// Everything that needs attention, beside the lack of a leader.
     pub attention: Vec<String>,
+    /// The problems that concern only a team. They do not change the verdict.
+    pub teams: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -68,7 +70,8 @@ impl ClusterStatus {
     pub(super) fn assess_as(&self, state: State<'_>, expected: LogIndex) -> Assessment {
         let failed = self.checks(expected).into_iter().filter(|check| !check.ok);
         let failed = failed.filter(|check| !["leader", "problems"].contains(&check.name));
-        let attention = Vec::from_iter(failed.map(|check| check.detail).chain(self.problems()));
+        let failed = failed.map(|check| check.detail);
+        let attention = Vec::from_iter(failed.chain(self.operator_problems()));
         let (headline, failure) = match state {
             State::Led(leader) => (self.sum_up(leader, expected, attention), None),
             State::Down(outage) => {
@@ -104,6 +107,7 @@ impl ClusterStatus {
             title,
             lead,
             attention,
+            teams: self.team_problems().collect(),
         }
     }
 
@@ -135,6 +139,7 @@ impl ClusterStatus {
                 title,
                 lead,
                 attention,
+                teams: self.team_problems().collect(),
             },
             failure,
         )

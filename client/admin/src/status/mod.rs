@@ -2,6 +2,7 @@
 
 mod advice;
 mod checks;
+mod classes;
 mod headline;
 mod state;
 mod stop;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::advice::{Advice, Topic};
 pub use self::checks::Check;
+pub use self::classes::ProblemClass;
 pub use self::headline::{Assessment, Headline, Verdict};
 pub use self::stop::{Standing, Stop};
 pub use self::wait::{Observation, SETTLE};
@@ -121,6 +123,10 @@ pub struct Server {
     #[serde(default)]
     #[cfg_attr(feature = "_schemas", schemars(with = "Vec<schemas::ServerProblem>"))]
     pub pending: Vec<Problem>,
+    /// The class of each code in `problems` and `pending`: `stop`, `operator` or `team`.
+    #[serde(default)]
+    #[cfg_attr(feature = "_schemas", schemars(with = "BTreeMap<String, String>"))]
+    pub classes: BTreeMap<String, ProblemClass>,
     /// The deprecated names of `server` and `servers`.
     #[cfg_attr(feature = "_schemas", schemars(skip))]
     member: ServerId,
@@ -351,7 +357,10 @@ impl Server {
         let pending = health.iter_mut();
         let pending =
             pending.flat_map(|of| of.problems.extract_if(.., |problem| problem.count == 0));
-        let pending = pending.collect();
+        let pending: Vec<_> = pending.collect();
+        let problems = health.iter().flat_map(|of| &of.problems).chain(&pending);
+        let classify = |it: &Problem| (it.code.clone(), ProblemClass::from_problem(it));
+        let classes = problems.map(classify).collect();
         let (mut keys, mut issuers) = (BTreeMap::new(), Vec::new());
         for (server, key) in health.iter_mut().flat_map(|of| of.keys.drain(..)) {
             if *keys.entry(server).or_insert(key) != key {
@@ -399,6 +408,7 @@ impl Server {
             issuers,
             health,
             pending,
+            classes,
             member: status.server,
             members: servers.clone(),
             servers,

@@ -1,6 +1,6 @@
 //! Whether the cluster continues if one server stops now.
 
-use folkmoot_client::{LogIndex, ServerId};
+use folkmoot_client::{LogIndex, ServerHealth, ServerId};
 use folkmoot_proto::redundancy::Redundancy;
 use folkmoot_proto::released::prevents_restart;
 use serde::Serialize;
@@ -55,11 +55,12 @@ impl ClusterStatus {
     }
 
     /// Returns how many further servers can fail, whichever they are, before writes stop. Counts the
-    /// same voters as [`standings`](Self::standings). Returns `None` without a leader, or if those
+    /// voters that have applied the `expected` entry. Returns `None` without a leader, or if those
     /// voters contain no majority that has all its links.
     pub fn failures_survived(&self, expected: LogIndex) -> Option<u32> {
         let leader = self.leader()?;
-        let survived = self.majorities(leader, expected).failures_survived()?;
+        let works = |voter| self.obstacle(leader, voter, expected).is_none();
+        let survived = self.majorities(leader, works).failures_survived()?;
         // The leader notices a silent voter sooner.
         Some(leader.failures_survived?.min(survived))
     }
@@ -81,9 +82,15 @@ impl ClusterStatus {
             Some(leader) => {
                 let others = leader.servers.iter();
                 let others = others.filter(|other| other.server != subject.server && votes(other));
-                let rest = self.majorities(leader, expected).without(subject.server);
+                // A voter that cannot serve all calls keeps the cluster alive, but not its clients.
+                let obstacle = |voter| {
+                    let problem = || Some(self.answer_of(voter)?.cannot_take_over()?.to_owned());
+                    self.obstacle(leader, voter, expected).or_else(problem)
+                };
+                let serving = self.majorities(leader, |voter| obstacle(voter).is_none());
+                let rest = serving.without(subject.server);
                 let mut obstacles = Vec::from_iter(others.filter_map(|other| {
-                    let text = self.obstacle(leader, other.server, expected)?;
+                    let text = obstacle(other.server)?;
                     Some(format!("server {} {text}", other.server))
                 }));
                 for (one, other) in rest.cuts() {
@@ -113,8 +120,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Returns the voters on which the cluster can rely, with the links that they report (rule R72).
-    fn majorities(&self, leader: &Server, expected: LogIndex) -> Redundancy {
+    /// Returns the voters that count, with the links that they report (rule R72).
+    fn majorities(&self, leader: &Server, counts: impl Fn(ServerId) -> bool) -> Redundancy {
         let with_role = |is: fn(ServerRole) -> bool| {
             let voters = leader.servers.iter().filter(|listed| counts_as(listed, is));
             Vec::from_iter(voters.map(|listed| listed.server))
@@ -122,7 +129,7 @@ impl ClusterStatus {
         Redundancy::new(
             with_role(ServerRole::is_voter),
             with_role(ServerRole::was_voter),
-            |voter| self.obstacle(leader, voter, expected).is_none(),
+            counts,
             |voter| self.links_at(voter),
         )
     }
@@ -164,13 +171,12 @@ fn votes(listed: &Listed) -> bool {
 }
 
 fn cannot_restart(server: &Server) -> bool {
-    server
-        .health
-        .as_ref()
-        .is_some_and(|health| match health.can_restart {
-            Some(can_restart) => !can_restart,
-            None => health.problems.iter().any(prevents_restart),
-        })
+    // A server of an earlier release has no code for this problem, and does not report `can_restart`.
+    let by_report = |health: &ServerHealth| match health.can_restart {
+        Some(can_restart) => !can_restart,
+        None => health.problems.iter().any(prevents_restart),
+    };
+    server.must_keep_running() || server.health.as_ref().is_some_and(by_report)
 }
 
 #[cfg(test)]

@@ -114,9 +114,10 @@ function overview(status, isLive, trail) {
     ['Entries behind', (seat) => seat.behind, 'number'],
     ['Watches', (seat) => seat.report?.watches, 'number'],
   ]);
-  const { verdict, title, lead, attention } = status.headline;
+  const { verdict, title, lead, attention, teams } = status.headline;
   const isNew = (/** @type {string} */ text) =>
-    !attention.some((shown) => text.startsWith(shown)) && !status.checks.some(({ detail }) => detail === text);
+    ![...attention, ...teams].some((shown) => text.startsWith(shown)) &&
+    !status.checks.some(({ detail }) => detail === text);
   const advice = status.advice.filter((one) => isNew(one.message));
   const passed = status.checks.filter((check) => check.ok);
   return [
@@ -129,6 +130,7 @@ function overview(status, isLive, trail) {
         isLive ? hero({ trail, tone: VERDICTS[verdict] ?? 'bad', title, lead }) : outdated(trail),
         attention.length > 0 &&
           section('Needs attention', null, findings(attention.map((text) => ['bad', message(text)]))),
+        teams.length > 0 && section('Concerns a team', null, findings(teams.map((text) => ['warn', message(text)]))),
         totals,
       ),
       ring(all, best?.term),
@@ -258,7 +260,7 @@ function server(status, isLive, id, trail) {
         null,
         findings(
           problems.map((problem) => [
-            problem.present ? 'bad' : 'quiet',
+            problem.present ? (report?.classes?.[problem.code] === 'team' ? 'warn' : 'bad') : 'quiet',
             message(
               problem.present || /^(audit|buffers|internal-error)$/.test(problem.code)
                 ? problem.message

@@ -66,7 +66,7 @@ pub struct Handshakes {
     /// Wakes the task that gives out the turns, when a handshake arrives or a problem begins.
     wake: Notify,
     /// The reasons that are problems at present, each with the time of its last refusal.
-    refusals: Mutex<BTreeMap<&'static str, Instant>>,
+    refusals: Mutex<BTreeMap<(ProblemKind, &'static str), Instant>>,
     services: Arc<Services>,
 }
 
@@ -242,7 +242,8 @@ impl Handshakes {
 
     /// Reports that a client was refused because its team has its share of the connections.
     pub fn refused_team(&self) {
-        self.refused(
+        self.report(
+            ProblemKind::ConnectionShare,
             "a team has its share of the connections: find it in the log, or add observers",
         );
     }
@@ -250,12 +251,16 @@ impl Handshakes {
     /// Reports that a client was refused. `reason` includes the remedy. Its first refusal begins a
     /// problem, and further ones only prolong that, so that they do not flood the log.
     pub fn refused(&self, reason: &'static str) {
-        let previous = lock(&self.refusals).insert(reason, Instant::now());
+        self.report(ProblemKind::Connections, reason);
+    }
+
+    fn report(&self, kind: ProblemKind, reason: &'static str) {
+        let previous = lock(&self.refusals).insert((kind, reason), Instant::now());
         if previous.is_none() {
             let message = self.message(reason);
             tracing::warn!("{message}");
             let problems = &self.services.problems;
-            problems.begin(ProblemKind::Connections, &message, &message);
+            problems.begin(kind, &message, &message);
             // `run` ends the problem later. It sets no timer while there is none, so without this wake-up
             // the problem would stay until the next handshake.
             self.wake.notify_one();
@@ -315,9 +320,9 @@ impl Handshakes {
     fn end_problems(&self, now: Instant) {
         let mut refusals = lock(&self.refusals);
         let had_problems = !refusals.is_empty();
-        for (reason, _) in refusals.extract_if(.., |_, last| *last + PROBLEM_LASTS <= now) {
+        for ((kind, reason), _) in refusals.extract_if(.., |_, last| *last + PROBLEM_LASTS <= now) {
             let problems = &self.services.problems;
-            problems.end(ProblemKind::Connections, &self.message(reason));
+            problems.end(kind, &self.message(reason));
         }
         if had_problems && refusals.is_empty() {
             tracing::info!("this server takes all {} again", self.clients);
@@ -376,13 +381,20 @@ mod tests {
         handshakes.refused("of time");
         handshakes.refused("of memory");
         let later = Instant::now() + PROBLEM_LASTS;
-        lock(&handshakes.refusals).insert("of memory", later);
+        lock(&handshakes.refusals).insert((ProblemKind::Connections, "of memory"), later);
         handshakes.end_problems(later);
         let expected = "this server refuses some HTTP clients, because of memory";
         assert_eq!(reported().message, expected);
         assert!(services.problems.end(ProblemKind::Connections, expected));
         let ended = handshakes.message("of time");
         assert!(!services.problems.end(ProblemKind::Connections, &ended));
+    }
+
+    #[test]
+    fn a_team_at_its_share_is_not_a_problem_of_the_server() {
+        let services = Arc::new(Services::idle().0);
+        Handshakes::new("clients", 1, services.clone()).refused_team();
+        assert_eq!(services.problems.list()[0].code, "connection-share");
     }
 
     #[tokio::test]
