@@ -87,7 +87,8 @@ fn meaning(argument: &Arg) -> String {
     if let Some((first, rest)) = default.trim_end_matches(']').split_at_checked(1) {
         sentences.push(first.to_uppercase() + rest);
     }
-    let choices = argument.get_possible_values();
+    let mut choices = argument.get_possible_values();
+    choices.retain(|choice| !choice.is_hide_set());
     if !choices.is_empty() && argument.get_action().takes_values() {
         let names: Vec<_> = choices.iter().map(|choice| choice.get_name()).collect();
         sentences.push(format!("Values: `{}`", names.join("`, `")));

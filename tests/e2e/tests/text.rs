@@ -168,3 +168,17 @@ fn a_time_without_a_zone_is_local_time() {
     let twice = at("2026-10-25 02:30");
     assert!(twice.stderr.contains("the clocks change"), "{twice}");
 }
+
+#[test]
+fn the_help_omits_deprecated_and_internal_options() {
+    let home = tempfile::tempdir().unwrap();
+    let cli = folkmoot_e2e::Cli::at_home(home.path());
+    for (command, hidden) in [
+        (&["lock", "--help"][..], "--revoke"),
+        (&["bench", "--help"], "replan"),
+        (&["cluster", "upgrade-check", "--help"], "--present"),
+    ] {
+        let help = cli.text(command);
+        assert!(help.contains("Usage:") && !help.contains(hidden), "{help}");
+    }
+}

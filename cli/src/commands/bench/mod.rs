@@ -43,6 +43,8 @@ enum Workload {
     /// operation.
     Queue,
     /// Write as in `write`, first next to an idle partition map, then while the map loses members.
+    // Only the project's own comparisons need it, and its options.
+    #[value(hide = true)]
     Replan,
     /// Create `--nodes` nodes.
     Load,
@@ -83,16 +85,16 @@ pub(crate) struct Bench {
     #[arg(long, default_value = "/queues")]
     queues: String,
     /// Number of group members for `replan`.
-    #[arg(long, default_value_t = 1000)]
+    #[arg(long, hide = true, default_value_t = 1000)]
     members: usize,
     /// Number of partitions for `replan`.
-    #[arg(long, default_value_t = 100_000)]
+    #[arg(long, hide = true, default_value_t = 100_000)]
     partitions: u32,
     /// Seconds between two losses of a member for `replan`.
-    #[arg(long, default_value_t = 1.0, value_parser = crate::args::seconds)]
+    #[arg(long, hide = true, default_value_t = 1.0, value_parser = crate::args::seconds)]
     loss_every: f64,
     /// Standard or installed rebalancer for `replan`.
-    #[arg(long, default_value = "sticky-balanced")]
+    #[arg(long, hide = true, default_value = "sticky-balanced")]
     policy: String,
     /// Measure again while 8 other sessions call this operation of another mount, each without a
     /// pause.

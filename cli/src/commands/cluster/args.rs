@@ -111,7 +111,8 @@ pub(crate) enum Cluster {
         #[arg(long, value_name = "KEY=VALUE", requires = "config")]
         set: Vec<Setting>,
         /// The present server.toml. If it does not exist, as before a first installation, no server is asked.
-        #[arg(long, value_name = "FILE", requires = "config")]
+        // Only the chart's hook needs it.
+        #[arg(long, hide = true, value_name = "FILE", requires = "config")]
         present: Option<PathBuf>,
     },
     /// Add a server. It votes once it has received all data, and once the number of voters is odd.

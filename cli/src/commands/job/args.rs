@@ -85,15 +85,11 @@ pub(crate) struct Lock {
     /// Share the lock with others that also use this option.
     #[arg(long)]
     pub(crate) shared: bool,
-    /// Take the lock away from its holders, instead of running a command.
-    ///
-    /// They are asked to stop. The next holder gets the lock after their release, or once their
-    /// leases have certainly ended. This is the same as `folkmoot revoke`.
-    #[arg(long, conflicts_with_all = ["command", "shared", "grace", "keep_on_signal"])]
+    /// Deprecated: use `folkmoot revoke`.
+    #[arg(long, hide = true, conflicts_with_all = ["command", "shared", "grace", "keep_on_signal"])]
     pub(crate) revoke: bool,
-    /// With --revoke: do not wait for the holders. The next holder then starts while they may still
-    /// work, and only guarded writes are safe.
-    #[arg(long, requires = "revoke", conflicts_with = "command")]
+    /// Deprecated: use `folkmoot revoke --now`.
+    #[arg(long, hide = true, requires = "revoke", conflicts_with = "command")]
     pub(crate) now: bool,
     #[command(flatten)]
     pub(crate) run: WhileHeld,

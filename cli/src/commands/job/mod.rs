@@ -5,6 +5,7 @@ pub(crate) mod args;
 mod outcome;
 pub(crate) mod revoke;
 
+use std::io::IsTerminal as _;
 use std::pin::Pin;
 
 use folkmoot_admin::inspect::mounts::MountedName;
@@ -50,12 +51,18 @@ pub(crate) async fn run(global: &Global, command: Grants, out: Output) -> Result
             let body = async |supervisor: &mut _| lock(supervisor, arguments).await;
             return with_supervisor(global, program, body).await;
         }
-        Grants::Lock(lock) => Revoke {
-            path: lock.lock,
-            token: None,
-            now: lock.now,
-            wait: lock.run.wait,
-        },
+        Grants::Lock(lock) => {
+            // A script can treat any text on stderr as a failure, as cron does.
+            if std::io::stderr().is_terminal() {
+                note("warning: `lock --revoke` is deprecated: use `folkmoot revoke`".to_owned());
+            }
+            Revoke {
+                path: lock.lock,
+                token: None,
+                now: lock.now,
+                wait: lock.run.wait,
+            }
+        }
         Grants::Revoke(revoke) => revoke,
     };
     let body = async |session: &_| revoke::run(session, &revoke, out).await;

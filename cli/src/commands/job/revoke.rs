@@ -1,4 +1,4 @@
-//! `folkmoot revoke` and `folkmoot lock --revoke`: take grants away from their holders.
+//! `folkmoot revoke`, and the deprecated `lock --revoke`: take grants away from their holders.
 
 use std::time::Duration;
 
