@@ -259,10 +259,11 @@ impl EndpointReport {
 pub async fn cluster_report(config: ClientConfig) -> Result<Vec<EndpointReport>, ConfigError> {
     let learn = config.learn_servers;
     let connector = Arc::new(Connector::new(config)?);
-    let answers = match learn {
+    let mut answers = match learn {
         true => ask_cluster(&connector).await,
         false => ask_all(&connector, connector.endpoints().await).await,
     };
+    ask_for_refusing(&connector, &mut answers).await;
     connector.close().await;
     let report = |(endpoint, answer): (String, StatusAnswer)| {
         let report = answer.map(|answer| answer.report);
@@ -491,6 +492,16 @@ struct Answer {
     servers: link::Servers,
 }
 
+impl Answer {
+    fn relayed(report: link::Report) -> Self {
+        Self {
+            report,
+            source: Source::Relay,
+            servers: Vec::new(),
+        }
+    }
+}
+
 enum Source {
     Server(Option<Transport>),
     /// Another server has passed the report on.
@@ -527,6 +538,35 @@ async fn ask_cluster(connector: &Arc<Connector>) -> Vec<(String, StatusAnswer)> 
     answers
 }
 
+/// Replaces the refusals of servers that have not caught up by their reports, which another server passes on.
+///
+/// A server that has lost its data has also lost the access document. It refuses the operator until it
+/// has a leader, and after the loss of a majority it never gets one.
+async fn ask_for_refusing(connector: &Connector, answers: &mut [(String, StatusAnswer)]) {
+    let refuses = |answer: &StatusAnswer| matches!(answer, Err(LinkError::NotCaughtUp(_)));
+    let has_leader = answered(answers)
+        .any(|(_, answer)| answer.report.0.consensus_role() == ConsensusRole::Leader);
+    if has_leader || !answers.iter().any(|(_, answer)| refuses(answer)) {
+        return;
+    }
+    let relay = answered(answers).find(|(_, it)| matches!(it.source, Source::Server(_)));
+    let Some((endpoint, relay)) = relay else {
+        return;
+    };
+    let servers = relay.servers.clone();
+    let reports = connector.relayed_reports(endpoint).await;
+    for report in reports.unwrap_or_default() {
+        let is_its_address = |endpoint: &String| {
+            let mut listed = servers.iter();
+            listed.any(|(server, address)| *server == report.0.server && address == endpoint)
+        };
+        let mut refusals = answers.iter_mut().filter(|(_, answer)| refuses(answer));
+        if let Some((_, answer)) = refusals.find(|(endpoint, _)| is_its_address(endpoint)) {
+            *answer = Ok(Answer::relayed(report));
+        }
+    }
+}
+
 /// Gets the reports of unlisted servers from one that has answered over TCP. Its port may be
 /// forwarded, and the addresses of the others are then unreachable.
 async fn ask_relay(
@@ -539,18 +579,15 @@ async fn ask_relay(
     let Some((endpoint, _)) = relay.filter(|_| !unlisted.is_empty()) else {
         return Vec::new();
     };
-    let ask = async |relay: &mut Greeted| Ok(relay.reports().await);
-    let reports = connector.ask(endpoint, ask).await.unwrap_or_default();
+    let reports = connector
+        .relayed_reports(endpoint)
+        .await
+        .unwrap_or_default();
     let answer = |report: link::Report| {
         let (_, address) = unlisted
             .iter()
             .find(|(server, _)| *server == report.0.server)?;
-        let answer = Answer {
-            report,
-            source: Source::Relay,
-            servers: Vec::new(),
-        };
-        Some((address.clone(), Ok(answer)))
+        Some((address.clone(), Ok(Answer::relayed(report))))
     };
     reports.into_iter().filter_map(answer).collect()
 }

@@ -14,7 +14,7 @@ use crate::error::{ConfigError, LinkError, Unreachable};
 use crate::transport::dialler::{ATTEMPT_TIMEOUT, Dialler, first_of};
 use crate::transport::fallback::TURNS;
 use crate::transport::handshakes::Ticket;
-use crate::transport::link::{Greeted, Link};
+use crate::transport::link::{Greeted, Link, Report};
 use crate::transport::patience::{Patience, jitter, limit, pause_after};
 use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
@@ -498,6 +498,7 @@ impl Connector {
         Dialler {
             urgency,
             skipped: 0,
+            needs_tcp: false,
             patience: self.patience.clone(),
             renewal: self.renewal.clone(),
             names: self.names.clone(),
@@ -532,6 +533,19 @@ impl Connector {
         self.dialler(Urgency::Operator)
             .attempt(endpoint, within, ask)
             .await
+    }
+
+    /// Asks the server at an endpoint for the reports of all servers. It serves them only over TCP.
+    pub(crate) async fn relayed_reports(&self, endpoint: &str) -> Result<Vec<Report>, LinkError> {
+        let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
+        let ask = |mut relay: Greeted| async move {
+            let reports = relay.reports().await;
+            relay.wire.close(CLOSED);
+            Ok(reports)
+        };
+        let mut dialler = self.dialler(Urgency::Operator);
+        dialler.needs_tcp = true;
+        dialler.attempt(endpoint, within, ask).await
     }
 
     /// Like [`Self::ask`], for a request that the server answers only after it has written to a disk.

@@ -46,6 +46,8 @@ pub(super) struct Dialler {
     /// The number of a name's addresses that come last, because their servers may be unfit.
     pub(super) skipped: usize,
     pub(super) patience: Arc<Patience>,
+    /// Whether the request exists only over TCP.
+    pub(super) needs_tcp: bool,
 }
 
 impl Dialler {
@@ -85,7 +87,7 @@ impl Dialler {
         let attempts = addresses.into_iter().map(|address| {
             // `close` may have missed a new socket.
             let socket = self.sockets.towards(address);
-            let socket = socket.filter(|_| !*self.closing.borrow());
+            let socket = socket.filter(|_| !*self.closing.borrow() && !self.needs_tcp);
             let dial = Dial {
                 address,
                 socket,

@@ -209,6 +209,7 @@ fn row(endpoint: &Endpoint, seen: &Observation) -> Vec<String> {
     let Some(server) = endpoint.server() else {
         let role = match seen.has_declined(&name) {
             true => "not-ready",
+            false if seen.has_refused(&name) => "refuses",
             false => "unreachable",
         };
         let mut row = vec![name, none(), role.to_owned()];

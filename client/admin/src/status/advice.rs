@@ -42,10 +42,10 @@ pub enum Topic {
 impl ClusterStatus {
     /// Returns the advice of [`assess`](Self::assess), as if no server were behind.
     pub fn advice(&self) -> Vec<Advice> {
-        self.advice_at(LogIndex(0))
+        self.advice_at(LogIndex(0), &[])
     }
 
-    pub(super) fn advice_at(&self, expected: LogIndex) -> Vec<Advice> {
+    pub(super) fn advice_at(&self, expected: LogIndex, refusing: &[String]) -> Vec<Advice> {
         let mut all = Vec::new();
         let mut add = |topic, message| all.push(Advice { topic, message });
         for endpoint in &self.former {
@@ -60,6 +60,14 @@ impl ClusterStatus {
         }
         for Endpoint { endpoint, answer } in &self.endpoints {
             match answer {
+                // Without a leader, a server can lack the access document. Its error then advises applying one.
+                Answer::Unreachable { .. }
+                    if refusing.contains(endpoint) && self.leader().is_none() =>
+                {
+                    let text = "the server runs, but is busy or does not admit this identity. To see \
+                                its status without a leader, add `--authority DIRECTORY`";
+                    add(Topic::Unreachable, format!("{endpoint}: {text}"));
+                }
                 Answer::Unreachable { error } => {
                     add(Topic::Unreachable, format!("{endpoint}: {error}"))
                 }
@@ -82,7 +90,10 @@ impl ClusterStatus {
         if let Some(leader) = self.leader() {
             for (topic, lines) in [
                 (Topic::StateSize, Vec::from_iter(self.state_size())),
-                (Topic::Redundancy, self.advice_on_voters(leader, expected)),
+                (
+                    Topic::Redundancy,
+                    self.advice_on_voters(leader, expected, refusing),
+                ),
                 (Topic::Backup, Vec::from_iter(self.last_backup())),
             ] {
                 lines.into_iter().for_each(|line| add(topic, line));
@@ -92,9 +103,16 @@ impl ClusterStatus {
         all
     }
 
-    fn advice_on_voters(&self, leader: &Server, expected: LogIndex) -> Vec<String> {
+    fn advice_on_voters(
+        &self,
+        leader: &Server,
+        expected: LogIndex,
+        refusing: &[String],
+    ) -> Vec<String> {
         let handicap = |listed: &Listed| {
-            leader.handicap(listed, Some(self.answer_of(listed.server).is_some()))
+            let runs = self.answer_of(listed.server).is_some()
+                || refusing.contains(&listed.client_address);
+            leader.handicap(listed, Some(runs))
         };
         let lines = leader.servers.iter().filter_map(handicap);
         let survival = leader.survival(self.spare_failures(leader, expected));
@@ -112,8 +130,10 @@ impl ClusterStatus {
     /// Names the server whose log reaches furthest. Applied entries say nothing: a server that has
     /// restarted applies its log only when a leader tells it to.
     pub fn best_survivor(&self) -> Option<String> {
-        let end =
-            |(server, health): &(&Server, &ServerHealth)| (health.last_term, server.last_index);
+        let end = |(server, health): &(&Server, &ServerHealth)| {
+            // Among equal logs, that of a server which has never lost its data is the safe choice.
+            (health.last_term, server.last_index, !server.is_recovering())
+        };
         let (server, health) = self.healths().max_by_key(end)?;
         // A server of an earlier release does not report the end of its log.
         (self.healths().count() == self.servers().count()).then(|| {

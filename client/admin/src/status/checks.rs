@@ -38,7 +38,16 @@ impl ClusterStatus {
     /// Returns the checks for which the facts are available. `expected` is an entry that was
     /// committed before.
     pub fn checks(&self, expected: LogIndex) -> Vec<Check> {
-        let mut checks = vec![self.has_leader(), self.all_reachable()];
+        self.checks_with_refusals(expected, &[])
+    }
+
+    /// Does the same as [`checks`](Self::checks), if the servers at some endpoints have refused the request.
+    pub(super) fn checks_with_refusals(
+        &self,
+        expected: LogIndex,
+        refusing: &[String],
+    ) -> Vec<Check> {
+        let mut checks = vec![self.has_leader(), self.all_reachable(refusing)];
         if let Some(leader) = self.leader() {
             let spare = self.spare_failures(leader, expected);
             let (survives, survival) = (spare > Some(0), leader.survival(spare));
@@ -66,13 +75,19 @@ impl ClusterStatus {
         Check::new("leader", self.serving().is_ok(), detail)
     }
 
-    fn all_reachable(&self) -> Check {
-        let missing = self.missing().into_iter();
-        let missing = missing.map(|server| format!("server {server} cannot be reached"));
+    fn all_reachable(&self, refusing: &[String]) -> Check {
+        let fault = |endpoint: &String| match refusing.contains(endpoint) {
+            true => "runs, but refuses the request",
+            false => "cannot be reached",
+        };
+        let listed = self.listed().iter();
+        let missing = listed.filter(|it| self.answer_of(it.server).is_none());
+        let missing =
+            missing.map(|it| format!("server {} {}", it.server, fault(&it.client_address)));
         // Servers without data list no others.
         let silent = self.endpoints.iter().filter(|at| at.server().is_none());
         let unlisted = silent.filter(|_| self.listed().is_empty());
-        let unlisted = unlisted.map(|at| format!("{} cannot be reached", at.endpoint));
+        let unlisted = unlisted.map(|at| format!("{} {}", at.endpoint, fault(&at.endpoint)));
         Check::from_findings("reachable", "all servers answer", missing.chain(unlisted))
     }
 

@@ -51,7 +51,7 @@ pub enum Verdict {
 impl ClusterStatus {
     /// Judges the answers. `expected` is an entry that was committed before.
     pub fn assess(&self, expected: LogIndex) -> Assessment {
-        self.assess_as(self.state(), expected)
+        self.assess_as(self.state(), expected, &[])
     }
 
     /// Returns the headline of [`assess`](Self::assess).
@@ -63,37 +63,52 @@ impl ClusterStatus {
     pub fn serving(&self) -> Result<&Server, Failure> {
         match self.state() {
             State::Led(leader) => Ok(leader),
-            State::Down(outage) => Err(self.explain(outage).1),
+            State::Down(outage) => Err(self.explain(outage, &[]).1),
         }
     }
 
-    pub(super) fn assess_as(&self, state: State<'_>, expected: LogIndex) -> Assessment {
-        let failed = self.checks(expected).into_iter().filter(|check| !check.ok);
+    /// `refusing` has the endpoints whose servers run, but have turned the request away.
+    pub(super) fn assess_as(
+        &self,
+        state: State<'_>,
+        expected: LogIndex,
+        refusing: &[String],
+    ) -> Assessment {
+        let checks = self.checks_with_refusals(expected, refusing);
+        let failed = checks.into_iter().filter(|check| !check.ok);
         let failed = failed.filter(|check| !["leader", "problems"].contains(&check.name));
         let failed = failed.map(|check| check.detail);
         let attention = Vec::from_iter(failed.chain(self.operator_problems()));
         let (headline, failure) = match state {
-            State::Led(leader) => (self.sum_up(leader, expected, attention), None),
+            State::Led(leader) => (self.sum_up(leader, expected, attention, refusing), None),
             State::Down(outage) => {
-                let (mut headline, failure) = self.explain(outage);
+                let (mut headline, failure) = self.explain(outage, refusing);
                 headline.attention.extend(attention);
                 (headline, Some(failure))
             }
         };
         Assessment {
             headline,
-            advice: self.advice_at(expected),
+            advice: self.advice_at(expected, refusing),
             failure,
         }
     }
 
-    fn sum_up(&self, leader: &Server, expected: LogIndex, mut attention: Vec<String>) -> Headline {
+    fn sum_up(
+        &self,
+        leader: &Server,
+        expected: LogIndex,
+        mut attention: Vec<String>,
+        refusing: &[String],
+    ) -> Headline {
         // Among five voters, one of these fails no check.
         let recovering = self.without_vote(leader).into_iter();
         attention.extend(recovering.map(|id| format!("server {id} does not vote yet")));
         let apart = self.out_of_touch(leader).into_iter();
         attention.extend(apart.map(|id| format!("server {id} does not answer the leader")));
-        let (verdict, title) = match self.missing().as_slice() {
+        let (refusing, absent) = self.refusing_and_absent(refusing);
+        let (verdict, title) = match absent.as_slice() {
+            [] if !refusing.is_empty() => (Verdict::Degraded, refusal(&refusing)),
             [] if attention.is_empty() => (Verdict::Healthy, "The cluster is healthy".to_owned()),
             [] => (Verdict::Degraded, "The cluster needs attention".to_owned()),
             missing => (
@@ -112,13 +127,13 @@ impl ClusterStatus {
     }
 
     /// Returns the headline of an outage, and the same as an error.
-    fn explain(&self, outage: Outage<'_>) -> (Headline, Failure) {
-        let (verdict, title, lead) = self.words(outage);
+    fn explain(&self, outage: Outage<'_>, refusing: &[String]) -> (Headline, Failure) {
+        let (verdict, title, lead) = self.words(outage, refusing);
         let (code, attention) = match outage {
             Outage::Unreachable | Outage::Declined => (Code::NoServerReachable, None),
             Outage::SeveralClusters(_) => (Code::OtherCluster, None),
             Outage::Empty | Outage::Unlinked | Outage::Electing => (Code::NoLeader, None),
-            Outage::CutOff | Outage::TooFew | Outage::LostMajority(_) => {
+            Outage::CutOff | Outage::Refused | Outage::TooFew | Outage::LostMajority(_) => {
                 (Code::NoLeader, self.best_survivor())
             }
         };
@@ -146,7 +161,7 @@ impl ClusterStatus {
     }
 
     /// Returns the verdict, the title and the lead of an outage.
-    fn words(&self, outage: Outage<'_>) -> (Verdict, String, String) {
+    fn words(&self, outage: Outage<'_>, refusing: &[String]) -> (Verdict, String, String) {
         let absent = format!("{} cannot be reached", named(&self.missing()));
         let no_leader = |reason: &str| {
             let lead = format!("Writes are not possible. {reason}");
@@ -166,6 +181,12 @@ impl ClusterStatus {
             Outage::Declined => cut_off(
                 "No server reports its status yet",
                 "Servers run, but are busy, or need a leader before they admit this identity.",
+            ),
+            Outage::Refused => cut_off(
+                &refusal(&self.refusing_and_absent(refusing).0),
+                "The servers that answer have no leader. A server that has lost its data admits \
+                 nobody by the access document: ask again with `--authority DIRECTORY`, and delete no \
+                 data.",
             ),
             Outage::SeveralClusters([(first, one), (second, other)]) => (
                 Verdict::SeveralClusters,
@@ -227,6 +248,15 @@ fn reserve(leader: &Server, spare: Option<u32>) -> String {
     format!("Server {} leads. {reserve}", leader.server)
 }
 
+/// Returns the title for servers that run, but have turned the request away.
+fn refusal(servers: &[ServerId]) -> String {
+    match servers {
+        [] => "A server refuses the request".to_owned(),
+        [_] => format!("{} refuses the request", named(servers)),
+        _ => format!("{} refuse the request", named(servers)),
+    }
+}
+
 /// Returns `Server 1`, or `Servers 1, 2 and 3`.
 fn named(servers: &[ServerId]) -> String {
     let ids = Vec::from_iter(servers.iter().map(ServerId::to_string));
@@ -245,7 +275,7 @@ mod tests {
     use crate::status::stop::tests::cluster;
 
     /// Returns the status of voters, of which each is the `L`eader, a `F`ollower of server 1, a
-    /// `C`andidate, `N`ew, `E`mpty, of an`O`ther cluster, or absent.
+    /// `C`andidate, `N`ew, `E`mpty, `R`ecovering with the whole log, of an`O`ther cluster, or absent.
     fn voters(servers: &str) -> ClusterStatus {
         cluster(&vec!["voter"; servers.len()], |id, own| {
             own.role = "follower".into();
@@ -253,6 +283,7 @@ mod tests {
                 b'L' => own.role = "leader".into(),
                 b'F' => own.leader = Some(ServerId(1)),
                 b'C' => own.role = "candidate".into(),
+                b'R' => own.role = "recovering".into(),
                 b'N' => own.term.0 = 0,
                 b'O' => own.cluster.0 = [2; 16],
                 b'E' => {
@@ -277,6 +308,7 @@ mod tests {
             ("NEE", Verdict::NoLeader, "An election", true),
             ("EEE", Verdict::NoLeader, "have no data", true),
             ("CEE", Verdict::NoLeader, "2 and 3 cannot vote", true),
+            ("CRR", Verdict::NoLeader, "2 and 3 cannot vote", true),
             ("CE-", Verdict::NoLeader, "Start what is down", false),
             ("-FF", Verdict::CutOff, "may work", true),
             ("--C", Verdict::CutOff, "may work", false),

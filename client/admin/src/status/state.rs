@@ -16,6 +16,8 @@ pub(super) enum Outage<'a> {
     Unreachable,
     /// Servers run, but each has turned the request away for now.
     Declined,
+    /// The servers that have answered have no leader, and others have turned the request away.
+    Refused,
     /// Two endpoints whose servers belong to different clusters.
     SeveralClusters([(&'a str, &'a Server); 2]),
     /// No server that has answered has any data.
@@ -47,7 +49,10 @@ impl ClusterStatus {
         let is_empty = |own: &Server| own.is_recovering() && own.last_index == LogIndex(0);
         let is_alone = |own: &Server| self.links_at(own.server).is_some_and(|it| it.is_empty());
         // Before the first election, there is no data to lose.
-        let has_begun = !best.is_recovering() && best.term > Term(0);
+        // A server that recovers can have copied the whole log before its leader stepped down.
+        let has_begun = self
+            .servers()
+            .any(|own| !own.is_recovering() && own.term > Term(0));
         let lost = self.without_vote(best).len();
         State::Down(if self.servers().all(is_empty) {
             Outage::Empty
@@ -77,7 +82,9 @@ impl ClusterStatus {
             Outage::Empty => self.all_answer(),
             // The followers of a leader that has failed name it until their timeout.
             Outage::CutOff => self.can_elect(),
-            Outage::Unreachable | Outage::SeveralClusters(_) | Outage::TooFew => false,
+            Outage::Unreachable | Outage::Refused | Outage::SeveralClusters(_) | Outage::TooFew => {
+                false
+            }
         }
     }
 
@@ -89,6 +96,18 @@ impl ClusterStatus {
     pub(super) fn missing(&self) -> Vec<ServerId> {
         let listed = self.listed().iter().map(|listed| listed.server);
         listed.filter(|id| self.answer_of(*id).is_none()).collect()
+    }
+
+    /// Divides the missing servers into those at the `refusing` endpoints, and those that are absent.
+    pub(super) fn refusing_and_absent(
+        &self,
+        refusing: &[String],
+    ) -> (Vec<ServerId>, Vec<ServerId>) {
+        let refuses = |id: &ServerId| {
+            let mut listed = self.listed().iter();
+            listed.any(|it| it.server == *id && refusing.contains(&it.client_address))
+        };
+        self.missing().into_iter().partition(refuses)
     }
 
     /// Returns the voters of `lister` that answer, but may not vote before they have recovered.
@@ -125,7 +144,7 @@ impl ClusterStatus {
 }
 
 impl Server {
-    fn is_recovering(&self) -> bool {
+    pub(super) fn is_recovering(&self) -> bool {
         self.role == ConsensusRole::Recovering
     }
 }

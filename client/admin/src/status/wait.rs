@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use folkmoot_client::{Absence, EndpointReport, LogIndex, cluster_report};
+use folkmoot_client::{Absence, AttemptError, EndpointReport, LogIndex, cluster_report};
 use tokio::time::{Instant, sleep};
 
 use super::state::{Outage, State};
@@ -25,6 +25,8 @@ pub struct Observation {
     expected: Option<LogIndex>,
     /// The endpoints that may answer later.
     absent: Vec<(String, Absence)>,
+    /// The endpoints whose servers run, but have turned the request away, for now or for good.
+    refusing: Vec<String>,
 }
 
 impl Observation {
@@ -33,12 +35,15 @@ impl Observation {
             .iter()
             .filter_map(|it| Some((it.endpoint.endpoint.clone(), it.absence?)));
         let mut absent = Vec::from_iter(absent);
+        let refusals = reports.iter().filter(|report| is_refusal(report));
+        let refusing = Vec::from_iter(refusals.map(|it| it.endpoint.endpoint.clone()));
         let status = ClusterStatus::from(reports);
         absent.retain(|(endpoint, _)| !status.former.contains(endpoint));
         Self {
             expected: status.committed(),
             status,
             absent,
+            refusing,
         }
     }
 
@@ -47,16 +52,25 @@ impl Observation {
         let any_runs = self.absent.iter().any(|it| it.1 == Absence::Declines);
         let state = match self.status.state() {
             State::Down(Outage::Unreachable) if any_runs => State::Down(Outage::Declined),
+            // These outages would advise starting servers that already run.
+            State::Down(Outage::CutOff | Outage::TooFew) if !self.refusing.is_empty() => {
+                State::Down(Outage::Refused)
+            }
             state => state,
         };
         let expected = self.expected.unwrap_or(LogIndex(0));
-        self.status.assess_as(state, expected)
+        self.status.assess_as(state, expected, &self.refusing)
     }
 
     /// Returns whether the server at an endpoint runs, but has turned the request away for now.
     pub fn has_declined(&self, endpoint: &str) -> bool {
         let mut absent = self.absent.iter();
         absent.any(|(at, absence)| at == endpoint && *absence == Absence::Declines)
+    }
+
+    /// Returns whether the server at an endpoint runs, but has turned the request away for any reason.
+    pub fn has_refused(&self, endpoint: &str) -> bool {
+        self.refusing.iter().any(|at| at == endpoint)
     }
 
     /// Describes the end of a passing state.
@@ -67,6 +81,14 @@ impl Observation {
             None => self.status.awaits_leader().then(|| "a leader".to_owned()),
         }
     }
+}
+
+fn is_refusal(report: &EndpointReport) -> bool {
+    let refuses_identity = |error: &AttemptError| {
+        error.denial().is_some() || matches!(error, AttemptError::CertificateRefused { .. })
+    };
+    let error = report.endpoint.status.as_ref().err();
+    report.absence == Some(Absence::Declines) || error.is_some_and(refuses_identity)
 }
 
 impl Admin<'_> {
@@ -194,6 +216,7 @@ mod tests {
                 expected: status.committed(),
                 status,
                 absent: Vec::from_iter(absence.map(|it| (String::new(), it))),
+                refusing: Vec::new(),
             }))
         };
         let timeout = Duration::from_secs(10);
@@ -220,8 +243,38 @@ mod tests {
                 status,
                 expected: None,
                 absent: vec![(endpoint.to_owned(), absence)],
+                refusing: Vec::new(),
             };
             assert_eq!(seen.awaited().is_some(), waits, "{seen:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_refuses_is_not_reported_as_absent() {
+        for (answering, has_leader, title) in [
+            (2, true, "Server 3 refuses the request"),
+            (1, false, "Servers 2 and 3 refuse the request"),
+        ] {
+            let status = cluster(&["voter"; 3], |id, own| {
+                for listed in &mut own.servers {
+                    listed.client_address = listed.server.to_string();
+                }
+                if !has_leader {
+                    own.role = "candidate".into();
+                }
+                id <= answering
+            });
+            let seen = Observation {
+                status,
+                expected: None,
+                absent: Vec::new(),
+                refusing: Vec::from_iter((answering + 1..=3).map(|id| id.to_string())),
+            };
+            let found = seen.assess();
+            let all = format!("{found:?}");
+            assert_eq!(found.headline.title, title);
+            assert!(!all.contains("cannot be reached"), "{all}");
+            assert_eq!(all.contains("--authority"), !has_leader, "{all}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! Teams on one cluster: their rights, and the commands that change these.
 
+mod diagnosis;
 mod document;
 mod revocation;
 mod runbooks;
