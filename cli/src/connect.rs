@@ -9,6 +9,7 @@ use folkmoot_client::{
     Client, ClientConfig, ConnectError, ContextChoice, Session, SessionId, cluster_report,
     default_context,
 };
+use folkmoot_core::execution::RESERVE_PROGRAM;
 use folkmoot_proto::access::ROOT;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::AttachRefused;
@@ -244,12 +245,19 @@ pub(crate) async fn open(
     let hint = |error| add_endpoint_hint(global, Failure::from(error));
     let (began, after) = (Instant::now(), config.connect_timeout);
     let client = connect(&config).await.map_err(hint)?;
+    let opening = async {
+        match client.open_session().await {
+            Err(ConnectError::Refused(AttachRefused::TooManySessions))
+                if global.may_use_reserve =>
+            {
+                // In a box, because it would enlarge the future of every command.
+                Box::pin(client.open_session_as(RESERVE_PROGRAM)).await
+            }
+            opened => opened,
+        }
+    };
     // The library counts its own limit from now, and has the better errors, so it gets a little more.
-    let opened = timeout_at(
-        began + after + Duration::from_secs(1),
-        client.open_session(),
-    )
-    .await;
+    let opened = timeout_at(began + after + Duration::from_secs(1), opening).await;
     match opened.unwrap_or(Err(ConnectError::NoLeader { after })) {
         Ok(session) => Ok((client, session)),
         Err(error @ ConnectError::Refused(AttachRefused::TooManySessions)) => {
@@ -298,8 +306,9 @@ async fn limit_of_sessions(config: ClientConfig) -> Option<String> {
         .sessions_max;
     Some(match status.sessions < u64::from(limit) {
         true => {
-            "a role of this identity has as many sessions as its `sessions` permits: close one, \
-                 or have the limit raised. An operator sees it in `folkmoot quota list`"
+            "a role of this identity has as many sessions as its `sessions` permits: find them \
+                 with `folkmoot session list` and end some, or have the limit in `folkmoot quota \
+                 list` raised"
                 .to_owned()
         }
         // The limit was raised, and only a session could read its value.

@@ -102,10 +102,20 @@ impl Client {
     /// the cluster refused the session: because the timeout is outside the cluster's limits, or
     /// because too many sessions are open.
     pub async fn open_session(&self) -> Result<Session, ConnectError> {
+        self.open(None).await
+    }
+
+    /// Does the same as [`open_session`](Self::open_session), under the name of another program.
+    #[doc(hidden)]
+    pub async fn open_session_as(&self, program: &'static str) -> Result<Session, ConnectError> {
+        self.open(Some(program)).await
+    }
+
+    async fn open(&self, program: Option<&'static str>) -> Result<Session, ConnectError> {
         let requested = self.links.config().session_timeout.as_millis();
         let timeout_ms = u32::try_from(requested).unwrap_or(u32::MAX);
-        self.start(SessionCore::new(SessionSecret(secure_bytes()), timeout_ms))
-            .await
+        let core = SessionCore::new(SessionSecret(secure_bytes()), timeout_ms);
+        self.start(core, program).await
     }
 
     /// Returns a handle that reads and watches the state of a server without a leader, which can be
@@ -116,10 +126,14 @@ impl Client {
     /// The server has a leader or an earlier release, or no server has caught up since its start.
     #[doc(hidden)]
     pub async fn read_without_leader(&self) -> Result<Session, ConnectError> {
-        self.start(SessionCore::without_session()).await
+        self.start(SessionCore::without_session(), None).await
     }
 
-    async fn start(&self, core: SessionCore) -> Result<Session, ConnectError> {
+    async fn start(
+        &self,
+        core: SessionCore,
+        program: Option<&'static str>,
+    ) -> Result<Session, ConnectError> {
         let config = self.links.config();
         let (commands, inbox) = mpsc::unbounded_channel();
         let (lease, lease_view) = watch::channel(LeaseView {
@@ -129,7 +143,7 @@ impl Client {
         });
         let (opened, answer) = oneshot::channel();
         let driver = Driver::new(core, self.links.clone(), inbox, lease, opened);
-        tokio::spawn(driver.run());
+        tokio::spawn(driver.with_program(program).run());
         let after = config.connect_timeout;
         let no_leader = || ConnectError::NoLeader { after };
         let answer = tokio::time::timeout(after, answer)

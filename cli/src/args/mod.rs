@@ -55,6 +55,9 @@ pub(crate) struct Global {
     /// The credential of `--authority`, which replaces that of the options.
     #[arg(skip)]
     pub(crate) root: Option<ClientConfig>,
+    /// Whether the command can use the reserve of a team that has used up its sessions.
+    #[arg(skip)]
+    pub(crate) may_use_reserve: bool,
 }
 
 impl Global {

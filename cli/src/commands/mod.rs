@@ -167,6 +167,10 @@ pub(crate) enum Command {
 impl Command {
     /// Runs the command, and returns its exit code.
     pub(crate) async fn run(self, global: &Global) -> Result<u8, Failure> {
+        let global = &Global {
+            may_use_reserve: self.relieves_quotas(),
+            ..global.clone()
+        };
         let out = Output::new(global.output);
         match self {
             Self::Init(arguments) => init::run(&arguments, out)?,
@@ -206,6 +210,20 @@ impl Command {
             Self::CompileComponent { .. } => unreachable!("`main` runs it before any thread"),
         }
         Ok(0)
+    }
+
+    /// Returns whether a team at its limits needs the command, to find their cause or to free something.
+    fn relieves_quotas(&self) -> bool {
+        matches!(
+            self,
+            Self::Session(_)
+                | Self::Quota(_)
+                | Self::Auth(_)
+                | Self::Node(node::args::Node::Delete(_))
+                | Self::Mount(mount::Mount::Remove { .. })
+                | Self::Plugin(plugin::args::Plugin::Remove { .. })
+                | Self::Partition(partition::args::Partition::Remove { .. })
+        )
     }
 
     /// Returns whether the command supervises a job, and passes signals on to it.

@@ -99,6 +99,8 @@ type Connecting =
 /// The state of the task.
 pub(crate) struct Driver {
     core: SessionCore,
+    /// The name under which the session opens, in place of that of this program.
+    program: Option<&'static str>,
     links: Links,
     commands: mpsc::UnboundedReceiver<Command>,
     attachment: Option<Attachment>,
@@ -145,6 +147,7 @@ impl Driver {
     ) -> Self {
         Self {
             core,
+            program: None,
             reads: Readers::new(links.config().request_timeout),
             links,
             commands,
@@ -170,6 +173,10 @@ impl Driver {
             now: (clock::now(), Instant::now()),
             deadline: None,
         }
+    }
+
+    pub(crate) fn with_program(self, program: Option<&'static str>) -> Self {
+        Self { program, ..self }
     }
 
     /// Runs until the session has ended or every handle was dropped.
@@ -274,7 +281,7 @@ impl Driver {
         while attachment.stream.queued() < WRITE_BUFFER_BYTES {
             match self.core.poll_frame(now) {
                 Some(mut frame) => {
-                    adapt(&mut frame, attachment);
+                    adapt(&mut frame, attachment, self.program);
                     attachment.awaits_watch |= matches!(frame, ClientFrame::Watch(_));
                     attachment.stream.queue(&frame)?;
                 }
@@ -487,7 +494,7 @@ impl Driver {
 }
 
 /// Adapts a frame to the server that gets it.
-fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
+fn adapt(frame: &mut ClientFrame, attachment: &Attachment, program: Option<&str>) {
     if attachment.stream.version() < Version::V4 {
         frame.replace_samples_and_reads_of_loads();
     }
@@ -504,9 +511,11 @@ fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
             process.program = Some(folkmoot_proto::session::ClientProcess::HTTP_API.to_owned());
             process
         }),
-        _ if attachment.stream.version() >= Version::V3 => {
-            frame.name_process(|_| crate::session::sessions::this_process())
-        }
+        _ if attachment.stream.version() >= Version::V3 => frame.name_process(|_| {
+            let mut process = crate::session::sessions::this_process();
+            process.program = program.map(str::to_owned).or(process.program);
+            process
+        }),
         // An earlier release would close the connection. It refuses this read instead.
         ClientFrame::Read(read)
             if matches!(

@@ -3,7 +3,7 @@
 //! A subtree is deleted from its leaves up, so that the rest is a valid tree at every moment. The nodes
 //! of guards, with their parents, are all in the last transaction: no further one could succeed without them.
 
-use folkmoot_client::{Guard, Refusal, Session, SnapshotNode, WriteError, Zxid};
+use folkmoot_client::{Guard, Refusal, Session, WriteError, Zxid};
 use folkmoot_core::state::is_within;
 use folkmoot_core::state::kernel_nodes::is_reserved;
 use folkmoot_proto::client::TreeOperation;
@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::args::Delete;
 use super::subtree::{self, batches, operation_failure};
 use super::txn;
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, no_node};
 use crate::ui::progress::Progress;
 use crate::ui::{Changed, Output, nodes};
 
@@ -72,17 +72,16 @@ impl Deletion<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
         let (session, path) = (self.session, &self.delete.path);
         check_deletable(session, path).await?;
-        let mut snapshot = subtree::read_existing(session, path, false).await?;
-        let czxid = |nodes: &[SnapshotNode]| nodes.first().map(|top| top.stat.czxid);
-        let top = czxid(&snapshot.nodes);
+        let mut tree = subtree::paths(session, path).await?;
+        let top = tree.czxid.ok_or_else(|| no_node(path))?;
         for _ in 0..ROUNDS_MAX {
-            if self.delete_all(snapshot.nodes).await? {
+            if self.delete_all(tree.paths).await? {
                 return Ok(());
             }
-            snapshot = subtree::read(session, path, false).await?;
-            if czxid(&snapshot.nodes) != top {
+            tree = subtree::paths(session, path).await?;
+            if tree.czxid != Some(top) {
                 // Another client has deleted the rest.
-                self.zxid = snapshot.zxid;
+                self.zxid = tree.zxid;
                 return Ok(());
             }
             check_deletable(session, path).await?;
@@ -92,9 +91,9 @@ impl Deletion<'_> {
     }
 
     /// Deletes these nodes, unless they have new children. Returns whether it has deleted the top.
-    async fn delete_all(&mut self, all: Vec<SnapshotNode>) -> Result<bool, Failure> {
+    async fn delete_all(&mut self, all: Vec<String>) -> Result<bool, Failure> {
         let total = self.deleted + all.len();
-        let deletion = |node: SnapshotNode| TreeOperation::delete(node.path, None);
+        let deletion = |path: String| TreeOperation::delete(path, None);
         let guards = &self.delete.guards.guards;
         let mut operations: Vec<_> = all.into_iter().rev().map(deletion).collect();
         // The sort is stable, so each node stays after its children.

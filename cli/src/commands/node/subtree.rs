@@ -2,10 +2,10 @@
 //! transactions.
 
 use folkmoot_admin::nodes::{Content, Data};
-use folkmoot_client::{Refusal, Session, Snapshot, SnapshotNode, WatchOptions, WriteError};
+use folkmoot_client::{Refusal, Session, Snapshot, SnapshotNode, WatchOptions, WriteError, Zxid};
 use folkmoot_proto::client::TreeOperation;
 
-use crate::failure::{Failure, no_node};
+use crate::failure::{Code, Failure, no_node};
 use crate::ui::{At, Changed, Output, progress};
 
 /// The operations in a transaction. The leader executes that many within a few milliseconds.
@@ -41,6 +41,48 @@ pub(super) async fn read_existing(
         true => Err(no_node(path)),
         false => Ok(snapshot),
     }
+}
+
+/// The paths of a subtree, each before those of its children.
+pub(super) struct Paths {
+    pub(super) paths: Vec<String>,
+    /// The creation of the top node. `None` if that does not exist.
+    pub(super) czxid: Option<Zxid>,
+    /// The last transaction that the paths reflect.
+    pub(super) zxid: Zxid,
+}
+
+/// Reads the paths at and below `top`. They need not be those of one moment.
+pub(super) async fn paths(session: &Session, top: &str) -> Result<Paths, Failure> {
+    match read(session, top, false).await {
+        Ok(Snapshot { zxid, nodes }) => Ok(Paths {
+            czxid: nodes.first().map(|node| node.stat.czxid),
+            paths: nodes.into_iter().map(|node| node.path).collect(),
+            zxid,
+        }),
+        // A snapshot takes a watch, and a team that has used up its watches must still delete data.
+        Err(failure) if failure.code == Code::WatchEnded => walk(session, top).await,
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Does the same as [`paths`] without a watch, but with a request for each node.
+async fn walk(session: &Session, top: &str) -> Result<Paths, Failure> {
+    let (mut paths, mut czxid) = (Vec::new(), None);
+    let mut unvisited = vec![top.to_owned()];
+    while let Some(path) = unvisited.pop() {
+        let children = match session.children(&path).await.map_err(Failure::from) {
+            Ok(children) => children,
+            // Another client has deleted it.
+            Err(failure) if failure.code == Code::NoNode => continue,
+            Err(failure) => return Err(failure),
+        };
+        czxid.get_or_insert(children.stat.czxid);
+        unvisited.extend(children.names.iter().map(|name| format!("{path}/{name}")));
+        paths.push(path);
+    }
+    let zxid = session.children_page("/", None, 1).await?.zxid;
+    Ok(Paths { paths, czxid, zxid })
 }
 
 pub(super) async fn list(session: &Session, path: &str, out: Output) -> Result<(), Failure> {

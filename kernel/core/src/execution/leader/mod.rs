@@ -78,6 +78,7 @@ pub use self::mounts::events::FailingEvent;
 use self::requests::Requests;
 use self::sessions::Sessions;
 pub(in crate::execution) use self::sessions::ceilings::CeilingHandover;
+pub use self::sessions::reserve::RESERVE_PROGRAM;
 use super::context::Context;
 use crate::detection::DetectorStanding;
 use crate::mutation::{self, Mutation};

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`attachments`] | opens a session, and *attaches* it to the server of its client |
 //! | [`rate_limiter`] | limits new sessions |
+//! | [`reserve`] | lets a team at its limit open a few more, to find and end the others |
 //! | [`touches`] | lets forwarded heartbeats, or *touches*, wait for a *quorum round* that confirms the leader |
 //! | [`deadlines`] | keeps the *deadline* of each session, before which it cannot expire |
 //! | [`expiry`] | ends the sessions whose deadline has passed |
@@ -20,6 +21,7 @@ pub(super) mod ceilings;
 mod deadlines;
 pub(super) mod expiry;
 mod rate_limiter;
+pub(super) mod reserve;
 mod touches;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -31,6 +33,7 @@ use folkmoot_replication::clock::PULSE_MS;
 use self::attachments::{Attached, Attachments};
 use self::deadlines::Deadlines;
 use self::rate_limiter::SessionRateLimiter;
+use self::reserve::Reserve;
 use self::touches::Touches;
 use super::requests::queue::QueuedCommand;
 use super::{Attempt, Leader};
@@ -44,6 +47,7 @@ use crate::turn::Turn;
 #[derive(Debug)]
 pub(super) struct Sessions {
     rate_limiter: SessionRateLimiter,
+    reserve: Reserve,
     /// The streams for which each session was recently attached in this term. Their servers can repeat
     /// the request, which must not attach the session again.
     attempts: BTreeMap<SessionId, VecDeque<Attempt>>,
@@ -60,6 +64,7 @@ impl Sessions {
     pub(super) fn starting(now: Tick) -> Self {
         Self {
             rate_limiter: SessionRateLimiter::default(),
+            reserve: Reserve::default(),
             attempts: BTreeMap::new(),
             touches: Touches::starting(now),
             deadlines: Deadlines::default(),
@@ -110,6 +115,8 @@ impl Sessions {
         // If an attachment was discarded, its server asks again. That must not count as a repetition, or
         // the stream would never be attached.
         self.attempts.clear();
+        // If the end of a session was discarded, that session counts again.
+        self.reserve = Reserve::default();
     }
 
     /// Returns the sessions with remembered streams, so that tests can check that none is left behind.
@@ -148,6 +155,7 @@ impl Leader {
         let mut attachments = Attachments {
             executor: &mut self.executor,
             rate_limiter: &self.sessions.rate_limiter,
+            reserve: &mut self.sessions.reserve,
             attempts: &mut self.sessions.attempts,
         };
         let attached = match command {

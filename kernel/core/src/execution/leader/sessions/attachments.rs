@@ -26,7 +26,8 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, SecretHash, ServerId, SessionId};
 
-use super::rate_limiter::SessionRateLimiter;
+use super::rate_limiter::{self, SessionRateLimiter};
+use super::reserve::Reserve;
 use crate::access;
 use crate::execution::context::Context;
 use crate::execution::leader::Attempt;
@@ -52,6 +53,7 @@ pub(super) struct Attached {
 pub(super) struct Attachments<'a> {
     pub(super) executor: &'a mut Executor,
     pub(super) rate_limiter: &'a SessionRateLimiter,
+    pub(super) reserve: &'a mut Reserve,
     /// The latest attempts for which each session was attached, the oldest first.
     pub(super) attempts: &'a mut BTreeMap<SessionId, VecDeque<Attempt>>,
 }
@@ -78,7 +80,16 @@ impl Attachments<'_> {
         }
         let server = attempt.server;
         let identity = credential.as_ref().map(|named| named.identity.as_str());
-        if !self.rate_limiter.admits(cx.overlay(), cx.tick(), identity) {
+        let uses_reserve = process.as_deref().is_some_and(Reserve::is_requested_by);
+        let has_room = match uses_reserve {
+            true => self.reserve.has_room(cx.overlay(), identity),
+            false => rate_limiter::has_room(cx.overlay(), identity),
+        };
+        if !has_room
+            || self
+                .rate_limiter
+                .is_in_debt(cx.overlay(), cx.tick(), identity)
+        {
             // The rates exist only on the leader, so the server could not find this reason in its state.
             let reason = AttachRefused::TooManySessions;
             cx.send_to_frontend(server, FrontendMessage::OpenRefused { secret, reason });
@@ -100,7 +111,11 @@ impl Attachments<'_> {
             let session = SessionId(builder.stamp().zxid.0);
             log_credential(builder, session, credential)
         })?;
-        Some(self.record_attachment(SessionId(stamp.zxid.0), attempt, timeout_ms))
+        let session = SessionId(stamp.zxid.0);
+        if uses_reserve {
+            self.reserve.add(session);
+        }
+        Some(self.record_attachment(session, attempt, timeout_ms))
     }
 
     /// Attaches an open session to the server of an attempt, when its client has reconnected or has repeated its

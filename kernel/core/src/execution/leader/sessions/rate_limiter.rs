@@ -35,35 +35,33 @@ pub(in crate::execution::leader) struct SessionRateLimiter(
     TokenBuckets<(u64, String), BURST_NANOS>,
 );
 
+/// Returns whether the cluster, the identity's team and each of its roles have room for another session.
+pub(super) fn has_room(view: &impl View, identity: Option<&str>) -> bool {
+    let limit = u64::from(view.limits().sessions_max);
+    let total = view.counters().sessions;
+    let cluster_has_room = total < limit;
+    let Some((access, identity)) = view.access().zip(identity) else {
+        // Without a document or an identity, there are no roles and no team.
+        return cluster_has_room;
+    };
+    // Without a share, one team could open all sessions, and lock the others out. Administrators
+    // belong to no team.
+    let team_has_room = access.identity_team(identity).is_none_or(|team| {
+        let own = sum(view, Measure::Sessions, Some(&team));
+        let others = total.saturating_sub(own);
+        own < share(limit, others) || mutation::is_on(Mutation::SessionsUnshared)
+    });
+    cluster_has_room && team_has_room && usage::full_role(view, identity).is_none()
+}
+
 impl SessionRateLimiter {
-    /// Returns whether the leader may open another session for a client with this identity. The
-    /// cluster, the identity's team and each of its roles must have room for it.
-    pub(in crate::execution::leader) fn admits(
-        &self,
-        view: &impl View,
-        now: Tick,
-        identity: Option<&str>,
-    ) -> bool {
-        let limit = u64::from(view.limits().sessions_max);
-        let total = view.counters().sessions;
-        let cluster_has_room = total < limit;
+    /// Returns whether a role of this identity has had too many brief sessions to get another one now.
+    pub(super) fn is_in_debt(&self, view: &impl View, now: Tick, identity: Option<&str>) -> bool {
         let Some((access, identity)) = view.access().zip(identity) else {
-            // Without a document or an identity, there are no roles and no team.
-            return cluster_has_room;
-        };
-        // Without a share, one team could open all sessions, and lock the others out. Administrators
-        // belong to no team.
-        let team_has_room = access.identity_team(identity).is_none_or(|team| {
-            let own = sum(view, Measure::Sessions, Some(&team));
-            let others = total.saturating_sub(own);
-            own < share(limit, others) || mutation::is_on(Mutation::SessionsUnshared)
-        });
-        if !cluster_has_room || !team_has_room {
             return false;
-        }
-        let roles_have_room = usage::full_role(view, identity).is_none();
+        };
         let is_in_debt = |(role, _)| self.0.due(&(access.version(), String::from(role))) > now;
-        roles_have_room && !Rights::new(Some(access), identity).roles().any(is_in_debt)
+        Rights::new(Some(access), identity).roles().any(is_in_debt)
     }
 
     /// Charges the roles of a session if it is brief. It runs when the leader executes the client's

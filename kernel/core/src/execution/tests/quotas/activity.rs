@@ -5,6 +5,7 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper::{Identities, Write, WriteOperation};
 use folkmoot_proto::{RequestId, WatchId};
 use serde_json::json;
@@ -12,6 +13,7 @@ use serde_json::json;
 use super::super::clients::{Client, create, invoke, replies};
 use super::super::cluster::server;
 use super::{Teams, connect_as, said};
+use crate::state::View as _;
 
 fn set(bytes: usize) -> Operation {
     TreeOperation::set("/pay", vec![0; bytes], None).into()
@@ -66,6 +68,45 @@ fn r55_the_members_of_a_role_share_its_sessions() {
         .call(&mut first, Operation::CloseSession)
         .expect("closed");
     teams.open("pay/c");
+    teams.check_usages();
+}
+
+/// Asks for a session of the reserve, and returns it unless the leader refuses it.
+fn open_reserve(teams: &mut Teams, identity: &str) -> Option<Client> {
+    connect_as(&mut teams.cluster, identity);
+    let (stream, secret) = (teams.cluster.new_stream(), teams.cluster.new_secret());
+    let program = Some(crate::execution::RESERVE_PROGRAM.to_owned());
+    let open = ClientFrame::OpenFor {
+        secret,
+        timeout_ms: 10_000,
+        process: Box::new(ClientProcess::new(None, 1, program)),
+    };
+    teams.cluster.frame(server(3), stream, open);
+    teams.cluster.run();
+    let is_open = teams
+        .cluster
+        .state(server(3))
+        .session_by_secret(secret.hash());
+    is_open.map(|_| teams.cluster.attached(server(3), stream, secret))
+}
+
+#[test]
+fn r55_a_team_beyond_its_sessions_has_a_small_reserve() {
+    let mut teams = Teams::new(json!({}), json!({}));
+    for _ in 0..8 {
+        teams.open("pay/leaks");
+    }
+    teams.apply(json!({}), json!({"sessions": 1}));
+    let mut reserve = [(); 4].map(|()| open_reserve(&mut teams, "pay/a").expect("has room"));
+    assert!(open_reserve(&mut teams, "pay/b").is_none());
+    assert!(open_reserve(&mut teams, "shop/web").is_some());
+    teams
+        .call(&mut reserve[0], Operation::CloseSession)
+        .expect("closed");
+    assert!(open_reserve(&mut teams, "pay/b").is_some());
+    teams.cluster.elect(server(2));
+    assert!(open_reserve(&mut teams, "pay/b").is_none());
+    assert!(open_reserve(&mut teams, "shop/web").is_some());
     teams.check_usages();
 }
 
