@@ -10,6 +10,7 @@ use folkmoot_io::text;
 use folkmoot_proto::cluster::{CLUSTER, ClusterRecord};
 use folkmoot_proto::expected::Service;
 use folkmoot_proto::redundancy::Redundancy;
+use folkmoot_proto::servers::ChangeRefused;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::{Addresses, ServerSpec};
@@ -80,7 +81,10 @@ impl Admin<'_> {
             votes: !new.observer,
             replaces: new.replaces,
         };
-        let id = change_servers(self.config.clone(), change).await?;
+        let id = match change_servers(self.config.clone(), change).await {
+            Ok(id) => id,
+            Err(error) => return Err(self.explain_refused_addition(error).await),
+        };
         warning.into_iter().for_each(self.note);
         let invited = async {
             let leader = self.committed(|leader| leader.listed(id).is_some()).await?;
@@ -103,6 +107,28 @@ impl Admin<'_> {
             Ok(token)
         };
         invited.await.map_err(|failure| half_added(failure, id))
+    }
+
+    /// An interrupted addition leaves a server without a token, whose addresses block the next attempt.
+    async fn explain_refused_addition(&self, error: ChangeError) -> Failure {
+        let ChangeError::Refused {
+            refused: ChangeRefused::AddressTaken { by, .. },
+        } = error
+        else {
+            return error.into();
+        };
+        let status = self.status().await.unwrap_or_default();
+        let listed = status.leader().and_then(|leader| leader.listed(by));
+        let has_no_vote =
+            |it: &Listed| it.role == ServerRole::Learner || it.role == ServerRole::Observer;
+        let runs = status.servers().any(|own| own.server == by);
+        match listed.is_some_and(has_no_vote) && !runs {
+            true => Failure::from(error).and(format!(
+                "Server {by} does not run. If an interrupted command has added it without a join \
+                 token, run `folkmoot cluster remove {by}`, and try again"
+            )),
+            false => error.into(),
+        }
     }
 
     /// Removes a server, and waits until it has left.

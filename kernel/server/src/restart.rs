@@ -46,6 +46,7 @@ pub(crate) struct RestartThread {
     /// The last check that has passed. It verifies signatures, and visits each file of the data.
     passed: Option<(Instant, Inputs)>,
     unfinished_move: Option<String>,
+    unstarted_sections: Option<String>,
     aliases: Aliases,
     services: Services,
 }
@@ -60,6 +61,7 @@ impl RestartThread {
             data: [parts.data.log.inventory(), parts.data.store.inventory()],
             passed: None,
             unfinished_move: None,
+            unstarted_sections: None,
             aliases: Aliases::default(),
             services: services.clone(),
         }
@@ -103,6 +105,7 @@ impl RestartThread {
             Some(source) => source.next_config(self.config.id)?,
             None => self.config.clone(),
         };
+        self.report_unstarted(&config);
         self.check_recorded(&config)?;
         let files = named_files(&config);
         let stamps = files
@@ -119,6 +122,26 @@ impl RestartThread {
             self.passed = Some((Instant::now(), inputs));
         }
         Ok(())
+    }
+
+    /// Reports the sections that protect data, if they were added after the start. Nobody would notice
+    /// that they have no effect, until the data is needed.
+    fn report_unstarted(&mut self, next: &ServerConfig) {
+        let running = &self.config;
+        let backups = next.backups.is_some() && running.backups.is_none();
+        let audit = next.audit.is_some() && running.audit.is_none();
+        let added = [backups.then_some("[backups]"), audit.then_some("[audit]")];
+        let added = Vec::from_iter(added.into_iter().flatten()).join(" and ");
+        let message = (!added.is_empty())
+            .then(|| format!("this server has started before server.toml had {added}: restart it"));
+        if message != self.unstarted_sections {
+            let problems = &self.services.problems;
+            match &message {
+                Some(message) => problems.begin(ProblemKind::Setting, "unstarted", message),
+                None => problems.end(ProblemKind::Setting, "unstarted"),
+            };
+            self.unstarted_sections = message;
+        }
     }
 
     /// Checks that the others would find this server after a restart of all. As at the first start,

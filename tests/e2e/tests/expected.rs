@@ -62,3 +62,19 @@ fn the_status_names_the_one_server_that_has_restarted_without_its_port() {
     let is_named = || status().stdout.contains(loss).then_some(());
     wait_until(loss, is_named, || status().to_string());
 }
+
+#[test]
+fn backups_that_were_added_after_the_start_need_a_restart() {
+    let mut cluster = Cluster::start(1);
+    cluster.configure(1, |config| {
+        let backups = toml::toml! { directory = "backups" };
+        config.insert("backups".to_owned(), backups.into());
+    });
+    let message = cluster.wait_for_problem(1, "setting", true);
+    assert!(message.contains("[backups]: restart it"), "{message}");
+    let _ = cluster.stop(1);
+    cluster.start_server(1);
+    wait_for_services(&cluster.cli(), 1);
+    let status = cluster.cli().ask(&words("cluster status"));
+    assert!(status[0]["classes"]["setting"].is_null(), "{status}");
+}

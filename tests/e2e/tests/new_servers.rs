@@ -74,3 +74,16 @@ fn a_server_is_replaced_while_the_authority_changes() {
     let is_listed = |id| context.contains(&format!("{:?}", cluster.endpoint(id)));
     assert_eq!([1, 2, 3, 4].map(is_listed), [true, true, false, true]);
 }
+
+#[test]
+fn a_repeated_replacement_names_the_server_that_has_no_token() {
+    let cluster = Cluster::start(3);
+    cluster.wait_for_agreement();
+    let (cli, address) = (cluster.cli(), folkmoot_e2e::Address::free().to_string());
+    let replace = |token| cli.run(&["cluster", "replace", "3", &address, "--out", token]);
+    let _ = replace("lost.join").succeeded();
+    let refused = replace("second.join").to_string();
+    assert!(refused.contains("`folkmoot cluster remove 4`"), "{refused}");
+    cli.run_ok(&["cluster", "remove", "4"]);
+    let _ = replace("third.join").succeeded();
+}

@@ -166,8 +166,8 @@ impl ClusterStatus {
             .servers()
             .filter_map(|own| Some((own.last_backup_ms?, own.server)));
         let Some((ms, server)) = backups.min() else {
-            let text = "no reachable server has a backup yet: only those with [backups] in \
-                        server.toml write one";
+            let text = "no reachable server has a backup yet: only those that have started \
+                        with [backups] in server.toml write one";
             return (self.endpoints.len() > 1).then(|| text.to_owned());
         };
         let age = age(ms);
@@ -250,7 +250,8 @@ impl Server {
             ),
             (Reported::Known(Learner), None) => format!(
                 "server {server} was added, and has no connection to the leader: unless it is \
-                 starting, run `folkmoot join` on its machine, or start it if you have done that"
+                 starting, run `folkmoot join` on its machine, or start it if you have done that. \
+                 If you have no join token for it, remove it, and add it again"
             ),
             (Reported::Known(Learner), Some(0)) => format!(
                 "server {server} has received all data, and votes as soon as the number of voters \
