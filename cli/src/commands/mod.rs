@@ -199,7 +199,7 @@ impl Command {
             Self::Member(command) => return member::run(global, command).await,
             Self::Backup(command) => backup::run(global, command, out).await?,
             Self::Audit(command) => audit::run(command, out).await?,
-            Self::Restore(options) => restore::run(&options, out).await?,
+            Self::Restore(options) => restore::run(global, &options, out).await?,
             Self::Certificate(options) => certificate::run(global, &options, out)?,
             Self::Cluster(command) => cluster::run(global, command, out).await?,
             Self::Partition(command) => partition::run(global, command, out).await?,

@@ -48,6 +48,8 @@ pub enum ProblemKind {
     ClientExpiry,
     /// A peer runs on a copy of its data directory.
     CopiedData,
+    /// A server of another cluster with the same authority connects, such as a former one.
+    OtherCluster,
     /// The audit log cannot be written, has a gap, or was changed.
     Audit,
     /// The server has survived a bug of the kernel.
@@ -112,6 +114,7 @@ impl ProblemKind {
         Self::Certificate,
         Self::ClientExpiry,
         Self::CopiedData,
+        Self::OtherCluster,
         Self::Audit,
         Self::InternalError,
         Self::Suspended,
@@ -156,6 +159,7 @@ impl ProblemKind {
             Self::Certificate => "certificate",
             Self::ClientExpiry => CLIENT_EXPIRY,
             Self::CopiedData => "copied-data",
+            Self::OtherCluster => "other-cluster",
             Self::Audit => "audit",
             Self::InternalError => "internal-error",
             Self::Suspended => "suspended",

@@ -382,3 +382,49 @@ fn r47_each_restore_begins_beyond_the_earlier_ones() {
     assert!(third >= second + (1 << 36));
     assert!(restore(&path, "fourth", &["--authority", "third"]) >= third + (1 << 36));
 }
+
+/// One machine is lost, and the operator overlooks that the other two still serve.
+#[test]
+fn a_restore_beside_the_running_cluster_is_refused_and_then_a_problem() {
+    let mut former = Cluster::start(3);
+    let cli = former.cli();
+    cli.run_ok(&["backup", "create", "saved"]);
+    former.kill(1);
+    former.leader_of(2);
+    let bootstrap = fs::read(former.folder().join("bootstrap.json")).expect("a file");
+    let bootstrap: serde_json::Value = serde_json::from_slice(&bootstrap).expect("JSON");
+    let address = |key: &str| bootstrap["servers"][0][key].as_str().expect("an address");
+    let (_, port) = address("client_address").rsplit_once(':').expect("a port");
+    let servers = format!("1={}/{port}", address("peer_address"));
+    let restore = |options: &[&str]| {
+        let command = ["restore", "saved", "--servers", &servers, "--out", "new"];
+        cli.run(&[&command, options].concat())
+    };
+    let new = former.folder().with_file_name("new");
+    for options in [&["--authority", "cluster"][..], &[]] {
+        restore(options).failed(1, "backup-failed", "still has a leader");
+        assert!(!new.exists());
+    }
+    let rehearsal = restore_files(&cli, "saved", "rehearsal", &[]).succeeded();
+    assert!(rehearsal.stderr.contains("has a leader"), "{rehearsal}");
+
+    let _ = restore(&["--authority", "cluster", "--beside-running-cluster"]).succeeded();
+    fs::remove_dir_all(former.server_folder(1)).expect("a directory");
+    fs::rename(new.join("server-1"), former.server_folder(1)).expect("a directory");
+    former.start_server(1);
+    let status = || cli.run(&["cluster", "status", "--context", "new/context.toml"]);
+    let wait_for_problem = |is_present: bool| {
+        let find = || {
+            let servers: serde_json::Value = serde_json::from_str(&status().stdout).ok()?;
+            let mut problems = servers[0]["problems"].as_array()?.iter();
+            let found =
+                problems.any(|it| it["code"] == "other-cluster" && it["present"] == is_present);
+            found.then_some(())
+        };
+        wait_until("the problem", find, || status().to_string());
+    };
+    wait_for_problem(true);
+    former.kill(2);
+    former.kill(3);
+    wait_for_problem(false);
+}

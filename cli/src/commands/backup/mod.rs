@@ -1,5 +1,6 @@
 //! `folkmoot backup`.
 
+mod former;
 pub(crate) mod restore;
 
 use std::fs;

@@ -12,7 +12,8 @@ use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_server::{BackupFile, first_zxid, restored_path};
 
-use crate::args::{Moment, duration, size};
+use super::former::{Former, Successor};
+use crate::args::{Global, Moment, duration, size};
 use crate::backups::{Source, assumed_timeout_ms, failed, progress, record_first_zxid};
 use crate::commands::cluster::args::NewCluster;
 use crate::failure::Failure;
@@ -37,9 +38,26 @@ pub(crate) struct Restore {
     /// time, a lock can have two holders. [default: the longest that the former cluster accepted]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     former_session_timeout: Option<Duration>,
+    /// Restore although the former cluster still has a leader. If clients reach both clusters, a lock
+    /// can have two holders.
+    #[arg(long)]
+    beside_running_cluster: bool,
     /// Size of a log segment, in bytes or such as 64MiB.
     #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     segment_bytes: u64,
+}
+
+impl Restore {
+    fn successor(&self) -> Successor {
+        let servers = self.new.servers.iter();
+        let addresses =
+            servers.flat_map(|server| [server.addresses.peer(), server.addresses.client()]);
+        Successor {
+            addresses: addresses.collect(),
+            awaits_leases: self.wait_for_leases || self.former_session_timeout.is_some(),
+            may_run_beside: self.beside_running_cluster,
+        }
+    }
 }
 
 #[derive(serde::Serialize)]
@@ -73,7 +91,7 @@ impl Report<'_> {
     }
 }
 
-pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
+pub(crate) async fn run(global: &Global, options: &Restore, out: Output) -> Result<(), Failure> {
     let source = &options.source;
     let reading = source.to_time.and_then(Moment::reading);
     reading.into_iter().for_each(note);
@@ -82,6 +100,9 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         .await;
     let (loaded, stores) = source.load().await?;
     let (state, time) = (loaded.state, loaded.time);
+    let former = Former::ask(global, options.authority.as_deref(), &state).await;
+    let warning = former.judge(&options.successor())?;
+    warning.into_iter().for_each(note);
     let has_document = state.access().is_some();
     let clients = FormerClients {
         are_awaited: options.wait_for_leases

@@ -57,6 +57,7 @@ const TABLE: &[(&str, Row)] = &[
     ("memory", Row::Operator),
     ("name-server", Row::Operator),
     ("open-files", Row::Operator),
+    ("other-cluster", Row::Operator),
     ("packet-loss", Row::Operator),
     ("setting", Row::Operator),
     ("slow-commits", Row::Operator),

@@ -8,6 +8,7 @@ mod processes;
 mod route;
 mod sender;
 pub(crate) mod snapshots;
+mod strangers;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,6 +27,7 @@ use tokio::time::Instant;
 
 use self::processes::{Processes, Verdict};
 use self::snapshots::Snapshots;
+use self::strangers::Strangers;
 use crate::buffers::Meter;
 use crate::error::RunError;
 use crate::fatal::{Fatal, Task};
@@ -121,6 +123,7 @@ pub(crate) struct PeersContext {
     metrics: Option<Metrics>,
     keys: ServerKeys,
     processes: Arc<Mutex<Processes>>,
+    strangers: Strangers,
     /// The tasks that read from peers, with their connections.
     incoming: Arc<Mutex<BTreeMap<Incoming, (Task, folkmoot_quic::Connection)>>>,
     /// The last connection that each peer has dialled, and on which it has passed the checks.
@@ -147,6 +150,7 @@ impl PeersContext {
             metrics: services.metrics.clone(),
             keys: services.keys.clone(),
             processes: Arc::default(),
+            strangers: Strangers::default(),
             incoming: Arc::default(),
             accepted: watch::Sender::new(BTreeMap::new()),
             servers: Arc::default(),
@@ -301,6 +305,17 @@ fn peer_certificate(
 
 /// Accepts peers until the endpoint is closed.
 pub(crate) async fn accept(endpoint: folkmoot_quic::Endpoint, context: PeersContext) {
+    let reporting = context.strangers.clone().report(context.problems.clone());
+    tokio::select! {
+        biased;
+        () = accept_connections(&endpoint, &context) => {}
+        () = reporting => {}
+    }
+    // A leader that its peers cannot reach would be worse than no leader.
+    context.fatal.ended(RunError::Socket { what: "peers" });
+}
+
+async fn accept_connections(endpoint: &folkmoot_quic::Endpoint, context: &PeersContext) {
     while let Some(incoming) = endpoint.accept().await {
         let fatal = context.fatal.clone();
         let context = context.clone();
@@ -314,8 +329,6 @@ pub(crate) async fn accept(endpoint: folkmoot_quic::Endpoint, context: PeersCont
         // The messages of consensus go first, however many handshakes arrive.
         endpoint.yield_to_packets().await;
     }
-    // A leader that its peers cannot reach would be worse than no leader.
-    context.fatal.ended(RunError::Socket { what: "peers" });
 }
 
 async fn serve(connection: folkmoot_quic::Connection, began: Instant, context: PeersContext) {
@@ -379,8 +392,12 @@ async fn serve_stream(
     answer: Option<folkmoot_quic::SendStream>,
     context: PeersContext,
 ) {
+    let source = transport::canonical(connection.remote_address());
     let greeted = async {
         let hello: PeerHello = read_first(&mut reader).await?;
+        if hello.cluster != context.own.cluster {
+            context.strangers.observe(&hello, source);
+        }
         context.check(&hello, &certificate)?;
         if hello.purpose != StreamPurpose::Snapshot
             && peer_version(&connection) >= Some(Version::V3)
@@ -398,7 +415,6 @@ async fn serve_stream(
         Err(reason) => return close(&connection, reason),
     };
     let (from, incarnation, purpose) = (hello.from, hello.incarnation, hello.purpose);
-    let source = transport::canonical(connection.remote_address());
     context.send_event(PeerEvent::Hello(hello, source)).await;
     match (purpose, answer) {
         (StreamPurpose::Snapshot, Some(answer)) => {
