@@ -34,6 +34,9 @@ pub(crate) struct Source {
     /// as in "2026-12-24 18:00", it is local time.
     #[arg(long, value_name = "TIME")]
     pub(crate) to_time: Option<Moment>,
+    /// History to restore, if the regular backups have several. The error lists their names.
+    #[arg(long, value_name = "NAME")]
+    history: Option<String>,
     /// Restore an earlier state if the regular backups are damaged, or end before the requested
     /// moment.
     #[arg(long)]
@@ -59,9 +62,11 @@ impl Source {
         let time = self
             .to_time
             .map(|time| format!(" to {}", time.to_utc().to_rfc3339()));
+        let history = self.history.as_ref().map(|name| format!(" in {name}"));
         format!(
-            "{}{}",
+            "{}{}{}",
             self.from.display(),
+            history.unwrap_or_default(),
             zxid.or(time).unwrap_or_default()
         )
     }
@@ -90,6 +95,9 @@ impl Source {
         let Ok(mut archives) = Archives::open(&store, &progress).await else {
             return 0;
         };
+        if archives.choose(self.history.as_deref()).await.is_err() {
+            return 0;
+        }
         let (timeout_ms, loss) = match archives.restore(Target::Latest).await {
             Ok(latest) => (longest_timeout_ms(&latest.state), latest.loss),
             Err(error) => (0, Some(error.to_string())),
@@ -113,14 +121,18 @@ impl Source {
         if !is_single(from).await.map_err(failed)? {
             let store = Store::open(from).map_err(failed)?;
             let mut archives = Archives::open(&store, &progress).await.map_err(failed)?;
+            // A later restore of another history must find the record of this one.
+            let stores = archives.stores();
+            let chosen = archives.choose(self.history.as_deref()).await;
+            chosen.map_err(failed)?;
             let restored = archives.restore(target).await;
             for flaw in archives.flaws() {
                 note(format!("warning: {flaw}"));
             }
-            return Ok((restored.map_err(failed)?, archives.stores()));
+            return Ok((restored.map_err(failed)?, stores));
         }
         let state = load(from, &progress).await.map_err(failed)?;
-        if target != Target::Latest {
+        if target != Target::Latest || self.history.is_some() {
             let text =
                 "a single backup contains one moment: give the directory with regular backups";
             return Err(Failure::configuration(text));

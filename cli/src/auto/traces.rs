@@ -84,10 +84,10 @@ impl<'a> Backups<'a> {
         Ok(())
     }
 
-    /// Adds the traces among the backups. Returns the last state in the archives of `replace`.
+    /// Adds the traces among the backups. Returns the last state in the archives to replace.
     async fn search(
         &self,
-        replace: Option<ClusterId>,
+        instructions: &Instructions,
         traces: &mut Traces,
     ) -> Result<Option<State>, Failure> {
         match self.note().await? {
@@ -98,12 +98,20 @@ impl<'a> Backups<'a> {
         let directories = self.store.directories().await.map_err(failed)?;
         let clusters = Vec::from_iter(directories.iter().filter_map(|name| name.parse().ok()));
         traces.has_backups = !clusters.is_empty();
-        let Some(cluster) = replace.filter(|cluster| clusters.contains(cluster)) else {
+        let Some(cluster) = instructions.replace.filter(|it| clusters.contains(it)) else {
             return Ok(None);
         };
         let store = Store::open(&self.directory.join(cluster.to_string())).map_err(failed)?;
         let progress = progress("read");
         let mut archives = Archives::open(&store, &progress).await.map_err(failed)?;
+        // The operator can give up backups with several histories, but their zxids must not repeat.
+        let chosen = archives.choose(None).await;
+        traces.archived_zxid = archives.known_zxid();
+        if chosen.is_err() && instructions.restore.is_some() {
+            // The operator has chosen the state, so only the zxids of these histories matter.
+            return Ok(None);
+        }
+        chosen.map_err(failed)?;
         let Restored {
             state,
             known_zxid,
@@ -147,7 +155,7 @@ pub(super) async fn search(
     // The memory may not suffice for two states, so its own is read again if it is the later one.
     let own_end = rescue(&mut traces).as_ref().map(end);
     let archived = match Backups::open(config, instructions) {
-        Ok(Some(backups)) => backups.search(instructions.replace, &mut traces).await,
+        Ok(Some(backups)) => backups.search(instructions, &mut traces).await,
         other => other.map(|_| None),
     };
     let archived = archived.unwrap_or_else(|failure| {

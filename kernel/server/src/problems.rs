@@ -20,6 +20,8 @@ pub enum ProblemKind {
     LogOutput,
     /// A regular backup or the archived log cannot be written.
     BackupStore,
+    /// The backups contain another history of this cluster.
+    OtherHistory,
     /// The cluster has lost its backups, a port or another service. Only the leader reports it.
     LostService,
     /// The cluster lacks voters, or a replacement is incomplete.
@@ -97,9 +99,10 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 38] = [
+    pub(crate) const ALL: [Self; 40] = [
         Self::LogOutput,
         Self::BackupStore,
+        Self::OtherHistory,
         Self::LostService,
         Self::Voters,
         Self::History,
@@ -145,6 +148,7 @@ impl ProblemKind {
         match self {
             Self::LogOutput => "log-output",
             Self::BackupStore => "backup-store",
+            Self::OtherHistory => "other-history",
             Self::LostService => "lost-service",
             Self::Voters => "voters",
             Self::History => "history",

@@ -303,6 +303,7 @@ fn create_execution(
         sockets: Default::default(),
         refused_snapshots: Arc::default(),
         last_backup: LastBackup::default(),
+        leader_commit: Arc::default(),
         elections: crate::views::Elections::default(),
         keys: crate::views::ServerKeys::default(),
         problems,

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use folkmoot_e2e::{Address, Cli, Cluster, Process, Ran, wait_until};
 use serde_json::Value;
 
+use crate::histories::copy;
 use crate::support::{wait_for_archive, words};
 
 const WAITS: &str = "this server has no cluster yet";
@@ -418,6 +419,41 @@ fn r61_a_new_cluster_has_what_only_the_archive_has_and_a_damaged_volume_does_not
     assert_ne!(fleet.healthy(), first);
     assert_eq!(fleet.cli().value("/late"), "kept");
     fleet.cli().run_ok(&words("member join g --id a -- true"));
+}
+
+#[test]
+fn r80_only_the_operator_chooses_between_histories() {
+    let mut fleet = Fleet::new(1);
+    fleet.start(&[1], &[]);
+    let first = fleet.healthy();
+    fleet.stop(&[1]);
+    copy(&fleet.volume(1), &fleet.volume(2));
+    fleet.start(&[1], &[]);
+    fleet.healthy();
+    let backups = fleet.authority.folder().join("backups").join(&first);
+    let backups = backups.display().to_string();
+    wait_for_archive(&fleet.cli(), &backups, fleet.write("/undone"));
+    fleet.lose(&[1]);
+    fs::rename(fleet.volume(2), fleet.volume(1)).unwrap();
+    fleet.start(&[1], &[]);
+    fleet.reports("other-history", true);
+    let later = fleet.write("/later");
+    wait_for_archive(
+        &fleet.cli(),
+        &format!("{backups}/history-2-server-1"),
+        later,
+    );
+    fleet.lose(&[1]);
+
+    let replace = format!("auto.replace='{first}'");
+    fleet.start(&[1], &[&replace]);
+    fleet.waits(1, "several histories");
+    fleet.stop(&[1]);
+    let restore = format!("auto.restore={{from='{backups}',history='server-1'}}");
+    fleet.start(&[1], &[&replace, &restore]);
+    assert_ne!(fleet.healthy(), first);
+    assert_eq!(fleet.cli().value("/undone"), "kept");
+    assert!(fleet.write("/later") > later);
 }
 
 #[test]

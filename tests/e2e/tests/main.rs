@@ -22,6 +22,7 @@ mod former_leases;
 mod go;
 mod grants;
 mod groups;
+mod histories;
 mod hosts;
 mod http;
 mod jobs;

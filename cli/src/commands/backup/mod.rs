@@ -38,6 +38,9 @@ pub(crate) enum Backup {
         /// File or URL that `backup create` has written, or the directory with the regular backups
         /// of the servers.
         file: PathBuf,
+        /// History to check, if the regular backups have several. The error lists their names.
+        #[arg(long, value_name = "NAME")]
+        history: Option<String>,
     },
     /// Copy the state from the data of a stopped server, which is only read. Only for clusters that
     /// have lost their majority: the latest writes can be missing.
@@ -62,7 +65,9 @@ struct Verified {
 pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result<(), Failure> {
     let summary = match command {
         Backup::Create { file } => summary(&file, &create(global, &file).await?),
-        Backup::Verify { file } => return print_verified(&file, out).await,
+        Backup::Verify { file, history } => {
+            return print_verified(&file, history.as_deref(), out).await;
+        }
         Backup::Rescue { config, file } => rescue(&config, &file)?,
     };
     out.print(&format!("Wrote {}", describe(&summary)), &summary)
@@ -75,8 +80,8 @@ fn describe(summary: &Summary) -> String {
     format!("{file}: {nodes} nodes as of zxid {zxid}{size}")
 }
 
-async fn print_verified(file: &Path, out: Output) -> Result<(), Failure> {
-    let (state, logged) = verify(file).await.map_err(failed)?;
+async fn print_verified(file: &Path, history: Option<&str>, out: Output) -> Result<(), Failure> {
+    let (state, logged) = verify(file, history).await.map_err(failed)?;
     let (time, bound) = match logged {
         Some(time) => (time.to_rfc3339_opts(SecondsFormat::Millis, true), ""),
         None => (time_text(state.last_write()), " or later"),
@@ -98,12 +103,16 @@ async fn print_verified(file: &Path, out: Output) -> Result<(), Failure> {
 }
 
 /// Returns the latest state, and the time of its last transaction if the log has it.
-async fn verify(location: &Path) -> Result<(State, Option<DateTime<Utc>>), BackupError> {
+async fn verify(
+    location: &Path,
+    history: Option<&str>,
+) -> Result<(State, Option<DateTime<Utc>>), BackupError> {
     let progress = progress("read");
     if is_single(location).await? {
         return Ok((load(location, &progress).await?, None));
     }
     let mut archives = Archives::open(&Store::open(location)?, &progress).await?;
+    archives.choose(history).await?;
     let restored = archives.verify().await?;
     Ok((restored.state, restored.time))
 }

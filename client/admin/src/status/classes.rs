@@ -58,6 +58,7 @@ const TABLE: &[(&str, Row)] = &[
     ("name-server", Row::Operator),
     ("open-files", Row::Operator),
     ("other-cluster", Row::Operator),
+    ("other-history", Row::Operator),
     ("packet-loss", Row::Operator),
     ("setting", Row::Operator),
     ("slow-commits", Row::Operator),

@@ -58,6 +58,25 @@ pub enum BackupError {
         store: String,
         clusters: Vec<String>,
     },
+    /// The archives contradict each other (rule R80).
+    #[error(
+        "{store} contains several histories of one cluster, which was reset to old copies, installed \
+         again or cloned: choose one with --history, or with auto.restore.from and auto.restore.history: {}",
+        histories.join(", ")
+    )]
+    SeveralHistories {
+        store: String,
+        histories: Vec<String>,
+    },
+    #[error(
+        "{name} does not name one history in {store}: choose one of these: {}",
+        histories.join(", ")
+    )]
+    NoSuchHistory {
+        store: String,
+        name: String,
+        histories: Vec<String>,
+    },
     /// The record of the last restore is damaged.
     #[error("{file} contains no zxid")]
     NoZxid { file: String },

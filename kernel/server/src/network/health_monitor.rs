@@ -11,6 +11,7 @@ use folkmoot_replication::clock::ActiveClock;
 use folkmoot_replication::consensus::Consensus;
 use folkmoot_replication::health::{Health, Symptoms, Verdict};
 
+use super::leader_commit::{LeaderCommit, Sample};
 use crate::error::RunError;
 use crate::peers::dial::Peers;
 use crate::peers::memory_reports::{MemoryReports, REPORT_EVERY_MS};
@@ -35,6 +36,7 @@ pub(super) struct HealthMonitor {
     room_due: Tick,
     /// Set once this process has applied all that it knows to be committed.
     has_state: bool,
+    leader_commit: LeaderCommit,
     /// The same for all that the leader has reported.
     is_level: bool,
     /// The same once it has also had all plugins that are in use.
@@ -59,6 +61,7 @@ impl HealthMonitor {
             published: Verdict::default(),
             room_due: clock.now(),
             has_state: false,
+            leader_commit: LeaderCommit::default(),
             is_level: false,
             has_loaded: false,
             services,
@@ -95,6 +98,18 @@ impl HealthMonitor {
         let of_leader = status
             .leader
             .and_then(|leader| self.health.peers.fitness(leader, now));
+        let reported = match status.leader == Some(self.own) {
+            true => Some(status.commit_index),
+            false => of_leader.map(|report| report.commit),
+        };
+        if let Some(commit) = self.leader_commit.observe(Sample {
+            term: status.term,
+            log_end: (consensus.log_end().0, status.last_index),
+            commit: status.commit_index,
+            reported,
+        }) {
+            self.services.leader_commit.get_or_init(|| commit);
+        }
         let is_current = |report: Fitness| report.serves && executed.applied_index >= report.commit;
         if status.leader == Some(self.own) || of_leader.is_some_and(is_current) {
             // It may have caught up from the log of another leader.

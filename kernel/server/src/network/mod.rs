@@ -7,6 +7,7 @@ mod certificates;
 mod ensemble;
 mod further_files;
 mod health_monitor;
+mod leader_commit;
 mod metrics;
 mod operator;
 mod reports;

@@ -7,10 +7,10 @@ mod queue;
 pub(crate) mod state_access;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, OnceLock};
 
-use folkmoot_proto::ServerId;
+use folkmoot_proto::{LogIndex, ServerId};
 use folkmoot_storage::LogService;
 use tokio::sync::watch;
 
@@ -53,6 +53,8 @@ pub(crate) struct Services {
     /// The incoming snapshots in a row for which the memory was too small.
     pub(crate) refused_snapshots: Arc<AtomicU32>,
     pub(crate) last_backup: LastBackup,
+    /// The leader's commit index, some time after this server's start. No earlier commit exceeds it.
+    pub(crate) leader_commit: Arc<OnceLock<LogIndex>>,
     pub(crate) elections: Elections,
     pub(crate) keys: ServerKeys,
     pub(crate) problems: Problems,
@@ -148,6 +150,7 @@ pub(crate) mod tests {
                 sockets: SharedPool::default(),
                 refused_snapshots: Arc::default(),
                 last_backup: LastBackup::default(),
+                leader_commit: Arc::default(),
                 elections: Elections::default(),
                 keys: ServerKeys::default(),
                 problems: Problems::default(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use folkmoot_proto::LogIndex;
 use folkmoot_proto::entry::Entry;
 use folkmoot_replication::consensus::ConsensusEvent;
 use tokio::sync::{Notify, mpsc, watch};
@@ -28,6 +29,9 @@ pub(crate) struct Queue {
     entries: mpsc::UnboundedReceiver<Vec<Entry>>,
     waiting: Arc<Waiting>,
     running: watch::Receiver<()>,
+    /// Entries that the writer has taken, and must take again.
+    returned: Vec<Entry>,
+    last_taken: LogIndex,
 }
 
 /// The entries in the queue.
@@ -58,6 +62,8 @@ impl LogFeed {
             entries,
             waiting,
             running,
+            returned: Vec::new(),
+            last_taken: LogIndex::ZERO,
         };
         (feed, queue)
     }
@@ -91,15 +97,26 @@ impl Queue {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.returned.is_empty() && self.entries.is_empty()
+    }
+
+    /// Returns the last entry that was ever taken.
+    pub(crate) const fn last_taken(&self) -> LogIndex {
+        self.last_taken
+    }
+
+    /// Puts entries back at the front.
+    pub(crate) fn put_back(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        self.returned.splice(..0, entries);
     }
 
     /// Waits for entries, and takes all of them. Returns none after the last ones. Cancel safe.
     pub(crate) async fn receive(&mut self) -> Option<Vec<Entry>> {
-        let mut entries = self.entries.recv().await?;
-        (self.waiting.bytes).fetch_sub(bytes(&entries), Ordering::Relaxed);
-        entries.extend(self.take().0);
-        Some(entries)
+        if self.returned.is_empty() {
+            self.returned = self.entries.recv().await?;
+            (self.waiting.bytes).fetch_sub(bytes(&self.returned), Ordering::Relaxed);
+        }
+        Some(self.take().0)
     }
 
     /// Takes the waiting entries. Also returns whether they are the last ones.
@@ -112,6 +129,10 @@ impl Queue {
             }
         };
         (self.waiting.bytes).fetch_sub(bytes(&entries), Ordering::Relaxed);
+        entries.splice(..0, std::mem::take(&mut self.returned));
+        if let Some(last) = entries.last() {
+            self.last_taken = self.last_taken.max(last.index);
+        }
         (entries, end == mpsc::error::TryRecvError::Disconnected)
     }
 

@@ -4,8 +4,8 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use folkmoot_proto::entry::Entry;
-use folkmoot_proto::{LogIndex, Zxid, frame};
-use xxhash_rust::xxh3::xxh3_64;
+use folkmoot_proto::{LogIndex, ServerId, Zxid, frame};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The first line of a part of the log.
 const LOG_HEADER: &[u8] = b"folkmoot log 1\n";
@@ -19,6 +19,42 @@ const ENTRY_BYTES_MIN: usize = size_of::<rkyv::Archived<Entry>>();
 fn parse_index(digits: &str) -> Option<LogIndex> {
     let index: i64 = digits.parse().ok().filter(|_| digits.len() == 20)?;
     u64::try_from(index).ok().map(LogIndex)
+}
+
+/// The name of the directory with a server's archive of one history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ArchiveName {
+    pub(crate) server: ServerId,
+    /// Counts from 1, for each server on its own.
+    pub(crate) history: u32,
+}
+
+impl ArchiveName {
+    pub(crate) const fn first(server: ServerId) -> Self {
+        Self { server, history: 1 }
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let (history, server) = match name.strip_prefix("history-") {
+            Some(rest) => rest.split_once('-')?,
+            None => ("1", name),
+        };
+        Some(Self {
+            server: ServerId(server.strip_prefix("server-")?.parse().ok()?),
+            history: history.parse().ok()?,
+        })
+    }
+}
+
+impl std::fmt::Display for ArchiveName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.history {
+            1 => write!(f, "server-{}", self.server),
+            // Earlier releases mix all directories that begin with `server-`. They take this one for
+            // another cluster, and ask the operator to choose.
+            history => write!(f, "history-{history}-server-{}", self.server),
+        }
+    }
 }
 
 /// The name of a regular backup.
@@ -86,17 +122,59 @@ pub(crate) fn log_file<'a>(writes: impl IntoIterator<Item = &'a Bytes>) -> Bytes
     file.freeze()
 }
 
-/// Encodes entries for a part of the log: a hash and the length of what follows, both in 8 bytes,
-/// and the entries.
+/// Encodes a write without a link, as releases up to 0.1.2 do.
+#[cfg(test)]
 pub(crate) fn encode_entries(entries: &Vec<Entry>) -> Bytes {
-    let Ok(content) = frame::to_bytes(entries) else {
+    encode_write(None, entries).1
+}
+
+/// Encodes entries for a part of the log: a hash and the length of what follows, both in 8 bytes,
+/// any link to the `previous` write, and the entries. Also returns the hash, which covers the link.
+///
+/// Earlier releases skip the link, because `rkyv` reads from the end. Its 16 bytes keep the alignment.
+pub(crate) fn encode_write(previous: Option<u64>, entries: &Vec<Entry>) -> (u64, Bytes) {
+    let Ok(encoded) = frame::to_bytes(entries) else {
         panic!("entries that are in the log can be encoded");
     };
+    let mut content = Vec::with_capacity(16 + encoded.len());
+    if let Some(previous) = previous {
+        content.put_u64_le(previous);
+        content.put_u64_le(xxh3_64_with_seed(&encoded, previous));
+    }
+    content.put_slice(&encoded);
+    let hash = xxh3_64(&content);
     let mut out = BytesMut::with_capacity(16 + content.len());
-    out.put_u64_le(xxh3_64(&content));
+    out.put_u64_le(hash);
     out.put_u64_le(content.len() as u64);
     out.put_slice(&content);
-    out.freeze()
+    (hash, out.freeze())
+}
+
+/// Returns the hash of the previous write, if the content of a write begins with a link. A fixed mark
+/// would not show that, because a write without a link can begin with a client's data.
+fn link_in(content: &[u8]) -> Option<u64> {
+    let (previous, rest) = content.split_first_chunk()?;
+    let (check, encoded) = rest.split_first_chunk()?;
+    let previous = u64::from_le_bytes(*previous);
+    (xxh3_64_with_seed(encoded, previous) == u64::from_le_bytes(*check)).then_some(previous)
+}
+
+/// An intact write, as a part of the chain of hashes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Write {
+    pub(crate) first: LogIndex,
+    /// The entry after its last one.
+    pub(crate) next: LogIndex,
+    pub(crate) hash: u64,
+    /// The hash of the write that ends before `first`. None after a gap, and from earlier releases.
+    pub(crate) previous: Option<u64>,
+}
+
+impl Write {
+    /// Returns whether it was written after other entries than those of `before`.
+    pub(crate) fn breaks_chain(&self, before: &Self) -> bool {
+        before.next == self.first && self.previous.is_some_and(|hash| hash != before.hash)
+    }
 }
 
 /// The content of a file of the log.
@@ -104,6 +182,7 @@ pub(crate) fn encode_entries(entries: &Vec<Entry>) -> Bytes {
 pub(crate) struct DecodedLog {
     /// The entries of all intact writes, in order.
     pub(crate) entries: Vec<Entry>,
+    pub(crate) writes: Vec<Write>,
     pub(crate) is_intact: bool,
     /// No entry in the file is later, damaged ones included. None if its end is missing.
     pub(crate) last_max: Option<LogIndex>,
@@ -133,8 +212,15 @@ pub(crate) fn decode_log(first: LogIndex, file: &[u8]) -> DecodedLog {
             content_if_intact.and_then(|bytes| frame::from_bytes::<Vec<Entry>>(bytes).ok());
         match written.filter(|written| written.first().is_some_and(|first| first.index >= next)) {
             Some(written) => {
+                let first = written.first().map_or(next, |first| first.index);
                 log.entries.extend(written);
                 next_max = log.entries.last().map_or(0, |last| last.index.next().0);
+                log.writes.push(Write {
+                    first,
+                    next: LogIndex(next_max),
+                    hash,
+                    previous: link_in(content),
+                });
             }
             None => {
                 log.is_intact = false;

@@ -11,23 +11,27 @@ use tokio::sync::{Mutex, Notify, watch};
 
 use super::backups::{KeptBackups, LIST};
 use super::files::{BackupName, LogName};
-use super::log::{Log, LogProgress};
+use super::log::{Ended, Log, LogProgress};
+use super::place::Place;
 use crate::config::{Backups, ServerConfig};
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
 use crate::services::state_access::{StateAccess, StateRequest};
-use crate::store::{LogFeed, Queue, Reporter, Store, StoreError, Waiting, supervise};
+use crate::store::{LogFeed, Queue, Reporter, Store, Waiting, supervise};
 
 /// The longest pause of the log after a raise of the permitted session timeout.
 const RAISE_WITHIN: Duration = Duration::from_millis(500);
+
+const OPEN: &str = "open the archive";
 
 /// Keeps the archive of one server.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     config: Backups,
-    /// The directory of the cluster, and that of this server in it.
-    directories: [String; 2],
+    cluster: ClusterId,
+    /// The server's data directory.
+    data: PathBuf,
     services: Services,
     reporter: Reporter,
     queue: Queue,
@@ -42,6 +46,8 @@ pub(super) struct Shared {
     pub(super) log_files: std::sync::Mutex<BTreeSet<LogIndex>>,
     /// Signals that the store works again after a failure, in which it may have lost its files.
     pub(super) recovered: Notify,
+    /// Signals that the log has a file beyond those that this process has written.
+    pub(super) overtaken: Notify,
     /// Held for deletions in the log. During a merge, a file has more entries than the name of the
     /// next one shows.
     pub(super) deleting: Mutex<()>,
@@ -55,6 +61,7 @@ impl Shared {
             log: watch::Sender::default(),
             log_files: std::sync::Mutex::default(),
             recovered: Notify::new(),
+            overtaken: Notify::new(),
             deleting: Mutex::new(()),
         }
     }
@@ -73,6 +80,9 @@ impl Shared {
         let names = self.reporter.attempt(LIST, 0, list).await?.files;
         for log in names.iter().filter_map(|name| LogName::parse(name)) {
             needed.remove(&log.first);
+            if log.first > self.log.borrow().next {
+                self.overtaken.notify_one();
+            }
         }
         // A loss counts once, and is a gap from then on. Otherwise a server whose state stays
         // behind its archive would write the same backup again and again.
@@ -108,7 +118,8 @@ impl Keeper {
         let (feed, queue) = LogFeed::new();
         let keeper = Self {
             config: config.backups.clone()?,
-            directories: [cluster.to_string(), format!("server-{}", services.server)],
+            cluster,
+            data: config.data.clone(),
             services: services.clone(),
             reporter: reporter(services.problems.clone()),
             queue,
@@ -126,31 +137,59 @@ impl Keeper {
 
     /// Writes backups and the log, until the last entry is written.
     async fn keep(&mut self) {
-        let [cluster, server] = &self.directories;
-        let open = async || {
-            let directory = PathBuf::from(&self.config.directory);
-            let store = Store::open_aside(directory).await?;
-            let store = store.directory(cluster).directory(server);
-            store.create().await?;
-            store.delete_partial().await?;
-            Ok::<_, StoreError>(store)
-        };
-        let store = self.reporter.insist("open the archive", 0, open).await;
+        let open = async || Store::open_aside(PathBuf::from(&self.config.directory)).await;
+        let store = self.reporter.insist(OPEN, 0, open).await;
+        let cluster = store.directory(&self.cluster.to_string());
+        let (server, problems) = (self.services.server, self.services.problems.clone());
+        let mut place = Place::find(cluster, server, &self.data, self.reporter.clone()).await;
+        loop {
+            let store = place.store();
+            let ended = tokio::select! {
+                ended = self.keep_in(store.clone()) => ended,
+                () = place.report_others(&problems) => Ended::Stopped,
+            };
+            match ended {
+                Ended::Stopped => return,
+                Ended::OtherWriter => tracing::warn!("another process writes to {store}"),
+                Ended::OtherHistory(proof) => {
+                    tracing::error!("{store} has another history of this cluster: {proof}");
+                    place.fork().await;
+                }
+            }
+        }
+    }
+
+    /// Continues the archive in `store`, if it has this server's history.
+    async fn keep_in(&mut self, store: Store) -> Ended {
+        let create = async || store.create().await;
+        self.reporter.insist(OPEN, 0, create).await;
         let shared = Shared::new(store, self.reporter.clone());
+        let services = &self.services;
         let every = Duration::from_millis(self.config.log_every_ms.get().into());
-        let log = Log::new(&shared, every, || self.services.view.status().applied_index);
-        let (state, waiting) = (self.services.state(), self.queue.waiting());
+        let mut log = Log::new(&shared, every, || services.view.status().applied_index);
+        let tail = log.open().await;
+        let last = &services.last_backup;
+        last.set(tail.backup.map(|backup| backup.at.into()));
+        let leader_commit = || services.leader_commit.get().copied();
+        if let Err(ended) = log.catch_up(&tail, &mut self.queue, leader_commit).await {
+            return ended;
+        }
+        drop(tail);
+        let clean = async || shared.store.delete_partial().await;
+        self.reporter.insist(OPEN, 0, clean).await;
+        let (state, waiting) = (services.state(), self.queue.waiting());
         let backups = KeptBackups {
             shared: &shared,
             config: &self.config,
             state: &state,
-            last: &self.services.last_backup,
+            last,
             waiting: self.queue.waiting(),
         };
         tokio::select! {
-            () = log.keep(&mut self.queue) => {}
-            () = backups.keep() => {}
-            () = hurry_raises(&state, &waiting), if every > RAISE_WITHIN => {}
+            ended = log.keep(&mut self.queue) => ended,
+            () = shared.overtaken.notified() => Ended::OtherWriter,
+            () = backups.keep() => Ended::Stopped,
+            () = hurry_raises(&state, &waiting), if every > RAISE_WITHIN => Ended::Stopped,
         }
     }
 }

@@ -2,11 +2,15 @@
 //! state as of any transaction of the period for which backups are kept.
 //!
 //! An archive is a directory of its own for each server, so that servers never write the same file.
+//! It contains one history: a server whose log contradicts it begins another directory (rule R80).
 
 mod backups;
+mod choice;
 mod files;
+mod history;
 mod keeper;
 mod log;
+mod place;
 mod reader;
 mod restore;
 mod restores;

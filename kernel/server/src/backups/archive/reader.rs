@@ -1,13 +1,13 @@
 //! Finds the archives of a cluster, and reads their files while servers may still write them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use chrono::SecondsFormat;
+use chrono::{DateTime, SecondsFormat, Utc};
 use folkmoot_core::state::State;
-use folkmoot_proto::LogIndex;
 use folkmoot_proto::entry::Entry;
+use folkmoot_proto::{LogIndex, WallTime, Zxid};
 
-use super::files::{BackupName, DecodedLog, LogName, decode_log};
+use super::files::{ArchiveName, BackupName, DecodedLog, LogName, Write, decode_log};
 use crate::backups::download::download_backup;
 use crate::backups::file::BackupError;
 use crate::store::{Listing, Progress, Store};
@@ -15,23 +15,35 @@ use crate::store::{Listing, Progress, Store};
 /// The directories below a store that are searched: those of clusters, and of their servers.
 const DEPTH: usize = 2;
 
-/// The archives of the servers of one cluster. They all contain the same committed log.
+/// The archives of the servers of one cluster. Those of one history contain the same committed log.
 pub struct Archives<'a> {
     pub(super) store: Store,
     pub(super) archives: Vec<Archive<'a>>,
     /// The errors of directories that can contain further archives.
     pub(super) unlisted: Vec<String>,
+    /// Whether the archives were compared, and those of other histories dropped.
+    pub(super) is_one_history: bool,
+    /// The highest zxid at the end of any archive, also of a dropped one.
+    pub(super) known_zxid: Zxid,
 }
 
 /// The archive of one server.
 pub(super) struct Archive<'a> {
     pub(super) store: Store,
+    /// The name of its directory.
+    pub(super) name: String,
     cluster: String,
     /// In the order of the log.
     pub(super) backups: Vec<BackupName>,
     pub(super) logs: Vec<LogName>,
     /// The files that were read, by name, and what is wrong with each.
     pub(super) checked: BTreeMap<String, Option<String>>,
+    /// The hashes of the states in the backups that were loaded.
+    pub(super) state_hashes: BTreeMap<BackupName, u64>,
+    /// The writes that were read, by the entry after their last one.
+    writes: BTreeMap<LogIndex, Write>,
+    /// The entries that were written after other entries than those before them in the archive.
+    pub(super) breaks: BTreeSet<LogIndex>,
     /// The file of the log that was read last. It has no content if it is unreadable.
     current: Option<(LogName, DecodedLog)>,
     /// The entry for which the files were last listed again.
@@ -51,6 +63,8 @@ impl<'a> Archives<'a> {
             store: store.clone(),
             archives: Vec::new(),
             unlisted: Vec::new(),
+            is_one_history: false,
+            known_zxid: Zxid::ZERO,
         };
         let mut directories = vec![(store.clone(), String::new(), 0)];
         while let Some((store, cluster, depth)) = directories.pop() {
@@ -70,7 +84,8 @@ impl<'a> Archives<'a> {
                 let names = listing.directories.iter().rev();
                 for name in names.filter(|name| *name != "lost+found") {
                     // The directories of servers are in that of their cluster.
-                    let is_server = name.starts_with("server-");
+                    let is_server =
+                        name.starts_with("server-") || ArchiveName::parse(name).is_some();
                     let cluster = if is_server { &cluster } else { name };
                     directories.push((store.directory(name), cluster.clone(), depth + 1));
                 }
@@ -92,7 +107,7 @@ impl<'a> Archives<'a> {
         let mut clusters: Vec<_> = clusters.into_iter().collect();
         clusters.sort_by_key(|(_, times)| times.iter().max().copied());
         let describe = |(cluster, times): &(&String, Vec<_>)| {
-            let show = |at: &chrono::DateTime<_>| at.to_rfc3339_opts(SecondsFormat::Secs, true);
+            let show = |at: &DateTime<_>| at.to_rfc3339_opts(SecondsFormat::Secs, true);
             match times.iter().min().zip(times.iter().max()) {
                 Some((first, last)) => {
                     format!("{cluster} (backups from {} to {})", show(first), show(last))
@@ -123,18 +138,27 @@ impl<'a> Archives<'a> {
             .iter()
             .flat_map(|archive| archive.checked.values());
         let all = self.unlisted.iter().chain(files.flatten());
-        all.cloned().collect()
+        let breaks = self.archives.iter().flat_map(|archive| {
+            let indexes = archive.breaks.iter();
+            indexes.map(|index| archive.describe_break(*index))
+        });
+        all.cloned().chain(breaks).collect()
     }
 }
 
 impl<'a> Archive<'a> {
     fn new(store: Store, cluster: String, listing: &Listing, progress: Progress<'a>) -> Self {
+        let path = store.to_string();
         let mut archive = Self {
             store,
+            name: path.rsplit('/').next().unwrap_or_default().to_owned(),
             cluster,
             backups: Vec::new(),
             logs: Vec::new(),
             checked: BTreeMap::new(),
+            state_hashes: BTreeMap::new(),
+            writes: BTreeMap::new(),
+            breaks: BTreeSet::new(),
             current: None,
             listed_for: None,
             progress,
@@ -171,6 +195,7 @@ impl<'a> Archive<'a> {
                 let position = state.position();
                 if (position.index, position.zxid) == (backup.index, backup.zxid) {
                     self.checked.insert(name, None);
+                    self.state_hashes.insert(backup, state.state_hash());
                     return Some(state);
                 }
                 let file = self.store.name_of(&name);
@@ -211,9 +236,32 @@ impl<'a> Archive<'a> {
                 }
             };
             self.checked.insert(name, flaw);
+            self.check_chain(log, &file.writes);
             self.current = Some((log, file));
         }
         self.current.as_ref().map(|(_, file)| file)
+    }
+
+    /// Checks the links of a file's writes, within it and to the files that were read before.
+    fn check_chain(&mut self, log: LogName, writes: &[Write]) {
+        let mut before = self.writes.get(&log.first).copied();
+        for write in writes {
+            if before.is_some_and(|before| write.breaks_chain(&before)) {
+                self.breaks.insert(write.first);
+            }
+            before = Some(*write);
+            // After damage, a later file has the same entries in other writes, and the chain follows it.
+            if self.log_with(LogIndex(write.next.0.saturating_sub(1))) == Some(log) {
+                self.writes.insert(write.next, *write);
+            }
+        }
+    }
+
+    pub(super) fn describe_break(&self, index: LogIndex) -> String {
+        format!(
+            "{} continues with another history at entry {index}",
+            self.store
+        )
     }
 
     /// Returns the last file that begins at or before an entry.
@@ -243,4 +291,11 @@ impl<'a> Archive<'a> {
             self.list_again().await;
         }
     }
+}
+
+pub(super) fn time(at: WallTime) -> DateTime<Utc> {
+    let millis = i64::try_from(at.0).ok();
+    millis
+        .and_then(DateTime::from_timestamp_millis)
+        .unwrap_or(DateTime::<Utc>::MAX_UTC)
 }

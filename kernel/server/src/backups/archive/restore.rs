@@ -7,10 +7,10 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use folkmoot_core::state::State;
 use folkmoot_proto::batch::Batch;
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::{LogIndex, WallTime, Zxid};
+use folkmoot_proto::{LogIndex, Zxid};
 
 use super::files::BackupName;
-use super::reader::{Archive, Archives};
+use super::reader::{Archive, Archives, time};
 use crate::backups::file::BackupError;
 
 /// The last transaction to restore.
@@ -31,7 +31,7 @@ pub struct Restored {
     pub time: Option<DateTime<Utc>>,
     /// The reason the state is, or can be, older than the target.
     pub loss: Option<String>,
-    /// The highest zxid that was seen in the archives, also after the target.
+    /// The highest zxid that was seen in the archives, also after the target and in other histories.
     pub known_zxid: Zxid,
 }
 
@@ -93,21 +93,16 @@ impl Target {
     }
 }
 
-fn time(at: WallTime) -> DateTime<Utc> {
-    let millis = i64::try_from(at.0).ok();
-    millis
-        .and_then(DateTime::from_timestamp_millis)
-        .unwrap_or(DateTime::<Utc>::MAX_UTC)
-}
-
 impl Archives<'_> {
     /// Loads the state as of `target`, or the latest one before it that the archives permit. It
     /// begins with the newest backup that loads, and continues with the log of any archive.
     ///
     /// # Errors
     ///
-    /// No backup from before the target can be loaded, or the log contradicts it.
+    /// No backup from before the target can be loaded, or the log contradicts it. Or there are several
+    /// histories, and none was [chosen](Self::choose).
     pub async fn restore(&mut self, target: Target) -> Result<Restored, BackupError> {
+        self.choose(None).await?;
         let mut backups = Vec::new();
         for (number, archive) in self.archives.iter().enumerate() {
             let suitable = archive
@@ -118,7 +113,9 @@ impl Archives<'_> {
         }
         backups.sort_by_key(|(backup, _)| Reverse((target.prefers(backup), backup.index)));
         let all = self.archives.iter().flat_map(|archive| &archive.backups);
-        let known_zxid = all.map(|backup| backup.zxid).max().unwrap_or_default();
+        let known_zxid = all
+            .map(|backup| backup.zxid)
+            .fold(self.known_zxid, Ord::max);
         let mut best: Option<Restored> = None;
         for (backup, number) in backups {
             // Only a backup after the gap at which the log has ended can lead further.
@@ -168,6 +165,13 @@ impl Archives<'_> {
             for archive in &mut self.archives {
                 if archive.follow(restored, target).await? {
                     return Ok(true);
+                }
+                // Another archive can continue with the wrong side of the break.
+                if archive
+                    .breaks
+                    .contains(&restored.state.position().index.next())
+                {
+                    return Ok(false);
                 }
             }
             if restored.state.position().index == before {
@@ -252,6 +256,9 @@ impl Archive<'_> {
             };
             restored.known_zxid = restored.known_zxid.max(last.last_zxid);
             for entry in entries {
+                if self.breaks.contains(&entry.index) {
+                    return Ok(false);
+                }
                 let Some(entry) = target.limit(entry)? else {
                     return Ok(true);
                 };
@@ -272,6 +279,9 @@ impl Archive<'_> {
 
     /// Describes a file that has, or can have, entries after `last`, whose zxid is `zxid`.
     async fn later_file(&mut self, last: LogIndex, zxid: Zxid) -> Option<String> {
+        if self.breaks.contains(&last.next()) {
+            return Some(self.describe_break(last.next()));
+        }
         if let Some(backup) = self.backups.last().filter(|backup| backup.zxid > zxid) {
             let file = self.store.name_of(&backup.to_string());
             return Some(format!("{file} is later"));

@@ -1,5 +1,7 @@
 //! Archives in a temporary directory, written by the real writer or file by file.
 
+mod histories;
+
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -16,11 +18,11 @@ use tokio::sync::watch;
 
 use super::files::{BackupName, LogName, decode_log, encode_entries, log_file};
 use super::keeper::{Shared, reporter};
-use super::log::{Log, PART_FILES};
+use super::log::{Ended, Log, PART_FILES};
 use super::{Archives, Target};
 use crate::backups::file::{BackupFile, load_backup_from};
 use crate::problems::Problems;
-use crate::store::{LogFeed, Store, supervise};
+use crate::store::{LogFeed, Queue, Store, supervise};
 
 fn bootstrap() -> Bytes {
     let server = serde_json::json!({"id": 1, "peer_address": "h:1", "client_address": "h:2"});
@@ -340,6 +342,15 @@ fn commit(feed: &LogFeed, index: u64) {
     feed.observe(&ConsensusEvent::Committed { entries });
 }
 
+/// Continues an archive, as a server without a leader does.
+async fn keep(mut log: Log<'_, impl Fn() -> LogIndex>, queue: &mut Queue) -> Ended {
+    let tail = log.open().await;
+    match log.catch_up(&tail, queue, || None).await {
+        Ok(()) => log.keep(queue).await,
+        Err(ended) => ended,
+    }
+}
+
 /// Archives the entries that a server receives in one run, each in a write of its own. Returns
 /// where the log begins: a backup from before that is worthless.
 async fn archive(folder: &Folder, indexes: impl IntoIterator<Item = u64>) -> u64 {
@@ -353,7 +364,7 @@ async fn archive(folder: &Folder, indexes: impl IntoIterator<Item = u64>) -> u64
         }
     };
     let log = Log::new(&shared, Duration::ZERO, || LogIndex::ZERO);
-    tokio::join!(log.keep(&mut queue), server);
+    tokio::join!(keep(log, &mut queue), server);
     shared.log.borrow().begins.0
 }
 
@@ -391,7 +402,7 @@ async fn a_deleted_backup_or_log_after_it_is_found() {
         }
     };
     let log = Log::new(&shared, Duration::ZERO, || LogIndex::ZERO);
-    tokio::join!(log.keep(&mut queue), server);
+    tokio::join!(keep(log, &mut queue), server);
     let log_path = |first: u64| folder.server(1).join(format!("{first:020}-after-gap.log"));
     let last = folder.backup(1, 5);
     for (backup, deleted) in [(1, log_path(1)), (4, log_path(5)), (5, last)] {
@@ -430,7 +441,7 @@ async fn a_gap_at_the_end_of_the_log_is_found() {
     commit(&feed, 1);
     let mut progress = shared.log.subscribe();
     tokio::select! {
-        () = log.keep(&mut queue) => panic!("the server has not stopped"),
+        _ = keep(log, &mut queue) => panic!("the server has not stopped"),
         found = progress.wait_for(|log| log.begins == LogIndex(8)) => assert!(found.is_ok()),
     }
 }
@@ -467,7 +478,7 @@ async fn a_failing_store_is_reported_until_it_works() {
         shared.recovered.notified().await;
     };
     let log = Log::new(&shared, Duration::ZERO, || LogIndex::ZERO);
-    tokio::join!(log.keep(&mut queue), server);
+    tokio::join!(keep(log, &mut queue), server);
     assert!(!problems.list()[0].is_present);
     assert_eq!(folder.archived(), [[2]]);
 }

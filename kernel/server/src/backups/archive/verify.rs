@@ -1,5 +1,6 @@
 //! Checks every file of the archives of a cluster.
 
+use folkmoot_core::state::State;
 use folkmoot_proto::LogIndex;
 
 use super::reader::{Archive, Archives};
@@ -11,13 +12,16 @@ impl Archives<'_> {
     ///
     /// # Errors
     ///
-    /// A file is damaged or unreadable, or an archive lacks entries after its oldest backup.
+    /// A file is damaged or unreadable, or an archive lacks entries after its oldest backup. Or the
+    /// archives have several histories, and none was [chosen](Self::choose).
     pub async fn verify(&mut self) -> Result<Restored, BackupError> {
+        self.choose(None).await?;
         let restored = self.restore(Target::Latest).await;
         let mut gaps = Vec::new();
         for archive in &mut self.archives {
             gaps.extend(archive.gaps().await);
             archive.read_the_rest().await;
+            gaps.extend(archive.unreached_backups().await);
         }
         let mut flaws = self.flaws();
         flaws.append(&mut gaps);
@@ -88,6 +92,48 @@ impl Archive<'_> {
         let in_log = later.into_iter().filter(|index| *index > missing).min();
         let after_backup = self.backups.last().map(|backup| backup.index.next());
         in_log.or(after_backup.filter(|index| *index > missing))
+    }
+
+    /// Describes each backup that differs from the result of the backup and the log before it. This
+    /// finds two histories in the archive of an earlier release too, which has no chain.
+    async fn unreached_backups(&mut self) -> Vec<String> {
+        let backups = Vec::from_iter(self.state_hashes.clone());
+        let (mut flaws, mut reached) = (Vec::new(), None);
+        for (&(earlier, _), &(later, hash)) in backups.iter().zip(backups.iter().skip(1)) {
+            if reached.is_none() {
+                reached = self.load(earlier).await;
+            }
+            let Some(mut state) = reached.take() else {
+                continue;
+            };
+            let is_valid = self.replay(&mut state, later.index).await;
+            let has_gap = is_valid && state.position().index < later.index;
+            let is_equal = (state.position().zxid, state.state_hash()) == (later.zxid, hash);
+            if is_valid && !has_gap && is_equal {
+                reached = Some(state);
+            } else if !has_gap {
+                let file = self.store.name_of(&later.to_string());
+                flaws.push(format!(
+                    "{file} has another history than the files before it"
+                ));
+            }
+        }
+        flaws
+    }
+
+    /// Applies the log up to the entry `last`, or to a gap. Returns whether all entries fit the state.
+    async fn replay(&mut self, state: &mut State, last: LogIndex) -> bool {
+        while state.position().index < last {
+            let entries = self.entries_from(state.position().index.next()).await;
+            if entries.is_empty() {
+                break;
+            }
+            let mut wanted = entries.iter().take_while(|entry| entry.index <= last);
+            if wanted.any(|entry| state.apply_entry(entry).is_err()) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Reads the files that were not needed so far.

@@ -1,0 +1,172 @@
+//! Finds the histories among the archives of a cluster, and keeps the one that the operator chooses.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use chrono::SecondsFormat;
+use folkmoot_proto::Zxid;
+use folkmoot_proto::batch::Batch;
+use folkmoot_proto::entry::{Entry, EntryKind};
+
+use super::files::ArchiveName;
+use super::history::{Relation, TAIL_FILES_MAX, Tail, group};
+use super::reader::{Archive, Archives, time};
+use crate::backups::file::BackupError;
+
+/// The archives that have one history.
+#[derive(Debug)]
+struct History {
+    /// The names of their directories.
+    directories: Vec<String>,
+    /// The end of the longest one, for people.
+    end: String,
+}
+
+impl Archives<'_> {
+    /// Keeps only the history with the directory `name`. Without a name, there must be only one.
+    ///
+    /// # Errors
+    ///
+    /// There is not exactly one such history. The error lists all.
+    pub async fn choose(&mut self, name: Option<&str>) -> Result<(), BackupError> {
+        if self.is_one_history && name.is_none() {
+            return Ok(());
+        }
+        let histories = self.histories().await;
+        let has = |history: &History, name: &str| history.directories.iter().any(|it| it == name);
+        let is_named = |history: &&History| name.is_none_or(|name| has(history, name));
+        if let [chosen] = Vec::from_iter(histories.iter().filter(is_named)).as_slice() {
+            self.archives.retain(|archive| has(chosen, &archive.name));
+            self.is_one_history = true;
+            return Ok(());
+        }
+        let describe = |History { directories, end }: &History| {
+            // The first one is the longest, so no other history contains it.
+            let name = directories.first().map_or("", String::as_str);
+            format!("{name} (ends with {end}; in {})", directories.join(" and "))
+        };
+        let (store, histories) = (self.store.to_string(), histories.iter().map(describe));
+        let histories = histories.collect();
+        Err(match name.map(str::to_owned) {
+            Some(name) => BackupError::NoSuchHistory {
+                store,
+                name,
+                histories,
+            },
+            None => BackupError::SeveralHistories { store, histories },
+        })
+    }
+
+    /// Returns the highest zxid of all histories, once [`Self::choose`] or a restore has read them.
+    #[must_use]
+    pub const fn known_zxid(&self) -> Zxid {
+        self.known_zxid
+    }
+
+    async fn histories(&mut self) -> Vec<History> {
+        let mut archives = Vec::new();
+        for archive in &mut self.archives {
+            let tail = archive.tail().await;
+            self.known_zxid = self.known_zxid.max(tail.last_zxid());
+            archives.push((archive, tail));
+        }
+        archives.sort_by_key(|(_, tail)| Reverse(tail.end()));
+        let mut relations = BTreeMap::new();
+        let (mut rest, mut number) = (archives.as_mut_slice(), 0);
+        while let Some(((longer, longer_tail), others)) = rest.split_first_mut() {
+            for (other, (shorter, tail)) in (number + 1..).zip(others.iter_mut()) {
+                let is_different = are_forks(&longer.name, &shorter.name)
+                    || longer.contradicts_start(shorter).await
+                    || shorter.contradicts_start(longer).await;
+                let relation = match is_different {
+                    true => Relation::Different,
+                    false => tail.relation(longer_tail, &longer.overlap(tail).await),
+                };
+                relations.insert((number, other), relation);
+            }
+            (rest, number) = (others, number + 1);
+        }
+        let relation = |longer, shorter| {
+            let found = relations.get(&(longer, shorter));
+            found.copied().unwrap_or(Relation::Unknown)
+        };
+        let history = |numbers: Vec<usize>| {
+            let members = numbers.iter().filter_map(|number| archives.get(*number));
+            let longest = members.clone().next();
+            History {
+                directories: members.map(|(archive, _)| archive.name.clone()).collect(),
+                end: longest.map_or(String::new(), |(_, tail)| describe_end(tail)),
+            }
+        };
+        let groups = group(archives.len(), relation);
+        groups.into_iter().map(history).collect()
+    }
+}
+
+/// Returns whether two directories are of one server, which begins another one only with a proof.
+fn are_forks(one: &str, other: &str) -> bool {
+    let names = ArchiveName::parse(one).zip(ArchiveName::parse(other));
+    names.is_some_and(|(one, other)| one.server == other.server && one.history != other.history)
+}
+
+fn describe_end(tail: &Tail) -> String {
+    let mut entries = tail.entries().iter();
+    let batch = entries.rfind(|entry| entry.kind == EntryKind::Batch);
+    let batch = batch.and_then(|entry| Batch::decode(&entry.payload).ok());
+    let logged = batch.map(|batch| time(batch.wall_time));
+    let at = logged.max(tail.backup.map(|backup| backup.at));
+    let at = at.map(|at| format!(", at {}", at.to_rfc3339_opts(SecondsFormat::Secs, true)));
+    format!("zxid {}{}", tail.last_zxid(), at.unwrap_or_default())
+}
+
+impl Archive<'_> {
+    async fn tail(&mut self) -> Tail {
+        let mut tail = Tail::new(self.backups.last().copied());
+        for log in self.logs.clone().into_iter().rev().take(TAIL_FILES_MAX) {
+            if let Some(file) = self.read(log).await {
+                tail.prepend(&file.entries);
+            }
+            if tail.is_distinctive() {
+                break;
+            }
+        }
+        tail
+    }
+
+    /// Returns whether this archive contradicts the first transactions of another one. Their ends can
+    /// agree all the same, if a server has continued its archive with another history after a gap.
+    async fn contradicts_start(&mut self, other: &mut Self) -> bool {
+        for log in other.logs.clone().into_iter().take(TAIL_FILES_MAX) {
+            let mut start = Tail::new(None);
+            if let Some(file) = other.read(log).await {
+                start.prepend(&file.entries);
+            }
+            if start.is_distinctive() {
+                let overlap = self.overlap(&start).await;
+                return overlap.iter().any(|entry| start.contradicts(entry));
+            }
+        }
+        false
+    }
+
+    /// Returns the intact entries of this archive at the indexes of another one's tail.
+    async fn overlap(&mut self, tail: &Tail) -> Vec<Entry> {
+        let last = tail.end();
+        let first = tail.entries().first().map_or(last, |entry| entry.index);
+        let from = self.log_with(first).map_or(first, |log| log.first);
+        let mut logs = self.logs.clone();
+        logs.retain(|log| (from..=last).contains(&log.first));
+        let mut entries = Vec::new();
+        // The tail's backup can be far beyond its log.
+        let is_wanted = |entry: &&Entry| {
+            let logged = tail.entries().last().map_or(first, |entry| entry.index);
+            (first..=logged).contains(&entry.index) || entry.index == last
+        };
+        for log in logs {
+            if let Some(file) = self.read(log).await {
+                entries.extend(file.entries.iter().filter(is_wanted).cloned());
+            }
+        }
+        entries
+    }
+}

@@ -1,0 +1,110 @@
+//! The directory in which a server keeps its archive. It has one for each history (rule R80).
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use folkmoot_proto::ServerId;
+
+use super::files::ArchiveName;
+use crate::private_file::PrivateFile;
+use crate::problems::{ProblemKind, Problems};
+use crate::store::{Reporter, Store};
+
+/// The file in the data directory that names the archive. Without it, a server would continue the
+/// newest directory after a restart, which can be that of its clone.
+const NOTE: &str = "archive-directory";
+const LIST: &str = "list the archives";
+/// The time between two searches for other histories, which a clone can begin at any time.
+const SEARCH_EVERY: Duration = Duration::from_secs(10);
+
+/// The archives of one server in the directory of its cluster.
+pub(super) struct Place {
+    cluster: Store,
+    reporter: Reporter,
+    note: PathBuf,
+    own: ArchiveName,
+}
+
+impl Place {
+    /// Finds the archive that this data directory has written last, or else the server's newest one.
+    pub(super) async fn find(
+        cluster: Store,
+        server: ServerId,
+        data: &Path,
+        reporter: Reporter,
+    ) -> Self {
+        let mut place = Self {
+            cluster,
+            reporter,
+            note: data.join(NOTE),
+            own: ArchiveName::first(server),
+        };
+        match place.noted() {
+            Some(noted) => place.own = noted,
+            None => place.choose(place.newest().await),
+        }
+        place
+    }
+
+    pub(super) fn store(&self) -> Store {
+        self.cluster.directory(&self.own.to_string())
+    }
+
+    /// Leaves the archive to another history, and chooses a new directory.
+    pub(super) async fn fork(&mut self) {
+        let history = self.newest().await.history.saturating_add(1);
+        self.choose(ArchiveName {
+            history,
+            ..self.own
+        });
+    }
+
+    /// Keeps a problem present while the server has archives of other histories. Never returns.
+    pub(super) async fn report_others(&self, problems: &Problems) {
+        loop {
+            let others = self.all().await.into_iter().filter(|it| *it != self.own);
+            let others = Vec::from_iter(others.map(|name| name.to_string())).join(" and ");
+            let (cluster, own) = (&self.cluster, self.own);
+            let message = (!others.is_empty()).then(|| {
+                format!(
+                    "this cluster was reset to old copies, installed again or cloned, so it can \
+                     lack writes and repeat fencing tokens. In {cluster}, this server writes to \
+                     {own}, and another history is in {others}: stop any clone, and restore a \
+                     backup. To keep this history, move {others} elsewhere"
+                )
+            });
+            problems.update(ProblemKind::OtherHistory, message);
+            tokio::time::sleep(SEARCH_EVERY).await;
+        }
+    }
+
+    async fn all(&self) -> Vec<ArchiveName> {
+        let list = async || self.cluster.directories().await;
+        let names = self.reporter.insist(LIST, 0, list).await;
+        let names = names.iter().filter_map(|name| ArchiveName::parse(name));
+        names
+            .filter(|name| name.server == self.own.server)
+            .collect()
+    }
+
+    async fn newest(&self) -> ArchiveName {
+        let all = self.all().await.into_iter();
+        all.fold(self.own, Ord::max)
+    }
+
+    /// Reads the note. One for another cluster, store or server does not count.
+    fn noted(&self) -> Option<ArchiveName> {
+        let text = std::fs::read_to_string(&self.note).ok()?;
+        let name = text.trim_end().strip_prefix(&self.cluster.name_of(""))?;
+        ArchiveName::parse(name).filter(|name| name.server == self.own.server)
+    }
+
+    fn choose(&mut self, own: ArchiveName) {
+        self.own = own;
+        let text = format!("{}\n", self.cluster.name_of(&own.to_string()));
+        // A full data disk must not stop the backups.
+        if let Err(error) = PrivateFile::replace(&self.note, text.as_bytes()) {
+            tracing::warn!(%error, "could not write {}", self.note.display());
+        }
+    }
+}
