@@ -85,6 +85,12 @@ impl Source {
     /// and no timeout is `stated`. Otherwise 0. Call it before [`Self::load`]: the memory may not suffice
     /// for two states.
     pub(crate) async fn later_timeout_ms(&self, stated: Option<Duration>) -> u32 {
+        if stated.is_none() && self.history.is_some() {
+            note(
+                "warning: the wait for former leases covers only the chosen history: if another \
+                 one allowed longer sessions, pass --former-session-timeout",
+            );
+        }
         if stated.is_some() || (self.to_zxid.is_none() && self.to_time.is_none()) {
             return 0;
         }

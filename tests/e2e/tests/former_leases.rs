@@ -53,7 +53,7 @@ fn r73_a_restore_knows_the_gateways_timeout_and_waits_under_a_new_ca_only_if_ask
     let file = former.server_folder(1).join("server.toml");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text + "timeout_max_ms = 600000\n").unwrap();
-    let mut former = former.start_all();
+    let former = former.start_all();
     let cli = former.cli();
     let record = || cli.run(&words("get /folkmoot/cluster")).stdout;
     wait_until(
@@ -62,7 +62,6 @@ fn r73_a_restore_knows_the_gateways_timeout_and_waits_under_a_new_ca_only_if_ask
         record,
     );
     cli.run_ok(&words("backup create saved"));
-    former.kill(1);
     for (out, option, seconds, waits) in [
         ("quick", "", 660_i64, false),
         ("safe", " --wait-for-leases", 660, true),

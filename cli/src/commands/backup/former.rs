@@ -32,9 +32,6 @@ pub(super) struct Former {
 pub(super) struct Successor {
     /// Its addresses for peers and for clients.
     pub(super) addresses: Vec<String>,
-    /// Whether an option asks it to wait for former leases. That wait protects no lock while the
-    /// former cluster still renews them.
-    pub(super) awaits_leases: bool,
     /// Whether the operator permits it beside a cluster with a leader.
     pub(super) may_run_beside: bool,
 }
@@ -99,9 +96,8 @@ impl Former {
     pub(super) fn judge(&self, new: &Successor) -> Result<Option<String>, Failure> {
         let list = |endpoints: &BTreeSet<String>| Vec::from_iter(endpoints.clone()).join(", ");
         let running = list(&self.running);
-        let takes_address = new.addresses.iter().any(|it| self.addresses.contains(it));
         // Scripts of releases rehearse a restore at other addresses, while their cluster runs.
-        let replaces = takes_address || new.awaits_leases;
+        let replaces = new.addresses.iter().any(|it| self.addresses.contains(it));
         if self.has_leader && replaces && !new.may_run_beside {
             return Err(Code::BackupFailed.because(format!(
                 "the former cluster still has a leader, and answers at {running}, so a lock could \
@@ -149,7 +145,7 @@ mod tests {
     #[test]
     fn only_the_replacement_of_a_cluster_with_a_leader_is_refused() {
         // Returns whether there is a warning; none after a refusal.
-        let judge = |has_leader, address: &str, awaits_leases, may_run_beside| {
+        let judge = |has_leader, address: &str, may_run_beside| {
             let former = Former {
                 addresses: ["a:1".to_owned(), "b:1".to_owned()].into(),
                 running: ["b:1".to_owned()].into(),
@@ -159,15 +155,13 @@ mod tests {
             };
             let new = Successor {
                 addresses: vec![address.to_owned()],
-                awaits_leases,
                 may_run_beside,
             };
             former.judge(&new).ok().map(|warning| warning.is_some())
         };
-        assert_eq!(judge(true, "a:1", false, false), None);
-        assert_eq!(judge(true, "c:1", true, false), None);
-        assert_eq!(judge(true, "a:1", true, true), Some(true));
-        assert_eq!(judge(true, "c:1", false, false), Some(true));
-        assert_eq!(judge(false, "a:1", true, false), Some(true));
+        assert_eq!(judge(true, "a:1", false), None);
+        assert_eq!(judge(true, "a:1", true), Some(true));
+        assert_eq!(judge(true, "c:1", false), Some(true));
+        assert_eq!(judge(false, "a:1", false), Some(true));
     }
 }

@@ -54,7 +54,6 @@ impl Restore {
             servers.flat_map(|server| [server.addresses.peer(), server.addresses.client()]);
         Successor {
             addresses: addresses.collect(),
-            awaits_leases: self.wait_for_leases || self.former_session_timeout.is_some(),
             may_run_beside: self.beside_running_cluster,
         }
     }

@@ -182,12 +182,18 @@ impl ClusterStatus {
                 "No server reports its status yet",
                 "Servers run, but are busy, or need a leader before they admit this identity.",
             ),
-            Outage::Refused => cut_off(
-                &refusal(&self.refusing_and_absent(refusing).0),
-                "The servers that answer have no leader. A server that has lost its data admits \
-                 nobody by the access document: ask again with `--authority DIRECTORY`, and delete no \
-                 data.",
-            ),
+            Outage::Refused => {
+                let (refusing, absent) = self.refusing_and_absent(refusing);
+                let mut lead =
+                    "The servers that answer have no leader. A server that has lost its \
+                                data admits nobody by the access document: ask again with \
+                                `--authority DIRECTORY`, and delete no data."
+                        .to_owned();
+                if !absent.is_empty() {
+                    lead += &format!(" {} cannot be reached: start what is down.", named(&absent));
+                }
+                cut_off(&refusal(&refusing), &lead)
+            }
             Outage::SeveralClusters([(first, one), (second, other)]) => (
                 Verdict::SeveralClusters,
                 "The servers belong to different clusters".to_owned(),

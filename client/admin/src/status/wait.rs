@@ -278,6 +278,27 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_server_that_refuses_does_not_hide_one_that_is_down() {
+        let status = cluster(&["voter"; 3], |id, own| {
+            for listed in &mut own.servers {
+                listed.client_address = listed.server.to_string();
+            }
+            own.role = "candidate".into();
+            id == 1
+        });
+        let seen = Observation {
+            status,
+            expected: None,
+            absent: Vec::new(),
+            refusing: vec!["2".to_owned()],
+        };
+        let headline = seen.assess().headline;
+        assert_eq!(headline.title, "Server 2 refuses the request");
+        let advice = "Server 3 cannot be reached: start what is down.";
+        assert!(headline.lead.ends_with(advice), "{}", headline.lead);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn only_a_passing_state_is_waited_out_and_only_within_the_timeout() {
         let (silent, declines) = (Some(Absence::Silent), Some(Absence::Declines));

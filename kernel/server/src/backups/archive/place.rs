@@ -79,7 +79,11 @@ impl Place {
     }
 
     async fn all(&self) -> Vec<ArchiveName> {
-        let list = async || self.cluster.directories().await;
+        let list = async || match self.cluster.directories().await {
+            // A server whose permissions cover only its own directory must keep making backups.
+            Err(_) => self.store().list().await.map(|_| Vec::new()),
+            listed => listed,
+        };
         let names = self.reporter.insist(LIST, 0, list).await;
         let names = names.iter().filter_map(|name| ArchiveName::parse(name));
         names

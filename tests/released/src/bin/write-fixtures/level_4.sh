@@ -168,7 +168,7 @@ restored() {
 
 successor() (
     folkmoot restore first.backup --servers "1=$MOVED" --out "$1" --segment-bytes 8388608 \
-        --wait-for-leases --former-session-timeout 24h --beside-running-cluster
+        --wait-for-leases --former-session-timeout 24h
     "$PROGRAM" server --config "$1/server-1/server.toml" 2> /dev/null &
     trap "kill -KILL $!; wait $! 2> /dev/null || true" EXIT
     export FOLKMOOT_CONTEXT=$1/context.toml FOLKMOOT_ENDPOINTS=127.0.0.1:${MOVED#*/}
