@@ -33,6 +33,10 @@ standardPlugins: true
 # and any change while a server is down.
 updateCheck: true
 
+# Whether Kubernetes refuses `kubectl scale` below `replicas`. This needs Kubernetes 1.30, and the
+# permission to create a ValidatingAdmissionPolicy.
+scaleCheck: false
+
 # The feature level above which the cluster does not rise; 0 for no limit. Set it to the present level
 # with a new image, so that you can roll back. Set it to 0 to finalise the upgrade.
 featureLevelMax: 0
@@ -91,6 +95,8 @@ restore:
   from: ""
   # The moment, such as 2026-12-24T18:00:00Z. The default is the last transaction.
   toTime: ""
+  # The name of a history, if the backups have several. The log of a pod lists them.
+  history: ""
   acceptLoss: false
   # Any new word lets the same backup act once more.
   again: ""

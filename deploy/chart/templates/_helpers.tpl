@@ -180,6 +180,9 @@ restore.accept_loss = {{ $.Values.restore.acceptLoss }}
 {{- with $.Values.restore.toTime }}
 restore.to_time = {{ toJson . }}
 {{- end }}
+{{- with $.Values.restore.history }}
+restore.history = {{ toJson . }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -183,6 +183,25 @@ pub(super) fn fewer_replicas(release: &mut Release) -> Result<String> {
     Ok("a rollback, an upgrade and `helm template` are refused".to_owned())
 }
 
+/// The policy stays, so the later events show that it does not hinder Helm.
+pub(super) fn scale_down(release: &mut Release) -> Result<String> {
+    let processes = release.processes()?;
+    release.follow("Guard against `kubectl scale`")?;
+    let refuses = |options: &str| {
+        let scale = format!("kubectl scale statefulset folkmoot {options} 2>&1 || true");
+        let printed = release.node.shell(&scale)?;
+        ensure!(printed.contains("folkmoot cluster remove"), "{printed}");
+        Ok(())
+    };
+    // Kubernetes loads a policy in the background.
+    eventually("the policy", || refuses("--replicas 2 --dry-run=server"))?;
+    refuses("--replicas 1")?;
+    refuses("--replicas 0")?;
+    release.voters(3)?;
+    ensure!(release.processes()? == processes, "a server has stopped");
+    Ok("refused".to_owned())
+}
+
 pub(super) fn grow_disks(release: &mut Release) -> Result<String> {
     let processes = release.processes()?;
     release.follow("Grow the disks")?;

@@ -67,6 +67,7 @@ impl Run<'_> {
             ("certificates renewed", changes::renew_certificates),
             ("a volume deleted", recoveries::delete_a_volume),
             ("a volume damaged", recoveries::damage_a_volume),
+            ("kubectl scale", changes::scale_down),
             ("from 3 to 5 replicas", changes::grow),
             ("fewer replicas than voters", changes::fewer_replicas),
             ("back to 3", changes::shrink),
