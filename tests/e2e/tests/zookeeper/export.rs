@@ -223,3 +223,33 @@ fn a_closed_subtree_belongs_to_the_descendants_of_its_export() {
     ]);
     cli.run_ok(&["set", "/zk/a/in", "3"]);
 }
+
+#[test]
+fn an_export_names_the_applications_whose_earlier_export_it_lacks() {
+    let ((source, gateways), (cluster, _)) = (start(1, ""), start(1, ""));
+    let mut client = session(&gateways[0]);
+    for path in ["/a", "/a/job", "/b", "/idle"] {
+        client.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    let temporary = tempfile::tempdir().unwrap();
+    let [old, first, second] =
+        ["old", "first", "second"].map(|name| temporary.path().join(name).display().to_string());
+    let everything = ["export", "/zk", "--to-snapshot", &old, "--accept-loss"];
+    source.cli().run_ok(&everything);
+    let cli = cluster.cli();
+    cli.run_ok(&["import", "--from-snapshot", &old]);
+    cli.run_ok(&["set", "/zk/a/job", "done"]);
+    let export = |top: &str, to: &str, merged: &str, more: &[&str]| {
+        let command = ["export", top, "--to-snapshot", to, "--merge", merged];
+        cli.run(&[&command[..], more].concat()).succeeded().stderr
+    };
+    let warning = "pass that export to --merge\n";
+    assert!(!export("/zk/a", &first, &old, &[]).contains(warning));
+    let lacking = export("/zk/b", &second, &old, &["--dry-run"]);
+    assert!(
+        lacking.contains(&format!("{warning}  /zk/a/job\n")),
+        "{lacking}"
+    );
+    assert!(!lacking.contains("/zk/idle"), "{lacking}");
+    assert!(!export("/zk/b", &second, &first, &[]).contains(warning));
+}

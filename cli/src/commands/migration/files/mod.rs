@@ -1,6 +1,7 @@
 //! Reads the configuration and the data of ZooKeeper's servers from their files.
 
 mod config;
+mod processes;
 mod reader;
 mod roles;
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use folkmoot_zookeeper::saved::Kind;
 
@@ -129,5 +130,37 @@ fn only_a_leader_confirms_the_files_of_a_minority() {
             "{answer}"
         );
         server.join().unwrap();
+    }
+}
+
+#[test]
+fn an_idle_server_on_this_machine_is_found_without_its_configuration() {
+    let (files, other) = (copy("3.9.5", ALL), copy("3.9.5", ALL));
+    let kinds = |files: &Path| {
+        let (_, findings) = chosen(&[files]).unwrap();
+        Vec::from_iter(findings.into_iter().map(|(kind, _)| kind))
+    };
+    let config = files.path().join("zoo.cfg");
+    fs::write(&config, format!("dataDir={}", files.path().display())).unwrap();
+    let class = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
+    for (script, name, expected) in [
+        ("exec 3<log.69", "reader", vec![]),
+        ("exec 3>>log.69", "embedded", vec![Kind::ZookeeperRuns]),
+        (":", class, vec![Kind::ZookeeperRuns]),
+    ] {
+        let mut process = Command::new("sh")
+            .args(["-c", &format!("{script}; echo; read line"), name, "zoo.cfg"])
+            .current_dir(files.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let output = process.stdout.as_mut().unwrap();
+        output.read_exact(&mut [0]).unwrap();
+        assert_eq!(kinds(files.path()), expected, "{name}");
+        assert_eq!(kinds(other.path()), [], "{name}");
+        // This closes its input.
+        process.wait().unwrap();
+        assert_eq!(kinds(files.path()), [], "{name}");
     }
 }

@@ -10,6 +10,7 @@ use folkmoot_zookeeper::saved::{Kind, Tree};
 use serde::Serialize;
 
 use super::config::{self, Config, is_config, resolved};
+use super::processes;
 use super::reader::{READS_MAX, Report, WRITE_TIME, current_epoch, inner, read, wrong};
 use super::roles::{self, Role};
 use super::settings;
@@ -187,6 +188,13 @@ impl Ensemble {
                 .extend(doubt.map(|text| (Kind::StaleFiles, text)));
             let runs = |role: &Role| (Kind::ZookeeperRuns, format!("{} answers", role.address));
             report.findings.extend(running.iter().map(runs));
+            // An address is the better evidence, because it also shows a server's role.
+            if self.addresses.is_empty() {
+                for process in processes::running_on(&self.paths()) {
+                    let text = format!("the process {process} runs on these files");
+                    report.findings.push((Kind::ZookeeperRuns, text));
+                }
+            }
             return Ok((tree, report, servers));
         }
     }
@@ -202,7 +210,9 @@ impl Ensemble {
 
     /// Returns whether the files can be those of a running server whose address is unknown.
     pub(crate) fn is_unasked(&self, report: &Report) -> bool {
-        self.addresses.is_empty() && !(self.is_serverless(report) && report.is_whole())
+        let is_found = report.findings.iter().any(|it| it.0 == Kind::ZookeeperRuns);
+        let is_fresh_export = self.is_serverless(report) && report.is_whole();
+        self.addresses.is_empty() && !is_found && !is_fresh_export
     }
 
     /// Returns why ZooKeeper can be ahead of files that have an export's marker. The export's own

@@ -224,6 +224,8 @@ impl Import {
         let ensemble = Ensemble::find(&self.from_snapshot, &self.from_config, &self.data_log_dir)?;
         let (tree, report, servers) = ensemble.read(traces)?;
         let scope = self.scope();
+        let sessions = tree.sessions.len();
+        let is_unasked = ensemble.is_unasked(&report);
         let mut tree = Tree::cut(tree, &scope)?;
         tree.doubt = ensemble.doubt_of_return(&report);
         (tree.findings, tree.servers) = (report.findings, servers);
@@ -238,6 +240,17 @@ impl Import {
                     tree.findings.push((Kind::StillRunning, text));
                 }
             }
+        }
+        // ZooKeeper does not record which nodes a session reads, or will write.
+        if (is_running || is_unasked) && sessions > 0 && traces && !self.is_quiet {
+            let doubt = match is_running {
+                true => "",
+                false => "; pass its zoo.cfg to check whether it still runs",
+            };
+            note(format!(
+                "warning: later writes of ZooKeeper's clients are not copied (open sessions: \
+                 {sessions}{doubt})"
+            ));
         }
         // While only a part of the tree moves, ZooKeeper must keep running for the other applications, so that
         // alone is no loss. Nor is it for `--verify`, which copies nothing.

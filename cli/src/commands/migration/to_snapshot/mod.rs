@@ -37,6 +37,10 @@ const BEGIN: &str = "the directory has only these nodes, so use it only as the d
 const NOT_CLOSED: &str = "warning: the cluster keeps the subtree: only --close excludes later writes, \
                           and lets the next export check that it includes this one";
 const POSSIBLE_WRITER: &str = "warning: open sessions can have written to the subtree, unless they belong to other applications";
+const OUTDATED: &str = "warning: the files of --merge lack the cluster's writes to the following nodes: \
+                        if you have exported them before, pass that export to --merge";
+/// The number of paths below [`OUTDATED`].
+const OUTDATED_MAX: usize = 10;
 const SAME: &str =
     "give all servers this same export: ZooKeeper does not notice if two exports differ";
 
@@ -55,6 +59,9 @@ struct Exported<'a> {
     ephemeral_nodes: usize,
     settings: Vec<Setting>,
     findings: Findings,
+    /// The nodes outside the export whose later writes ZooKeeper does not get.
+    #[serde(skip)]
+    outdated: Vec<String>,
     dry_run: bool,
     closed: bool,
 }
@@ -88,6 +95,7 @@ pub(crate) async fn run(
     }
     let (export, exported) = prepare(global, session, route, directory, options, out).await?;
     exported.findings.warn();
+    exported.warn_of_outdated();
     if !options.close {
         note(NOT_CLOSED);
     }
@@ -155,10 +163,13 @@ async fn prepare<'a>(
     }
     let (zxid, merged_zxid) = (state.zxid(), zookeeper.as_ref().map(|tree| tree.zxid));
     let now = WallTime(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    let mut outdated = Vec::new();
     if let Some(tree) = &zookeeper {
         for top in closed::missing_exports(&state, route.from, tree).map_err(bad_node)? {
             findings.add_for_all(Kind::MissingExport).paths.push(top);
         }
+        let paths = closed::outdated_originals(&state, route.from, tree).map_err(bad_node)?;
+        outdated.extend(paths);
     }
     if !options.close {
         let used = closed::in_use(&state, route.from, session.id()).map_err(bad_node)?;
@@ -209,6 +220,7 @@ async fn prepare<'a>(
         ephemeral_nodes: findings.count(Kind::Ephemeral),
         settings: export.settings(),
         findings,
+        outdated,
         dry_run: options.dry_run,
         closed: options.close && !options.dry_run,
     };
@@ -216,6 +228,18 @@ async fn prepare<'a>(
 }
 
 impl Exported<'_> {
+    fn warn_of_outdated(&self) {
+        if !self.outdated.is_empty() {
+            note(OUTDATED);
+        }
+        for path in self.outdated.iter().take(OUTDATED_MAX) {
+            note(format!("  {path}"));
+        }
+        if let more @ 1.. = self.outdated.len().saturating_sub(OUTDATED_MAX) {
+            note(format!("  and {more} more"));
+        }
+    }
+
     fn lines(&self) -> Vec<String> {
         let Self {
             zxid,

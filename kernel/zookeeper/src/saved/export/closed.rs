@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_core::access::{identity_of, rights_of};
-use folkmoot_core::import_sides::{Closing, closing_at, sides};
+use folkmoot_core::import_sides::{Closing, arrivals, closing_at, sides};
 use folkmoot_core::state::kernel_nodes::BadNode;
 use folkmoot_core::state::{View, is_within};
 use folkmoot_mutation::{self as mutation, Mutation};
@@ -14,7 +14,7 @@ use folkmoot_proto::access::{Right, Target};
 use folkmoot_proto::zookeeper::{AclEntry, Identity};
 use serde::{Deserialize, Serialize};
 
-use super::{Node, Route, Tree};
+use super::{Node, OWN, Route, Tree};
 
 /// Records that ZooKeeper has got the nodes of a closing within `from`, at its path `to`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -96,6 +96,48 @@ pub fn missing_exports(
             && closing.is_some_and(|closing| markers.targets(closing, top).next().is_none())
     });
     Ok(tops.into_keys().collect())
+}
+
+/// Returns the topmost imported nodes, apart from `exported`, that are open and have later writes than
+/// their originals in `zookeeper`. An export without `--close` leaves no record, so they are either of
+/// an application that stays, or of one whose export `zookeeper` lacks.
+pub fn outdated_originals(
+    cluster: &impl View,
+    exported: &str,
+    zookeeper: &Tree,
+) -> Result<BTreeSet<String>, BadNode> {
+    let (sides, mut outdated) = (sides(cluster)?, BTreeSet::new());
+    for arrival in arrivals(cluster)? {
+        let Some(original) = &arrival.original else {
+            continue;
+        };
+        let route = Route {
+            from: &arrival.root,
+            to: &original.path,
+        };
+        let mut pending = vec![arrival.root.clone()];
+        while let Some(path) = pending.pop() {
+            let target = route.target(&path);
+            let is_skipped = is_within(&path, exported)
+                || is_within(&target, OWN)
+                || closing_at(&sides, &path).is_some();
+            let Some((new, old)) = cluster.node(&path).zip(zookeeper.nodes.get(&target)) else {
+                continue;
+            };
+            if is_skipped {
+                continue;
+            }
+            let is_later = new.stat.mzxid.0 > old.mzxid.cast_unsigned()
+                || new.stat.pzxid.0 > old.pzxid.cast_unsigned();
+            if is_later && !is_within(exported, &path) {
+                outdated.insert(path);
+            } else {
+                let names = cluster.children(&path, None, usize::MAX).into_iter();
+                pending.extend(names.map(|name| format!("{path}/{name}")));
+            }
+        }
+    }
+    Ok(outdated)
 }
 
 /// The signs that an application still writes to open nodes.
