@@ -81,38 +81,43 @@ impl Source {
         Ok((loaded, stores))
     }
 
-    /// Returns the longest session timeout at the end of the archives, if an earlier moment is requested
-    /// and no timeout is `stated`. Otherwise 0. Call it before [`Self::load`]: the memory may not suffice
-    /// for two states.
+    /// Returns the longest session timeout at the end of any history in the archives, if
+    /// another state is requested and no timeout is `stated`. Otherwise 0. Call it before [`Self::load`]:
+    /// the memory may not suffice for two states.
     pub(crate) async fn later_timeout_ms(&self, stated: Option<Duration>) -> u32 {
-        if stated.is_none() && self.history.is_some() {
-            note(
-                "warning: the wait for former leases covers only the chosen history: if another \
-                 one allowed longer sessions, pass --former-session-timeout",
-            );
-        }
-        if stated.is_some() || (self.to_zxid.is_none() && self.to_time.is_none()) {
+        let is_latest = self.to_zxid.is_none() && self.to_time.is_none();
+        if stated.is_some() || (is_latest && self.history.is_none()) {
             return 0;
         }
         // `load` reports why they cannot be opened.
-        let (Ok(store), progress) = (Store::open(&self.from), progress("read")) else {
+        let Ok(store) = Store::open(&self.from) else {
             return 0;
         };
+        let progress = progress("read");
         let Ok(mut archives) = Archives::open(&store, &progress).await else {
             return 0;
         };
+        let histories = archives.history_names().await;
+        // Without a choice, `load` refuses several histories.
         if archives.choose(self.history.as_deref()).await.is_err() {
             return 0;
         }
-        let (timeout_ms, loss) = match archives.restore(Target::Latest).await {
-            Ok(latest) => (longest_timeout_ms(&latest.state), latest.loss),
-            Err(error) => (0, Some(error.to_string())),
-        };
-        // Later damage can be the reason for this restore.
-        if let Some(loss) = loss {
-            note(format!(
-                "warning: later session timeouts are unknown: {loss}"
-            ));
+        let mut timeout_ms = 0;
+        for name in &histories {
+            let name = Some(name.as_str()).filter(|_| histories.len() > 1);
+            let loss = match latest_state(&store, name, &progress).await {
+                Ok(latest) => {
+                    timeout_ms = timeout_ms.max(longest_timeout_ms(&latest.state));
+                    latest.loss
+                }
+                Err(error) => Some(error.to_string()),
+            };
+            // Later damage can be the reason for this restore.
+            if let Some(loss) = loss {
+                note(format!(
+                    "warning: later session timeouts are unknown: {loss}"
+                ));
+            }
         }
         timeout_ms
     }
@@ -159,6 +164,16 @@ impl Source {
     }
 }
 
+async fn latest_state(
+    store: &Store,
+    history: Option<&str>,
+    progress: Progress<'_>,
+) -> Result<Restored, BackupError> {
+    let mut archives = Archives::open(store, progress).await?;
+    archives.choose(history).await?;
+    archives.restore(Target::Latest).await
+}
+
 /// Returns the longest session timeout that the former data records, unless the operator has stated one.
 pub(crate) fn assumed_timeout_ms(state: &State, clients: FormerClients) -> Option<u32> {
     let recorded = || longest_timeout_ms(state).max(clients.further_timeout_ms);
@@ -175,6 +190,19 @@ pub(crate) async fn record_first_zxid(stores: &[Store], zxid: Zxid) {
             ));
         }
     }
+}
+
+/// Returns whether the stores record an earlier restore. [`Source::load`] reports an unreadable record.
+pub(crate) async fn were_restored(stores: &[Store]) -> bool {
+    for store in stores {
+        if last_restore(store)
+            .await
+            .is_ok_and(|first| first > Zxid::ZERO)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns the highest zxid at which a cluster from these stores has begun.

@@ -6,7 +6,7 @@ use crate::{assert_none, files};
 const REPLICATION: &str = "mutation clock log checkpoint consensus health driver";
 
 /// The modules of `kernel/core`, in the same way.
-const CORE: &str = "mutation fairness state access policy transaction audit plugin \
+const CORE: &str = "mutation fairness state access policy transaction audit archive plugin \
     turn partitions detection inspection execution driver";
 
 /// The modules of `kernel/server`, in the same way.
@@ -23,7 +23,7 @@ const MIGRATION: [(&str, &str); 4] = [
     ("commands/migration", "findings files import to_snapshot"),
     (
         "commands/migration/files",
-        "reader config roles settings servers tests server_tests",
+        "reader config processes roles settings servers tests server_tests",
     ),
     (
         "commands/migration/import",

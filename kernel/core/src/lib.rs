@@ -10,6 +10,7 @@
 //! - [`policy`]: the interface through which execution calls a policy.
 //! - `transaction`: what each operation checks and changes.
 //! - [`audit`]: the line of the audit log for each transaction.
+//! - [`archive`]: whether a log and the archives of backups belong to one history.
 //! - [`plugin`]: the interface through which execution calls a recipe.
 //! - `turn`: the interface through which the next three modules work for the leader.
 //! - [`partitions`]: the controllers of partition maps.
@@ -22,6 +23,7 @@
 //! reads a clock, draws random numbers, starts a thread, does I/O or iterates in hash order.
 
 pub mod access;
+pub mod archive;
 pub mod audit;
 pub mod detection;
 pub mod driver;

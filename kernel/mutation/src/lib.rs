@@ -488,6 +488,8 @@ mutations! {
     ForgetRevocations = "R54",
     /// A server admits a revoked key again after an older list of revocations.
     AdmitRevokedPeer = "R54",
+    /// The leader begins any change of the servers that a follower has permitted.
+    RelayedChangeUnchecked = "R54",
     /// Voters that are down count for the majority that remains after a revocation.
     RevokeWithStoppedVoters = "R54",
     /// A client with the secret of a session can resume it under another identity.
@@ -546,6 +548,12 @@ mutations! {
     ResultsUnshared = "R55",
     /// One team can open all sessions of the cluster.
     SessionsUnshared = "R55",
+    /// A team that has used up its sessions gets none from its reserve.
+    NoSessionReserve = "R55",
+    /// The reserve of a team has no limit, so the team can escape its share of the sessions.
+    ReserveUnlimited = "R55",
+    /// Teams can take the last session of the cluster, and lock out the administrators.
+    TeamsTakeLastSession = "R55",
     /// Requests do not wait for the rate of their role.
     RateUnlimited = "R55",
     /// One team can have all groups, detectors, partitions, mounts and components of the cluster.
@@ -645,6 +653,14 @@ mutations! {
     ForgetInheritedWait = "R73",
     /// An operator's end of the wait also applies to later clusters.
     InheritEndOfWait = "R73",
+    /// A server takes a committed entry for the archived one with the same index.
+    IndexIdentifiesEntry = "R80",
+    /// A server continues an archive that goes beyond the leader's log.
+    ArchiveBeyondLeader = "R80",
+    /// A server continues any archive once it has a snapshot from beyond its end.
+    SnapshotContinuesArchive = "R80",
+    /// A restore uses archives that contradict each other.
+    MixHistories = "R80",
     /// A server sets its data aside as soon as `auto.replace` names its cluster.
     GiveUpAtOnce = "R61",
     /// A server returns to its cluster although a successor may count on it.

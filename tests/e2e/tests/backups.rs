@@ -428,3 +428,21 @@ fn a_restore_beside_the_running_cluster_is_refused_and_then_a_problem() {
     former.kill(3);
     wait_for_problem(false);
 }
+
+#[test]
+fn a_restore_without_an_authority_warns_of_the_cluster_of_an_earlier_restore() {
+    let mut former = Cluster::start(1);
+    let saved = former.folder().with_file_name("saved");
+    let saved = saved.to_str().expect("a path");
+    former.cli().run_ok(&["backup", "create", saved]);
+    let _ = former.stop(1);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let successor = Cluster::restore_in(folder, 1, saved).start_all();
+    for (cli, warning) in [
+        (successor.cli(), "another cluster answers at"),
+        (former.cli(), "an earlier restore has created a cluster"),
+    ] {
+        let restored = restore_files(&cli, saved, "again", &[]).succeeded();
+        assert!(restored.stderr.contains(warning), "{restored}");
+    }
+}

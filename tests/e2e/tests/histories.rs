@@ -8,7 +8,7 @@ use std::process::Command;
 use folkmoot_e2e::{Address, Cli, Cluster, Process, server, wait_until};
 use serde_json::Value;
 
-use crate::support::{rebuild_files, wait_for_archive};
+use crate::support::{rebuild_files, wait_for_archive, words};
 
 const OLD: &str = "server-1";
 const NEW: &str = "history-2-server-1";
@@ -260,4 +260,52 @@ fn r80_a_rebuilt_server_continues_its_archive() {
     site.cluster.start_server(1);
     site.archive("/after");
     assert!(!site.directory(NEW).exists());
+}
+
+#[test]
+fn r73_a_restore_waits_for_the_longest_timeout_of_all_histories() {
+    let mut site = Site::new(1);
+    let (folder, cli) = (site.cluster.folder(), site.cluster.cli());
+    let snapshot = folder.with_file_name("snapshot");
+    copy(&folder, &snapshot);
+    site.start();
+    site.archive("/undone");
+    site.stop();
+    fs::remove_dir_all(&folder).unwrap();
+    fs::rename(snapshot, folder).unwrap();
+    site.start();
+    cli.run_ok(&words("cluster raise-limit session_timeout_max_ms 600s"));
+    site.wait_for_history(NEW, create(&cli, "/later"));
+    site.stop();
+    let options = words("--servers 1=127.0.0.1:1/2 --out new --history");
+    let report = cli.ask(&[&["restore", &site.backups], &options[..], &[OLD]].concat());
+    assert_eq!(report["former_leases_seconds"], 660);
+}
+
+/// The server has none of the entries that the archive has, as after a snapshot.
+#[test]
+fn r80_a_state_beyond_the_archive_is_compared_with_it() {
+    let mut site = Site::new(1);
+    let (folder, cli) = (site.cluster.folder(), site.cluster.cli());
+    let snapshot = folder.with_file_name("snapshot");
+    copy(&folder, &snapshot);
+    // Each start raises the term.
+    for path in ["/a", "/b", "/c", "/d"] {
+        site.start();
+        site.archive(path);
+        site.stop();
+    }
+    fs::remove_dir_all(&folder).unwrap();
+    fs::rename(snapshot, folder).unwrap();
+    let config = fs::read(site.cluster.config(1)).unwrap();
+    site.cluster
+        .configure(1, |config| drop(config.remove("backups")));
+    site.start();
+    for number in 0..30 {
+        create(&cli, &format!("/later-{number}"));
+    }
+    site.stop();
+    fs::write(site.cluster.config(1), config).unwrap();
+    site.start();
+    site.cluster.wait_for_problem(1, "other-history", true);
 }

@@ -23,8 +23,14 @@ pub(super) struct Former {
     has_leader: bool,
     /// The endpoints at which a server runs that does not reveal its cluster to these credentials.
     refusing: BTreeSet<String>,
+    /// The endpoints at which a server of another cluster answers, which can be a successor.
+    others: BTreeSet<String>,
     /// Whether there were credentials with which to ask.
     was_asked: bool,
+    /// Whether the authority is that of a successor, whose servers were thus asked too.
+    has_asked_successor: bool,
+    /// Whether the backups record an earlier restore.
+    pub(super) was_restored: bool,
 }
 
 /// The operator's plan for the new cluster.
@@ -62,10 +68,10 @@ impl Former {
             ask(connect::config(global).ok())
         );
         // After an earlier restore, the authority's cluster is not that of the backup.
-        let clusters = [
-            Some(state.bootstrap().cluster),
-            authority.and_then(cluster_in),
-        ];
+        let own = state.bootstrap().cluster;
+        let successor = authority.and_then(cluster_in).filter(|it| *it != own);
+        former.has_asked_successor = successor.is_some();
+        let clusters = [Some(own), successor];
         for answers in <[_; 2]>::from(answers).into_iter().flatten() {
             former.was_asked = true;
             for answer in answers {
@@ -85,6 +91,7 @@ impl Former {
                     self.addresses.extend(addresses);
                 }
             }
+            Ok(_) => _ = self.others.insert(answer.endpoint),
             Err(error) if is_refusal(&error) && self.addresses.contains(&answer.endpoint) => {
                 self.refusing.insert(answer.endpoint);
             }
@@ -107,15 +114,23 @@ impl Former {
         }
         const STOP: &str = "if the new cluster replaces the former one, stop all former servers \
                             before you start it";
+        // The record of a restore can be missing, for example in a copy of the backups.
+        let may_succeed = self.was_restored || !self.others.is_disjoint(&self.addresses);
         let finding = if self.has_leader {
             format!("the former cluster still has a leader, and answers at {running}")
         } else if !self.running.is_empty() {
             format!("former servers still run at {running}, and can elect a leader again")
+        } else if !self.others.is_empty() && may_succeed {
+            let others = list(&self.others);
+            format!("another cluster answers at {others}, and can come from an earlier restore")
         } else if !self.refusing.is_empty() {
             let refusing = list(&self.refusing);
             format!("servers run at {refusing}, but your context or --authority is not theirs")
         } else if !self.was_asked {
             "the former servers were not asked, which needs their context or --authority".to_owned()
+        } else if self.was_restored && !self.has_asked_successor {
+            "an earlier restore has created a cluster, which can run at addresses that were not asked"
+                .to_owned()
         } else {
             return Ok(None);
         };

@@ -14,7 +14,9 @@ use folkmoot_server::{BackupFile, first_zxid, restored_path};
 
 use super::former::{Former, Successor};
 use crate::args::{Global, Moment, duration, size};
-use crate::backups::{Source, assumed_timeout_ms, failed, progress, record_first_zxid};
+use crate::backups::{
+    Source, assumed_timeout_ms, failed, progress, record_first_zxid, were_restored,
+};
 use crate::commands::cluster::args::NewCluster;
 use crate::failure::Failure;
 use crate::hold;
@@ -99,7 +101,8 @@ pub(crate) async fn run(global: &Global, options: &Restore, out: Output) -> Resu
         .await;
     let (loaded, stores) = source.load().await?;
     let (state, time) = (loaded.state, loaded.time);
-    let former = Former::ask(global, options.authority.as_deref(), &state).await;
+    let mut former = Former::ask(global, options.authority.as_deref(), &state).await;
+    former.was_restored = were_restored(&stores).await;
     let warning = former.judge(&options.successor())?;
     warning.into_iter().for_each(note);
     let has_document = state.access().is_some();

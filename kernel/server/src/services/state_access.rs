@@ -8,7 +8,9 @@ use folkmoot_core::audit::Auditor;
 use folkmoot_core::execution::Execution;
 use folkmoot_core::state::chronicle::{FormerHolder, MoveStep};
 use folkmoot_core::state::founding::permitted_timeout_ms;
-use folkmoot_core::state::{Delta, Span, State, UnsortedDelta, View as _, ViewId, ViewRecords};
+use folkmoot_core::state::{
+    Delta, Position, Span, State, UnsortedDelta, View as _, ViewId, ViewRecords,
+};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
 use folkmoot_proto::partition::PartitionId;
@@ -51,6 +53,10 @@ pub(crate) enum StateRequest {
     Limits(oneshot::Sender<Vec<Limits>>),
     /// Copy the longest session timeout that any listener permits, in milliseconds, as the only item.
     PermittedTimeout(oneshot::Sender<Vec<u32>>),
+    /// Copy the position of the last applied entry, as the only item.
+    Position(oneshot::Sender<Vec<Position>>),
+    /// Copy the feature level of the applied entries.
+    FeatureLevel(oneshot::Sender<u32>),
     /// Continue on the state of an installed snapshot.
     Replace(Box<State>),
 }
@@ -102,6 +108,8 @@ impl StateRequest {
             Self::Auditor(answer) => _ = answer.send(Auditor::after(state)),
             Self::Limits(answer) => _ = answer.send(vec![state.limits().clone()]),
             Self::PermittedTimeout(answer) => _ = answer.send(vec![permitted_timeout_ms(state)]),
+            Self::Position(answer) => _ = answer.send(vec![state.position()]),
+            Self::FeatureLevel(answer) => _ = answer.send(state.feature_level()),
             Self::Holders(mount, name, answer) => {
                 let mount = state.mount_at(&mount).map(|mount| mount.id);
                 let holders = mount.map(|mount| execution.chronicle().holders(mount, name));
@@ -170,6 +178,13 @@ impl StateAccess {
                 return Some(delta.sort());
             }
         }
+    }
+
+    /// Returns the feature level of the state. Blocks. Returns none if the server stops.
+    pub(crate) fn feature_level(&self) -> Option<u32> {
+        let (answer, answered) = oneshot::channel();
+        self.ask(StateRequest::FeatureLevel(answer));
+        answered.blocking_recv().ok()
     }
 
     /// Returns an auditor for the entries after the applied ones; none if the server stops.

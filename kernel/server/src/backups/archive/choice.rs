@@ -4,12 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use chrono::SecondsFormat;
+use folkmoot_core::archive::{Relation, Tail, group};
 use folkmoot_proto::Zxid;
-use folkmoot_proto::batch::Batch;
-use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::entry::Entry;
 
-use super::files::ArchiveName;
-use super::history::{Relation, TAIL_FILES_MAX, Tail, group};
+use super::files::{ArchiveName, TAIL_FILES_MAX};
 use super::reader::{Archive, Archives, time};
 use crate::backups::file::BackupError;
 
@@ -22,7 +21,20 @@ struct History {
     end: String,
 }
 
+impl History {
+    /// Returns the directory of the longest archive, which no other history contains.
+    fn name(&self) -> &str {
+        self.directories.first().map_or("", String::as_str)
+    }
+}
+
 impl Archives<'_> {
+    /// Returns a name for each history, which [`Self::choose`] accepts.
+    pub async fn history_names(&mut self) -> Vec<String> {
+        let histories = self.histories().await;
+        histories.iter().map(|it| it.name().to_owned()).collect()
+    }
+
     /// Keeps only the history with the directory `name`. Without a name, there must be only one.
     ///
     /// # Errors
@@ -40,10 +52,13 @@ impl Archives<'_> {
             self.is_one_history = true;
             return Ok(());
         }
-        let describe = |History { directories, end }: &History| {
-            // The first one is the longest, so no other history contains it.
-            let name = directories.first().map_or("", String::as_str);
-            format!("{name} (ends with {end}; in {})", directories.join(" and "))
+        let describe = |history: &History| {
+            let directories = history.directories.join(" and ");
+            format!(
+                "{} (ends with {}; in {directories})",
+                history.name(),
+                history.end
+            )
         };
         let (store, histories) = (self.store.to_string(), histories.iter().map(describe));
         let histories = histories.collect();
@@ -75,13 +90,7 @@ impl Archives<'_> {
         let (mut rest, mut number) = (archives.as_mut_slice(), 0);
         while let Some(((longer, longer_tail), others)) = rest.split_first_mut() {
             for (other, (shorter, tail)) in (number + 1..).zip(others.iter_mut()) {
-                let is_different = are_forks(&longer.name, &shorter.name)
-                    || longer.contradicts_start(shorter).await
-                    || shorter.contradicts_start(longer).await;
-                let relation = match is_different {
-                    true => Relation::Different,
-                    false => tail.relation(longer_tail, &longer.overlap(tail).await),
-                };
+                let relation = relate((longer, longer_tail), (shorter, tail)).await;
                 relations.insert((number, other), relation);
             }
             (rest, number) = (others, number + 1);
@@ -103,6 +112,29 @@ impl Archives<'_> {
     }
 }
 
+/// Compares an archive with one that does not reach further.
+async fn relate<'a>(
+    (longer, longer_tail): (&mut Archive<'a>, &Tail),
+    (shorter, tail): (&mut Archive<'a>, &Tail),
+) -> Relation {
+    if longer.contradicts_start(shorter).await || shorter.contradicts_start(longer).await {
+        return Relation::Different;
+    }
+    let relation = tail.relation(longer_tail, &longer.overlap(tail).await);
+    if !are_forks(&longer.name, &shorter.name) {
+        return relation;
+    }
+    let is_joined = match relation {
+        Relation::Same => true,
+        Relation::Different => false,
+        Relation::Unknown => longer.continues(tail).await,
+    };
+    match is_joined && (longer.was_created_again(shorter) || shorter.was_created_again(longer)) {
+        true => Relation::Same,
+        false => Relation::Different,
+    }
+}
+
 /// Returns whether two directories are of one server, which begins another one only with a proof.
 fn are_forks(one: &str, other: &str) -> bool {
     let names = ArchiveName::parse(one).zip(ArchiveName::parse(other));
@@ -110,18 +142,15 @@ fn are_forks(one: &str, other: &str) -> bool {
 }
 
 fn describe_end(tail: &Tail) -> String {
-    let mut entries = tail.entries().iter();
-    let batch = entries.rfind(|entry| entry.kind == EntryKind::Batch);
-    let batch = batch.and_then(|entry| Batch::decode(&entry.payload).ok());
-    let logged = batch.map(|batch| time(batch.wall_time));
-    let at = logged.max(tail.backup.map(|backup| backup.at));
+    let logged = tail.last_batch().map(|batch| time(batch.wall_time));
+    let at = logged.max(tail.backup.map(|backup| time(backup.at)));
     let at = at.map(|at| format!(", at {}", at.to_rfc3339_opts(SecondsFormat::Secs, true)));
     format!("zxid {}{}", tail.last_zxid(), at.unwrap_or_default())
 }
 
 impl Archive<'_> {
     async fn tail(&mut self) -> Tail {
-        let mut tail = Tail::new(self.backups.last().copied());
+        let mut tail = Tail::new(self.backups.last().copied().map(Into::into));
         for log in self.logs.clone().into_iter().rev().take(TAIL_FILES_MAX) {
             if let Some(file) = self.read(log).await {
                 tail.prepend(&file.entries);
@@ -131,6 +160,20 @@ impl Archive<'_> {
             }
         }
         tail
+    }
+
+    /// Returns whether this is a server's first directory, but has begun after its `fork`. Releases up
+    /// to 0.1.2 use only that name, so they create it again after a rollback.
+    fn was_created_again(&self, fork: &Self) -> bool {
+        let is_first = ArchiveName::parse(&self.name).is_some_and(|name| name.history == 1);
+        let oldest = self.backups.first().zip(fork.backups.first());
+        is_first && oldest.is_some_and(|(own, other)| own.at > other.at)
+    }
+
+    /// Returns whether this archive has an entry that can follow the end of another one.
+    async fn continues(&mut self, tail: &Tail) -> bool {
+        let entries = self.entries_from(tail.end().next()).await;
+        entries.first().is_some_and(|next| !tail.contradicts(next))
     }
 
     /// Returns whether this archive contradicts the first transactions of another one. Their ends can

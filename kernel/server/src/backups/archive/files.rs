@@ -3,14 +3,18 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use chrono::{DateTime, NaiveDateTime, Utc};
+use folkmoot_core::archive::Backup;
 use folkmoot_proto::entry::Entry;
-use folkmoot_proto::{LogIndex, ServerId, Zxid, frame};
+use folkmoot_proto::{LogIndex, ServerId, WallTime, Zxid, frame};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The first line of a part of the log.
 const LOG_HEADER: &[u8] = b"folkmoot log 1\n";
 /// As in `20261224T180000Z`.
 const TIME: &str = "%Y%m%dT%H%M%SZ";
+
+/// The number of files at the end of a log in which to look for transactions that identify its history.
+pub(super) const TAIL_FILES_MAX: usize = 8;
 
 /// The size of an encoded entry without its payload.
 const ENTRY_BYTES_MIN: usize = size_of::<rkyv::Archived<Entry>>();
@@ -77,6 +81,13 @@ impl BackupName {
             zxid: Zxid(zxid.parse().ok()?),
             at: NaiveDateTime::parse_from_str(at, TIME).ok()?.and_utc(),
         })
+    }
+}
+
+impl From<BackupName> for Backup {
+    fn from(BackupName { index, zxid, at }: BackupName) -> Self {
+        let at = WallTime(at.timestamp_millis().try_into().unwrap_or_default());
+        Self { index, zxid, at }
     }
 }
 

@@ -13,6 +13,7 @@ use super::backups::{KeptBackups, LIST};
 use super::files::{BackupName, LogName};
 use super::log::{Ended, Log, LogProgress};
 use super::place::Place;
+use super::reader::time;
 use crate::config::{Backups, ServerConfig};
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
@@ -169,15 +170,22 @@ impl Keeper {
         let mut log = Log::new(&shared, every, || services.view.status().applied_index);
         let tail = log.open().await;
         let last = &services.last_backup;
-        last.set(tail.backup.map(|backup| backup.at.into()));
+        last.set(tail.backup.map(|backup| time(backup.at).into()));
         let leader_commit = || services.leader_commit.get().copied();
         if let Err(ended) = log.catch_up(&tail, &mut self.queue, leader_commit).await {
             return ended;
         }
+        let state = services.state();
+        // Without an answer, the server stops or has stalled. That proves nothing.
+        if let Some(position) = state.list(StateRequest::Position).await.pop()
+            && let Some(proof) = tail.disprove_state(position)
+        {
+            return Ended::OtherHistory(proof);
+        }
         drop(tail);
         let clean = async || shared.store.delete_partial().await;
         self.reporter.insist(OPEN, 0, clean).await;
-        let (state, waiting) = (services.state(), self.queue.waiting());
+        let waiting = self.queue.waiting();
         let backups = KeptBackups {
             shared: &shared,
             config: &self.config,

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use folkmoot_core::archive::{Proof, Tail};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::entry::Entry;
 use tokio::sync::mpsc;
 
-use super::files::{BackupName, LogName, decode_log, encode_write, log_file};
-use super::history::{Proof, TAIL_FILES_MAX, Tail};
+use super::files::{BackupName, LogName, TAIL_FILES_MAX, decode_log, encode_write, log_file};
 use super::keeper::Shared;
 use crate::lock::lock;
 use crate::store::{Queue, StoreError};
@@ -163,7 +163,8 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
         let store = &self.shared.store;
         let names = store.list().await?.files;
         let mut backups = names.iter().rev();
-        let mut tail = Tail::new(backups.find_map(|name| BackupName::parse(name)));
+        let backup = backups.find_map(|name| BackupName::parse(name));
+        let mut tail = Tail::new(backup.map(Into::into));
         let mut logs = names.iter().filter_map(|name| LogName::parse(name)).rev();
         let Some(last) = logs.clone().next() else {
             return Ok(tail);

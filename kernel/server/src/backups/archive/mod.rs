@@ -7,7 +7,6 @@
 mod backups;
 mod choice;
 mod files;
-mod history;
 mod keeper;
 mod log;
 mod place;

@@ -1,10 +1,10 @@
 //! Archives of a cluster that has gone back in time, or exists twice (rule R80).
 #![cfg(test)]
 
+use folkmoot_core::archive::Proof;
 use folkmoot_proto::frame;
 
 use super::super::files::encode_write;
-use super::super::history::{Proof, Tail};
 use super::*;
 
 /// Returns the entry of another history. It fits the same state, and differs only in its time.
@@ -29,26 +29,6 @@ fn write(directory: &Path, mut previous: Option<u64>, entries: &[Entry]) -> Opti
     let name = format!("{:020}.log", entries[0].index.0);
     fs::write(directory.join(name), log_file(&writes)).unwrap();
     previous
-}
-
-#[test]
-fn r80_only_a_contradiction_proves_another_history() {
-    let mut tail = Tail::new(None);
-    tail.prepend(&[entry(8), entry(9)]);
-    let disprove = |entries: &[Entry], reached, commit: Option<u64>| {
-        tail.disprove(entries, LogIndex(reached), commit.map(LogIndex))
-    };
-    let differs = |index| Some(Proof::Entry(LogIndex(index)));
-    assert_eq!(disprove(&[entry(8), other(9)], 9, None), differs(9));
-    let term = Term(2);
-    assert_eq!(disprove(&[Entry { term, ..entry(3) }], 3, None), differs(3));
-    let beyond = disprove(&[], 3, Some(8));
-    assert!(matches!(beyond, Some(Proof::BeyondLeader { .. })));
-    // A server lags, has no leader, has written the archive since its start, or continues after a gap.
-    assert_eq!(disprove(&[entry(3)], 3, Some(9)), None);
-    assert_eq!(disprove(&[], 3, None), None);
-    assert_eq!(disprove(&[], 9, Some(3)), None);
-    assert_eq!(disprove(&[entry(20)], 20, Some(20)), None);
 }
 
 #[test]
@@ -155,4 +135,32 @@ async fn r80_an_archive_that_changes_its_history_at_a_gap_is_not_mixed_with_othe
         write(&folder.server(server), None, &[other(7), other(8)]);
     }
     assert!(folder.verify().await.contains("several histories"));
+}
+
+/// The operator has moved the former history away, and then release 0.1.2 has run.
+#[tokio::test]
+async fn r80_a_directory_that_a_rollback_has_created_again_is_judged_by_its_content() {
+    let with_fork = |backup, later: &[Entry]| {
+        let folder = Folder::new();
+        folder.backup(1, 3);
+        folder.log(1, 3..=5);
+        let fork = folder.0.path().join("history-2-server-1");
+        fs::rename(folder.server(1), fork).unwrap();
+        folder.backup(1, backup);
+        write(&folder.server(1), None, later);
+        folder
+    };
+    for (backup, later, histories) in [
+        (6, vec![entry(5), entry(6), entry(7)], 1),
+        (6, vec![entry(6), entry(7)], 1),
+        (6, vec![other(5), other(6), other(7)], 2),
+        // A clone's original has deleted its older files.
+        (8, vec![entry(8), entry(9)], 2),
+        // The directory is older than the fork, which has no transaction of its own yet.
+        (2, Vec::from_iter((3..=7).map(entry)), 2),
+    ] {
+        let folder = with_fork(backup, &later);
+        let names = folder.open().await.history_names().await;
+        assert_eq!(names.len(), histories, "{backup}, {later:?}");
+    }
 }
