@@ -1,5 +1,7 @@
 //! The client, which connects to a cluster and opens sessions.
 
+mod leader;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use folkmoot_proto::servers::{ConsensusRole, Reported, ServerChange};
 use folkmoot_proto::{ClusterId, LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use self::leader::ask_leader;
 use crate::ClientConfig;
 use crate::error::{
     AttemptError, BackupError, ChangeError, ConfigError, ConnectError, LinkError, RenewError,
@@ -22,7 +25,7 @@ use crate::session::driver::Driver;
 use crate::transport::connector::{Connector, secure_bytes};
 use crate::transport::link::{self, Greeted};
 use crate::transport::links::{Links, Local};
-use crate::transport::wire::{Transport, failed};
+use crate::transport::wire::Transport;
 
 /// A client of one cluster. Cheap to clone. Its sessions share one connection, and move to another
 /// server when that connection is lost.
@@ -359,48 +362,6 @@ pub async fn request_join(
     Ok(answer?)
 }
 
-/// Sends a request to the leader. If no server leads at present, or another change is in progress,
-/// tries again until the connection's timeout.
-async fn ask_leader(
-    config: ClientConfig,
-    request: &ControlRequest,
-) -> Result<ServerId, ChangeError> {
-    let until = tokio::time::Instant::now() + config.connect_timeout;
-    let connector = Arc::new(Connector::new(config)?);
-    let result = loop {
-        let answers = ask_cluster(&connector).await;
-        let leader = answered(&answers)
-            .find(|(_, answer)| answer.report.0.consensus_role() == ConsensusRole::Leader);
-        let asked = match leader {
-            None => Err(denial(&answers).map_or(ChangeError::NoLeader, ChangeError::from)),
-            Some((endpoint, leader)) => {
-                let ask = async |server: &mut Greeted| server.change_servers(request).await;
-                let answer = connector.change(endpoint, ask).await;
-                let answer = answer.map_err(|error| match (error, &leader.source) {
-                    (error, Source::Relay) if error.is_unanswered() => failed(format!(
-                        "server {} leads, but at {endpoint} there is {error}; behind a forwarded \
-                         port, forward that of the leader",
-                        leader.report.0.server
-                    )),
-                    (error, _) => error,
-                });
-                answer
-                    .map_err(ChangeError::from)
-                    .and_then(|result| result.map_err(|refused| ChangeError::Refused { refused }))
-            }
-        };
-        let is_over = tokio::time::Instant::now() >= until;
-        match asked {
-            Err(error) if error.is_retryable() && !is_over => {
-                tokio::time::sleep(RETRY_AFTER).await;
-            }
-            asked => break asked,
-        }
-    };
-    connector.close().await;
-    result
-}
-
 /// Copies the whole state of the cluster from one server, as of one transaction. It contains every
 /// write that was acknowledged before. The server is a follower if there is one, so that writes are
 /// not delayed. `write` receives the bytes; `folkmoot backup` writes them to a file after a header.
@@ -489,8 +450,6 @@ async fn up_to_date_server<F: Future<Output = Result<Vec<Position>, LinkError>>>
     Err(BackupError::NotCommitted)
 }
 
-/// The pause before a request is repeated that needs a leader.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The time in which a follower has to catch up with the leader before a backup.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for any server.
@@ -581,16 +540,20 @@ async fn ask_for_refusing(connector: &Connector, answers: &mut [(String, StatusA
     }
 }
 
-/// Gets the reports of unlisted servers from one that has answered over TCP. Its port may be
-/// forwarded, and the addresses of the others are then unreachable.
+/// Returns a server that has answered over TCP. Its port may be forwarded, and the addresses of the others
+/// are then unreachable.
+fn relay_among(answers: &[(String, StatusAnswer)]) -> Option<(&String, &Answer)> {
+    answered(answers)
+        .find(|(_, answer)| matches!(answer.source, Source::Server(Some(Transport::Tcp))))
+}
+
+/// Gets the reports of unlisted servers from the relay.
 async fn ask_relay(
     connector: &Connector,
     answers: &[(String, StatusAnswer)],
 ) -> Vec<(String, StatusAnswer)> {
     let unlisted = unlisted_servers(answers);
-    let relay = answered(answers)
-        .find(|(_, answer)| matches!(answer.source, Source::Server(Some(Transport::Tcp))));
-    let Some((endpoint, _)) = relay.filter(|_| !unlisted.is_empty()) else {
+    let Some((endpoint, _)) = relay_among(answers).filter(|_| !unlisted.is_empty()) else {
         return Vec::new();
     };
     let reports = connector

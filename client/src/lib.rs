@@ -91,6 +91,7 @@ pub use folkmoot_proto::ended::{EndCause, EndedSession, LastConnection};
 pub use folkmoot_proto::group::{GroupConfig, MemberRecord, MemberSpec, MemberState};
 pub use folkmoot_proto::group_call::NewPartition;
 pub use folkmoot_proto::health::{Problem, ServerHealth};
+pub use folkmoot_proto::trust::{PortTrust, TrustedAuthority};
 pub use folkmoot_proto::partition::{HotKey, KeyLoad, Merging, Origin, RangeLimits, RangeLoad};
 pub use folkmoot_proto::partition::{
     Layout, MapConfig, MapSettings, MovePhase, MoveReason, OnLoss, PartitionChange, PartitionId,

@@ -132,7 +132,7 @@ groups:
           severity: warning
           class: >-
             {{ if match "^(client-expiry|connection-share|expiries|ownerless|policy-stopped|quota|replicas|stuck-events|throttled)$" $labels.code }}team
-            {{- else if match "^(plugin|restart|unfit)$" $labels.code }}stop
+            {{- else if match "^(lock-out|plugin|restart|unfit)$" $labels.code }}stop
             {{- else }}operator{{ end }}
         annotations:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} reports the problem {{ $labels.code }}.

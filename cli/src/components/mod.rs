@@ -1,5 +1,6 @@
 //! Reads, finds, installs and mounts plugins, for all commands that need one.
 
+pub(crate) mod mounting;
 pub(crate) mod policy;
 pub(crate) mod previous;
 pub(crate) mod standard;
@@ -9,7 +10,7 @@ use std::path::Path;
 pub(crate) use folkmoot_admin::inspect::plugins::{
     describes_itself_as, label, names_of, with_digest,
 };
-use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Replacement, Session, Zxid};
+use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
 use folkmoot_core::state::kernel_nodes;
 use folkmoot_proto::limits::Limits;
 use serde_json::Value;
@@ -118,38 +119,6 @@ pub(crate) async fn remove_unless_in(before: &[PluginInfo], session: &Session, d
     if with_digest(before, digest).is_none() {
         let _ = session.remove_plugin(digest).await;
     }
-}
-
-/// Mounts a plugin. Without a new configuration, an existing mount keeps its own.
-pub(crate) async fn mount_at(
-    session: &Session,
-    path: &str,
-    digest: Digest,
-    config: Option<String>,
-) -> Result<Zxid, Failure> {
-    mount_or_force(session, path, digest, config, false).await
-}
-
-/// Does the same as [`mount_at`]. With `force`, any recipe can take over a mount that is in use.
-pub(crate) async fn mount_or_force(
-    session: &Session,
-    path: &str,
-    digest: Digest,
-    config: Option<String>,
-    force: bool,
-) -> Result<Zxid, Failure> {
-    let mount = async |session: &Session| {
-        let keeps_config = config.is_none() && standard::is_mounted(session, path).await?;
-        if !force && !keeps_config {
-            return Ok(session
-                .mount(path, digest, config.unwrap_or_default())
-                .await?);
-        }
-        let mut replacement = Replacement::new(digest).force(force);
-        replacement.config = config;
-        Ok(session.replace_plugin(path, replacement).await?.zxid)
-    };
-    standard::without_rivals(session, path, mount).await
 }
 
 /// Finds a plugin as [`find`] does. A standard plugin is installed first, if the cluster has none of

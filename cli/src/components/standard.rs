@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Digest, ErrorKind, Guard, NoResponse, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid,
+    Digest, ErrorKind, Guard, MountInfo, NoResponse, NodeKind, PluginInfo, Refusal, Replacement,
+    Session, WriteError, Zxid,
 };
 use folkmoot_proto::reply::{INSTALLING, STANDARD_MOUNTS};
 use folkmoot_standard::COMPONENTS;
@@ -50,8 +51,18 @@ pub(crate) async fn mount_if_unused(session: &Session, path: &str) -> Result<(),
     }
 }
 
-/// Runs `mount` while no other command mounts a standard recipe at or above `path`. The kernel has
-/// no conditional mount, so that the later of two would replace the earlier one.
+/// Returns whether a mount is the one that [`mount_if_unused`] creates.
+pub(super) async fn is_automatic(session: &Session, mount: &MountInfo) -> Result<bool, Failure> {
+    let Some(recipe) = Standard::at(&mount.path).filter(|_| mount.config.is_empty()) else {
+        return Ok(false);
+    };
+    let installed = session.plugins().await?;
+    let versions = recipe.among(&installed);
+    Ok(versions.iter().any(|plugin| plugin.digest == mount.digest))
+}
+
+/// Runs `mount` while no other command mounts a standard recipe at or above `path`. A leader of 0.1.2
+/// or earlier cannot require a new mount, so the later of two would replace the earlier one.
 pub(super) async fn without_rivals(
     session: &Session,
     path: &str,
@@ -385,17 +396,20 @@ async fn mount_on_new_node(
         path: path.to_owned(),
         token,
     });
-    let mount = async || guarded.mount(path, digest, "").await;
+    let creation = || Replacement::new(digest).only_new();
+    let mount = async || guarded.replace_plugin(path, creation()).await;
     let mounted = retry_transient(LOADED_WITHIN, WriteError::is_retryable, mount).await;
-    if let Err(WriteError::Refused(_)) = mounted {
-        // The kernel refuses this if another client uses the node by now.
-        let _ = guarded.delete(path, Some(0)).await;
+    match &mounted {
+        Err(error) if error.kind() == ErrorKind::MountChanged => return Ok(Mounted::Before),
+        // The kernel refuses the deletion if another client uses the node by now.
+        Err(WriteError::Refused(_)) => _ = guarded.delete(path, Some(0)).await,
+        _ => {}
     }
     mounted?;
     Ok(Mounted::Now)
 }
 
-pub(super) async fn is_mounted(session: &Session, path: &str) -> Result<bool, Failure> {
+async fn is_mounted(session: &Session, path: &str) -> Result<bool, Failure> {
     let mounts = session.mounts().await?;
     Ok(mounts.iter().any(|mount| mount.path == path))
 }

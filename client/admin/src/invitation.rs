@@ -19,7 +19,7 @@ use crate::pki::{self, Authority};
 use crate::retry::retry_transient;
 use crate::servers::NewServer;
 use crate::status::{ClusterStatus, Listed, Server, check_admitted};
-use crate::{Admin, Failure, init};
+use crate::{Admin, Failure, files, init};
 
 /// The files that all servers of the cluster share.
 pub(crate) struct Invitation {
@@ -93,6 +93,28 @@ impl Invitation {
         ];
         let files = files.map(|(name, content)| (name.to_owned(), content));
         Ok(files.into_iter().collect())
+    }
+}
+
+/// Adds the servers to the files that `folkmoot init` has created in `directory` for a cluster of one.
+/// If that server is set up from them again, it then looks for the others, and starts no second cluster
+/// (rule R21).
+pub(crate) fn record_growth(directory: &Path, leader: &Server) -> Result<(), Failure> {
+    let file = folkmoot_io::input::read(directory.join("bootstrap.json")).ok();
+    let file = file.and_then(|bytes| Bootstrap::from_bytes(&bytes).ok());
+    let own = file.filter(|file| file.cluster == leader.cluster);
+    let [founder] = own.map(|file| file.voters()).unwrap_or_default()[..] else {
+        return Ok(());
+    };
+    let directory = directory.join(format!("server-{founder}"));
+    let path = directory.join("bootstrap.json.servers");
+    if !directory.join("bootstrap.json").exists() {
+        return Ok(());
+    }
+    match files::write(&path, servers(leader).to_bytes(), files::PUBLIC) {
+        // An earlier addition has written it, or a server that runs in this directory.
+        Err(_) if path.exists() => Ok(()),
+        written => written,
     }
 }
 

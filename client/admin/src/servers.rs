@@ -88,6 +88,12 @@ impl Admin<'_> {
         warning.into_iter().for_each(self.note);
         let invited = async {
             let leader = self.committed(|leader| leader.listed(id).is_some()).await?;
+            if let Err(failure) = invitation::record_growth(&new.authority, &leader) {
+                (self.note)(format!(
+                    "warning: the files of the first server still describe a cluster of one \
+                     ({failure}): never set it up from them again"
+                ));
+            }
             let addresses = new.addresses.clone();
             let keepers = invitation.keepers.clone();
             let files =

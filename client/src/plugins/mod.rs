@@ -203,7 +203,8 @@ impl Session {
     /// an existing mount.
     ///
     /// If the new component stores its nodes in another format, they are converted in the same
-    /// transaction. To return to the previous component, mount it again.
+    /// transaction. To return to the previous component, mount it again. To create a mount without ever
+    /// replacing one, pass [`Replacement::only_new`](crate::Replacement::only_new) to [`Session::replace_plugin`].
     ///
     /// # Errors
     ///

@@ -16,11 +16,14 @@ impl Session {
     /// A leader of release 0.1.1 or earlier does not check for holders. With such servers, the client
     /// compares the version just before the change, and the reply has no budget.
     ///
+    /// With [`Replacement::only_new`], this creates a mount: of two such requests, one fails. If the leader
+    /// has release 0.1.2 or earlier, the later of two simultaneous requests can replace the earlier one.
+    ///
     /// # Errors
     ///
     /// - [`ErrorKind::MountInUse`]: the mount has holders or waiters, and the recipe is neither a
     ///   version nor a declared successor of the present one.
-    /// - [`ErrorKind::MountChanged`]: the mount does not have the required version.
+    /// - [`ErrorKind::MountChanged`]: the mount does not have the required version, or is not new.
     /// - Nothing is mounted at the path, or any error of [`Session::mount`].
     pub async fn replace_plugin(
         &self,
@@ -28,7 +31,18 @@ impl Session {
         replacement: Replacement,
     ) -> Result<Replaced, WriteError> {
         let call = ReplacePlugin::new(path, replacement);
-        match self.request(call.clone().into()).await {
+        let mut reply = self.request(call.clone().into()).await;
+        // A leader of 0.1.2 has found no mount, but creates one only if no version is required.
+        let is_missing = matches!(&reply, Err(WriteError::Refused(Refusal::UnknownMount { mount })) if mount == path);
+        if is_missing && call.replacement.is_only_new() {
+            if !call.replacement.force {
+                return self.replace_by_mounting(call).await;
+            }
+            let mut unconditional = call.clone();
+            unconditional.replacement.if_version = None;
+            reply = self.request(unconditional.into()).await;
+        }
+        match reply {
             Ok((_, Outcome::Invoked(reply))) => {
                 serde_json::from_slice(&reply).map_err(|error| unexpected_reply(&error).into())
             }

@@ -292,7 +292,10 @@ pub(crate) type Report = (ServerStatus, Option<ServerHealth>);
 
 /// Returns a function that collects a report from its replies.
 fn report() -> impl FnMut(ControlReply) -> Option<Report> {
-    let (mut health, mut keys, mut links) = (None, Vec::new(), None);
+    let mut health = None;
+    let mut keys = Vec::new();
+    let mut links = None;
+    let mut trust = Vec::new();
     move |reply| match reply {
         ControlReply::ServerKeys(reported) => {
             keys = reported;
@@ -302,11 +305,16 @@ fn report() -> impl FnMut(ControlReply) -> Option<Report> {
             links = Some(reported);
             None
         }
+        ControlReply::ServerTrust(reported) => {
+            trust = reported;
+            None
+        }
         ControlReply::Health(mut reported) => {
             if let Some(links) = links.take() {
                 reported.set_links(links);
             }
             reported.keys = std::mem::take(&mut keys);
+            reported.trust = std::mem::take(&mut trust);
             health = Some(*reported);
             None
         }
@@ -587,6 +595,7 @@ impl ControlTask {
             | ControlReply::Health(_)
             | ControlReply::ServerKeys(_)
             | ControlReply::ServerLinks(_)
+            | ControlReply::ServerTrust(_)
             | ControlReply::Join(_)
             | ControlReply::ServersChanged { .. }
             | ControlReply::CertificateRenewed { .. } => {}

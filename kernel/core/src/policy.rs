@@ -16,7 +16,7 @@ pub use schema::{BadColumn, BadOutput, Kind, ROWS_MAX, Schema};
 pub(crate) const VERDICT_MS: u64 = 1_000;
 /// Maximum CPU time of a team's failure detector, in milliseconds. A verdict of another team must
 /// last until the next one, and each of the two can wait for such a call.
-const TEAM_DETECTOR_MS: u64 = VERDICT_MS / 5;
+pub const TEAM_DETECTOR_MS: u64 = VERDICT_MS / 5;
 
 /// The id of a call, never reused by the same execution machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

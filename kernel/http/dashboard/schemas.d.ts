@@ -522,6 +522,15 @@ export type Plugins = {
   usage_error: string | null;
 };
 
+export type PortTrust = {
+  authorities: Array<{
+    key: string;
+    prefix?: string;
+  }>;
+  issuers: Array<string>;
+  port: string;
+};
+
 export type PrometheusTarget = {
   labels: Record<string, string>;
   targets: Array<string>;
@@ -593,6 +602,7 @@ export type ServerReport = {
   state_bytes_max?: number;
   state_hash: string;
   term: number;
+  trust?: Array<PortTrust>;
   version: string;
   voters: Array<number>;
   watches: number;

@@ -1,11 +1,12 @@
 //! Accepts connections, and ends those that are slow, idle or too many.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
@@ -26,6 +27,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, SetOnce, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use crate::lock;
 use crate::unsent::keep_until_sent;
 
 /// The time for a handshake, and then for a request with a valid credential. Without one, the
@@ -59,6 +61,8 @@ pub(crate) struct Peer {
 #[derive(Debug, Default)]
 struct PeerState {
     connection_permits: ConnectionPermits,
+    /// The identity of the last admitted request.
+    identity: Mutex<Option<String>>,
     handshakes: Option<Arc<Handshakes>>,
     /// See [`STRANGERS_RESPONSES_MAX`].
     strangers: SharedPool,
@@ -96,6 +100,14 @@ impl Peer {
             }
         }
         assigned
+    }
+
+    /// Records the identity of an admitted request. A change of roles moves the connection to its new team.
+    pub(crate) fn identify(&self, identity: &str) {
+        let mut last = lock(&self.state.identity);
+        if last.as_deref() != Some(identity) {
+            *last = Some(identity.to_owned());
+        }
     }
 
     /// Ends the connection after its responses.
@@ -211,21 +223,36 @@ impl Listener {
                 router.clone(),
             );
             let api = self.api.clone();
-            let state = PeerState {
+            let state = Arc::new(PeerState {
                 connection_permits: ConnectionPermits::new(
                     [slot].into_iter().chain(counted.flatten()),
                 ),
                 handshakes: api.as_ref().map(|api| api.handshakes.clone()),
                 strangers: strangers.clone(),
                 ..PeerState::default()
-            };
+            });
             tokio::spawn(async move {
-                if let Err(error) = connect(stream, from, state, tls, api, router).await {
+                let ended = tokio::select! {
+                    ended = connect(stream, from, state.clone(), tls, api.clone(), router) => ended,
+                    never = follow_team(&state, api.as_ref()) => match never {},
+                };
+                if let Err(error) = ended {
                     tracing::debug!(%from, %error, "a connection at {what}.listen has failed");
                 }
             });
         }
     }
+}
+
+/// Moves a connection to another team after a change of roles, even if it is idle or carries a watch.
+async fn follow_team(state: &PeerState, api: Option<&Api>) -> Infallible {
+    let Some(api) = api else {
+        return std::future::pending().await;
+    };
+    let identity = || lock(&state.identity).clone();
+    api.entrance
+        .follow_team(&state.connection_permits, identity)
+        .await
 }
 
 /// Answers without reading the request, as far as the socket takes it.
@@ -243,7 +270,7 @@ fn refuse(stream: TcpStream) {
 async fn connect(
     mut stream: TcpStream,
     address: SocketAddr,
-    state: PeerState,
+    state: Arc<PeerState>,
     tls: Option<Arc<rustls::ServerConfig>>,
     api: Option<Api>,
     router: Router,
@@ -265,7 +292,7 @@ async fn connect(
     let mut peer = Peer {
         address,
         certificate: None,
-        state: Arc::new(state),
+        state,
     };
     let Some((tls, api)) = tls.zip(api) else {
         return answer(stream, peer, router).await;
@@ -280,6 +307,7 @@ async fn connect(
     })?;
     let chain = stream.get_ref().1.peer_certificates();
     peer.certificate = chain.filter(|chain| !chain.is_empty()).map(Arc::from);
+    let _recorded = chain.and_then(|chain| api.entrance.record_chain(chain, address));
     tokio::select! {
         biased;
         () = peer.expired() => {

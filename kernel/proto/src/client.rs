@@ -55,9 +55,9 @@ pub enum ControlRequest {
     },
     /// Requests the [`ServerStatus`]. This also works without a leader.
     Status,
-    /// Changes the servers of the cluster (rule R45). Only the leader accepts it.
+    /// Changes the servers of the cluster (rule R45). Since version 6, a follower relays it to the leader.
     ChangeServers(Box<ServerChange>),
-    /// Transfers the leadership to this server, or to any other one. Only the leader accepts it.
+    /// Transfers the leadership to this server, or to any other one. A follower relays this too.
     TransferLeadership { to: Option<ServerId> },
     /// Requests a backup. The server sends its state on a new stream, as the frames
     /// [`SnapshotFrame`](crate::peer::SnapshotFrame).
@@ -124,6 +124,8 @@ pub enum ControlReply {
     Unfit { is_present: bool },
     /// The [`ServerHealth::links`] of the `Health` that follows. Since version 5.
     ServerLinks(Vec<ServerId>),
+    /// The [`ServerHealth::trust`] of the `Health` that follows. Since version 6.
+    ServerTrust(Vec<crate::trust::PortTrust>),
 }
 
 /// The epoch in the heartbeats of a session whose attachment is not committed yet (rule R15). Servers before

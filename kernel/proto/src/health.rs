@@ -1,11 +1,16 @@
 //! The report of a server on itself and its host, since version 3 of the protocol.
 
+use crate::trust::PortTrust;
 use crate::{Digest, ServerId, Term, Zxid};
 
 /// The code of the [`Problem`] that names the clients whose certificates or tokens expire soon.
 pub const CLIENT_EXPIRY: &str = "client-expiry";
 /// The code of the [`Problem`] of a server that could not start again from its files.
 pub const RESTART: &str = "restart";
+/// The code of the [`Problem`] that names the connected clients which a restart would lock out.
+pub const LOCK_OUT: &str = "lock-out";
+/// The code of the notice of a server that compiles a plugin which was mounted after its start.
+pub const COMPILING: &str = "compiling";
 /// The code of a leader's notice about the peers that have not answered in its term. Its age is the
 /// shortest of their silences.
 pub const UNANSWERED: &str = "unanswered";
@@ -49,6 +54,10 @@ pub struct ServerHealth {
     #[rkyv(with = rkyv::with::Skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub can_restart: Option<bool>,
+    /// The certificate authorities of each port. Empty from an earlier release.
+    #[rkyv(with = rkyv::with::Skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trust: Vec<PortTrust>,
 }
 
 impl ServerHealth {

@@ -60,6 +60,7 @@ pub mod replacement;
 pub mod reply;
 pub mod servers;
 pub mod session;
+pub mod trust;
 pub mod zookeeper;
 
 pub use ids::*;

@@ -13,6 +13,7 @@ use crate::handshake::Version;
 use crate::health::ServerHealth;
 use crate::partition::{LoadsQuery, PartitionLoad, RangeSamples};
 use crate::record::StateMeta;
+use crate::servers::{ChangeRefused, ServerChange};
 use crate::session::ClientProcess;
 use crate::{
     ClusterId, ConnEpoch, Digest, Incarnation, LogIndex, ReadId, RequestId, SecretHash, ServerId,
@@ -100,6 +101,35 @@ pub enum PeerMessage {
     Health(Box<(Fitness, Latencies, Vec<ServerId>)>),
     /// In place of `Health`, since version 6.
     HealthReport(Box<HealthReport>),
+    /// The authorities of the sender's ports. It is sent on each new connection, and after each change.
+    /// Since version 6.
+    Trust(Vec<crate::trust::PortTrust>),
+    /// The request of an operator who has reached only the sender. Since version 6.
+    RelayChange(Box<RelayedChange>),
+    /// The reply to the `RelayChange` with this number. Since version 6.
+    RelayedResult {
+        number: u64,
+        result: Box<Result<ServerId, ChangeRefused>>,
+    },
+}
+
+/// A request that the operator's server has permitted and logged, and sends to the leader (rule R54).
+#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct RelayedChange {
+    /// Chosen by the sender; the reply repeats it.
+    pub number: u64,
+    pub credential: Credential,
+    /// The version of the access document that the sender has applied, if there is one.
+    pub document: Option<u64>,
+    pub request: LeaderRequest,
+}
+
+/// An operator's request that only the leader can carry out.
+#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum LeaderRequest {
+    Change(ServerChange),
+    /// To this server, or to any other one.
+    Transfer(Option<ServerId>),
 }
 
 /// The health of a server, for its peers (rule R69).

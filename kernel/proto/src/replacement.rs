@@ -74,6 +74,18 @@ impl Replacement {
         self
     }
 
+    /// Creates the mount, and requires that the path has none yet. It is the same as requiring version 0.
+    #[must_use]
+    pub const fn only_new(self) -> Self {
+        self.if_version(Zxid::ZERO)
+    }
+
+    /// Returns whether this creates a mount, and never replaces one.
+    #[must_use]
+    pub fn is_only_new(&self) -> bool {
+        self.if_version == Some(Zxid::ZERO)
+    }
+
     /// Accepts an unrelated recipe although the mount is in use, so a lock can get a second holder.
     /// Without a required version, this also creates a mount that is missing.
     #[must_use]
@@ -113,6 +125,7 @@ impl ReplacePlugin {
             (Some(Zxid(version)), Some(Zxid(expected))) if version != expected => {
                 Err(KernelRefusal::MountChanged { version, expected }.into())
             }
+            (None, _) if self.replacement.is_only_new() => Ok(()),
             (None, expected) if expected.is_some() || !self.replacement.force => {
                 Err(Refusal::UnknownMount {
                     mount: self.mount.clone(),

@@ -86,6 +86,8 @@ pub const SUPER: &str = "super";
 pub const SESSION: &str = "session";
 /// The scheme of a user who has authenticated with SASL.
 pub const SASL: &str = "sasl";
+/// The scheme that marks a [`Write::probe`]. No client can have an identity with it.
+const PROBE: &str = "probe";
 
 /// An identity of a client, or of an entry in an access control list.
 #[derive(
@@ -328,6 +330,34 @@ impl Write {
             [only] if self.operations.is_empty() && only.scheme == SASL => Some(&only.id),
             _ => None,
         }
+    }
+
+    /// Creates the gateway's first write in a resumed session, which changes nothing (rule R10).
+    ///
+    /// The leader replies with `text` in an [`Outcome::Invoked`](crate::reply::Outcome::Invoked). A leader
+    /// of 0.1.2 or earlier refuses the write instead, with `text` in the reason.
+    #[must_use]
+    pub fn probe(text: &str) -> Self {
+        let refusal = Refusal::BadArguments {
+            reason: text.to_owned(),
+        };
+        Self {
+            identities: vec![Identity::new(PROBE, text)].into(),
+            operations: vec![WriteOperation::Refused(refusal.into())],
+        }
+    }
+
+    /// Returns the text of a [`Write::probe`].
+    #[must_use]
+    pub fn probe_text(&self) -> Option<&str> {
+        /// The leader stores the text as a reply, even if it has no room for other writes.
+        const TEXT_BYTES_MAX: usize = 64;
+        let ([only], [WriteOperation::Refused(_)]) = (&self.identities[..], &self.operations[..])
+        else {
+            return None;
+        };
+        let is_probe = only.scheme == PROBE && only.id.len() <= TEXT_BYTES_MAX;
+        is_probe.then_some(only.id.as_str())
     }
 }
 

@@ -4,7 +4,7 @@
 //! connections. Their sessions continue, because clients resume them.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use folkmoot_io::urgency::Urgency;
@@ -29,6 +29,8 @@ struct Budget {
     bytes: AtomicUsize,
     accounts: Mutex<HashMap<u64, Weak<Account>>>,
     connections: SharedPool,
+    /// See [`Buffers::take_has_charged`].
+    has_charged: AtomicBool,
     /// The number of connections for which the server has memory.
     connections_max: AtomicUsize,
     /// Locked while a thread removes an excess, so that two do not evict for the same one.
@@ -56,6 +58,7 @@ impl Buffers {
             bytes: AtomicUsize::new(0),
             accounts: Mutex::default(),
             connections: SharedPool::default(),
+            has_charged: AtomicBool::new(false),
             connections_max: AtomicUsize::new(CONNECTIONS_MAX),
             evicting: Mutex::default(),
             next_id: AtomicU64::new(0),
@@ -73,6 +76,15 @@ impl Buffers {
 
     pub(crate) fn connections(&self) -> usize {
         lock(&self.0.accounts).len()
+    }
+
+    pub(crate) fn connection_pool(&self) -> &SharedPool {
+        &self.0.connections
+    }
+
+    /// Returns whether a connection was charged to a team since the last call.
+    pub(crate) fn take_has_charged(&self) -> bool {
+        self.0.has_charged.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn connections_max(&self) -> usize {
@@ -162,7 +174,15 @@ impl Buffers {
 impl Account {
     /// Charges the connection and its buffers to a team.
     pub(crate) fn assign(&self, team: &Team, urgency: Urgency) -> Result<(), BeyondShare> {
-        lock(&self.permit).assign(team, urgency)
+        lock(&self.permit).assign(team, urgency)?;
+        self.budget.0.has_charged.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Charges them to the client's team after a change of roles, even beyond its share.
+    pub(crate) fn transfer(&self, team: Option<&Team>) {
+        lock(&self.permit).transfer(team);
+        self.budget.0.has_charged.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the connection must be closed. Only one task may wait.

@@ -68,6 +68,7 @@ pub use server::Server;
 pub use services::Login;
 pub use shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
 pub use store::{Progress, Store, StoreError};
+pub use services::trust::ConnectedClient;
 pub use tls::http::HttpCertificates;
 pub use transport::server_tls::{ServerStream, ServerTls};
 pub use views::Election;

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use folkmoot_proto::health::{CLIENT_EXPIRY, Problem, RESTART};
+use folkmoot_proto::health::{CLIENT_EXPIRY, LOCK_OUT, Problem, RESTART};
 
 use crate::lock::lock;
 
@@ -22,7 +22,8 @@ pub enum ProblemKind {
     BackupStore,
     /// The backups contain another history of this cluster.
     OtherHistory,
-    /// The cluster has lost its backups, a port or another service. Only the leader reports it.
+    /// The cluster has lost its backups, a port or another service. The leader reports it, or the
+    /// server itself if the loss was below feature level 4.
     LostService,
     /// The cluster lacks voters, or a replacement is incomplete.
     Voters,
@@ -48,6 +49,10 @@ pub enum ProblemKind {
     Certificate,
     /// A certificate or token that a client uses expires soon.
     ClientExpiry,
+    /// A port trusts an authority that the same port of a peer does not.
+    Trust,
+    /// After a restart, the server would refuse the certificate of a connected client.
+    LockOut,
     /// A peer runs on a copy of its data directory.
     CopiedData,
     /// A server of another cluster with the same authority connects, such as a former one.
@@ -99,7 +104,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 40] = [
+    pub(crate) const ALL: [Self; 42] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::OtherHistory,
@@ -116,6 +121,8 @@ impl ProblemKind {
         Self::Buffers,
         Self::Certificate,
         Self::ClientExpiry,
+        Self::Trust,
+        Self::LockOut,
         Self::CopiedData,
         Self::OtherCluster,
         Self::Audit,
@@ -162,6 +169,8 @@ impl ProblemKind {
             Self::Buffers => "buffers",
             Self::Certificate => "certificate",
             Self::ClientExpiry => CLIENT_EXPIRY,
+            Self::Trust => "trust",
+            Self::LockOut => LOCK_OUT,
             Self::CopiedData => "copied-data",
             Self::OtherCluster => "other-cluster",
             Self::Audit => "audit",

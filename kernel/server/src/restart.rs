@@ -1,7 +1,7 @@
 //! A thread that checks whether this server could start again from its files (rule R72).
 //!
 //! A server without its data stops, because its acknowledgements would count as copies. Any other
-//! unusable file is a problem.
+//! unusable file is a problem, and so is a connected client that the files would lock out (rule R81).
 
 use std::error::Error;
 use std::fs::{File, Metadata};
@@ -24,6 +24,8 @@ use crate::options::ConfigSource;
 use crate::parts::Parts;
 use crate::problems::ProblemKind;
 use crate::services::Services;
+use crate::services::trust::ByPort;
+use crate::tls::authorities::{Authorities, Port};
 use crate::tls::http::HttpCertificates;
 use crate::tls::{CertificateError, Identity, LOOK_EVERY, read_certificates, read_key};
 use crate::transport::canonical;
@@ -45,6 +47,8 @@ pub(crate) struct RestartThread {
     data: [Inventory; 2],
     /// The last check that has passed. It verifies signatures, and visits each file of the data.
     passed: Option<(Instant, Inputs)>,
+    /// The authorities in the files that have passed, except those that come from pipes.
+    next_trust: ByPort,
     unfinished_move: Option<String>,
     unstarted_sections: Option<String>,
     aliases: Aliases,
@@ -60,6 +64,7 @@ impl RestartThread {
             incarnation: parts.data.directory.incarnation(),
             data: [parts.data.log.inventory(), parts.data.store.inventory()],
             passed: None,
+            next_trust: ByPort::new(),
             unfinished_move: None,
             unstarted_sections: None,
             aliases: Aliases::default(),
@@ -84,7 +89,15 @@ impl RestartThread {
                     error => error.map(|it| it.to_string()),
                 },
             };
-            self.services.problems.set_restart_obstacle(obstacle);
+            if obstacle.is_some() {
+                // The files that have passed are no longer those of the next start.
+                self.passed = None;
+                self.next_trust.clear();
+            }
+            let problems = &self.services.problems;
+            problems.set_restart_obstacle(obstacle);
+            let lock_out = self.services.trust.review(&self.next_trust);
+            problems.update(ProblemKind::LockOut, lock_out);
         }
     }
 
@@ -117,7 +130,7 @@ impl RestartThread {
             .as_ref()
             .filter(|(at, _)| at.elapsed() < READ_EVERY);
         if recent.is_none_or(|(_, known)| *known != inputs) {
-            self.read_files(&inputs.0)?;
+            self.next_trust = self.read_files(&inputs.0)?;
             check_listeners(&self.config, &inputs.0)?;
             self.passed = Some((Instant::now(), inputs));
         }
@@ -173,8 +186,10 @@ impl RestartThread {
         message.filter(|_| !is_bridged).map_or(Ok(()), Err)
     }
 
-    /// Reads the files that a start reads before it loads the data. Changes none.
-    fn read_files(&self, config: &ServerConfig) -> Result<(), Box<dyn Error>> {
+    /// Reads the files that a start reads before it loads the data. Changes none. Returns the
+    /// authorities of the ports for clients.
+    fn read_files(&self, config: &ServerConfig) -> Result<ByPort, Box<dyn Error>> {
+        let mut trust = ByPort::new();
         directory::check_usable(&config.data)?;
         let cluster = match is_pipe(&config.bootstrap) {
             true => self.cluster,
@@ -196,6 +211,7 @@ impl RestartThread {
             if let Some(section) = section.filter(|_| !http.has_pipe()) {
                 HttpCertificates::new(config, section).load()?;
             }
+            trust.insert(Port::Client, identity.trusted);
         }
         if let Some(mut section) = config.zookeeper.clone() {
             section.sasl.take_if(|it| is_pipe(&it.users));
@@ -203,8 +219,11 @@ impl RestartThread {
                 .tls
                 .take_if(|_| own.has_pipe() || gateway.has_pipe());
             zookeeper::check_files(&section, &config.tls)?;
+            if let Some(tls) = &section.tls {
+                trust.insert(Port::ZooKeeper, Authorities::read(tls.ca.as_deref())?);
+            }
         }
-        Ok(())
+        Ok(trust)
     }
 }
 

@@ -32,6 +32,11 @@ impl SharedPool {
         lock(&self.0).total() as usize
     }
 
+    /// Returns a copy of the present use.
+    pub(crate) fn used(&self) -> Pool {
+        lock(&self.0).clone()
+    }
+
     /// Returns how much more a user can take.
     #[must_use]
     pub fn room(&self, team: Option<&Team>, limit: usize) -> usize {
@@ -90,6 +95,21 @@ impl PoolPermit {
         fits
     }
 
+    /// Gives back a part of the permit.
+    pub(crate) fn shrink(&mut self, amount: u64) {
+        lock(&self.pool.0).remove(self.team.as_ref(), amount);
+        self.amount -= amount;
+    }
+
+    /// Charges the permit to the team that its user has after a change of roles. This can exceed the
+    /// team's share, because a new document closes no connection that it admits.
+    pub(crate) fn transfer(&mut self, team: Option<&Team>) {
+        let mut pool = lock(&self.pool.0);
+        pool.remove(self.team.as_ref(), self.amount);
+        self.team = team.cloned();
+        pool.add(team, self.amount);
+    }
+
     /// Charges the permit of a connection to another team.
     pub(crate) fn assign(&mut self, team: &Team, urgency: Urgency) -> Result<(), BeyondShare> {
         if self.team() == Some(team) {
@@ -129,11 +149,21 @@ pub(crate) fn usable(limit: usize, urgency: Urgency) -> usize {
 
 /// The permits of one socket, which it takes before its client has an identity. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct ConnectionPermits(Arc<Mutex<Vec<PoolPermit>>>);
+pub struct ConnectionPermits(Arc<Mutex<SocketPermits>>);
+
+#[derive(Debug, Default)]
+struct SocketPermits {
+    permits: Vec<PoolPermit>,
+    /// False while the permits count for the client's address, or for nobody.
+    have_team: bool,
+}
 
 impl ConnectionPermits {
     pub fn new(permits: impl IntoIterator<Item = PoolPermit>) -> Self {
-        Self(Arc::new(Mutex::new(Vec::from_iter(permits))))
+        Self(Arc::new(Mutex::new(SocketPermits {
+            permits: Vec::from_iter(permits),
+            have_team: false,
+        })))
     }
 
     /// Charges the permits to the client's team.
@@ -142,9 +172,22 @@ impl ConnectionPermits {
     ///
     /// The team has its share of one of the pools. The caller must not keep the connection for this team.
     pub fn assign(&self, team: &Team, urgency: Urgency) -> Result<(), BeyondShare> {
-        lock(&self.0)
-            .iter_mut()
-            .try_for_each(|permit| permit.assign(team, urgency))
+        let mut socket = lock(&self.0);
+        socket.have_team = true;
+        let mut permits = socket.permits.iter_mut();
+        permits.try_for_each(|permit| permit.assign(team, urgency))
+    }
+
+    /// Charges the permits to the client's team after a change of roles, even beyond its share.
+    pub(crate) fn transfer(&self, team: Option<&Team>) {
+        let mut socket = lock(&self.0);
+        // A client that has never had a team keeps counting for its address.
+        if socket.have_team || team.is_some() {
+            socket.have_team = team.is_some();
+            for permit in &mut socket.permits {
+                permit.transfer(team);
+            }
+        }
     }
 }
 

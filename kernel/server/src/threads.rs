@@ -23,6 +23,7 @@ use crate::data::directory::{self, DataDir};
 use crate::data::log::{self, LogLink};
 use crate::data::mark;
 use crate::error::StartError;
+use crate::execution::former_services::FormerServices;
 use crate::execution::plugins::Plugins;
 use crate::execution::{ExecutionStage, OUTPUT_TURNS_MAX};
 use crate::host::{self, HostThread};
@@ -94,6 +95,10 @@ pub(crate) fn start(
     let mut threads: Vec<Thread> = vec![("host", Box::new(|| host.run()))];
     let restart = RestartThread::new(&mut parts, &services);
     threads.push(("restart", Box::new(|| restart.run())));
+    let level = execution.state().feature_level();
+    if let Some(former) = FormerServices::new(&parts, level, &services) {
+        threads.push(("services", Box::new(|| former.run())));
+    }
 
     let limits = execution.state().limits();
     let (listeners, turns) = listen(limits, sockets.zookeeper, &services, &mut threads)?;
@@ -309,6 +314,7 @@ fn create_execution(
         problems,
         pending: crate::problems::Problems::default(),
         expiring: crate::services::Expiring::default(),
+        trust: crate::services::trust::Trust::default(),
         logins: crate::services::FailedLogins::new(parts.config.audit.is_some()),
         metrics: parts.options.metrics.clone(),
         fatal: parts.fatal.clone(),

@@ -82,6 +82,25 @@ fn a_resumed_session_is_not_served_if_its_earlier_connection_has_further_request
 }
 
 #[test]
+fn only_the_text_of_its_own_first_write_confirms_a_resumed_session() {
+    for is_own in [true, false] {
+        let (mut gateway, first) = resumed();
+        let Operation::ZooKeeper(write) = &first.operation else {
+            panic!("not a write: {first:?}");
+        };
+        let text = match is_own {
+            true => write.probe_text().expect("a probe"),
+            false => "the text of an earlier connection",
+        };
+        let echo = Ok(Outcome::Invoked(text.as_bytes().to_vec()));
+        from_kernel(&mut gateway, NOW, first_reply(echo));
+        let (_, reads) = sent(&mut gateway);
+        assert_eq!(reads > 0, is_own);
+    }
+}
+
+/// The reply is that of a leader of 0.1.2.
+#[test]
 fn a_resumed_session_is_served_after_the_reply_to_its_own_first_write() {
     let (mut gateway, first) = resumed();
     let kernel = |gateway: &mut Gateway, frame| from_kernel(gateway, NOW, frame);

@@ -78,3 +78,32 @@ fn backups_that_were_added_after_the_start_need_a_restart() {
     let status = cluster.cli().ask(&words("cluster status"));
     assert!(status[0]["classes"]["setting"].is_null(), "{status}");
 }
+
+#[test]
+fn backups_that_are_lost_during_a_hold_at_level_3_stay_a_problem_after_it() {
+    let mut cluster = Cluster::init(1).created_by_earlier_release();
+    cluster.set_environment(1, vec![("FOLKMOOT_FEATURE_LEVEL_MAX", "3".into())]);
+    cluster.configure(1, |config| {
+        let backups = toml::toml! { directory = "backups" };
+        config.insert("backups".to_owned(), backups.into());
+    });
+    let mut cluster = cluster.start_all();
+    let file = cluster.data(1).join("expected-services");
+    wait_until("the file", || file.exists().then_some(()), String::new);
+    cluster.configure(1, |config| drop(config.remove("backups")));
+    for level in [3, 4] {
+        let _ = cluster.stop(1);
+        let hold = ("FOLKMOOT_FEATURE_LEVEL_MAX", level.to_string().into());
+        cluster.set_environment(1, vec![hold]);
+        cluster.start_server(1);
+        cluster.leader();
+        let status = || cluster.cli().ask(&words("cluster status"));
+        let reached = || (status()[0]["feature_level"] == level).then_some(());
+        wait_until("the feature level", reached, || status().to_string());
+        let message = cluster.wait_for_problem(1, "lost-service", true);
+        assert!(message.contains("had [backups]"), "{message}");
+    }
+    std::fs::remove_file(&file).unwrap();
+    cluster.wait_for_problem(1, "lost-service", false);
+    assert!(!file.exists());
+}

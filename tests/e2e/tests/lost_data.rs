@@ -41,6 +41,28 @@ fn r21_the_first_server_of_a_grown_cluster_is_set_up_again() {
 }
 
 #[test]
+fn r21_the_files_of_init_start_no_second_cluster_after_an_addition() {
+    let mut cluster = Cluster::init(1);
+    let originals = cluster.folder().with_file_name("originals");
+    copy(&cluster.folder(), &originals);
+    cluster = cluster.start_all();
+    for _ in 0..2 {
+        cluster.add_server(&["cluster", "add", "--authority", originals.to_str().unwrap()]);
+    }
+    cluster.wait_for_voters(&[1, 2, 3]);
+    cluster.cli().run_ok(&["create", "/kept", "1"]);
+    cluster.wait_for_agreement();
+    (1..=3).for_each(|id| _ = cluster.kill(id));
+    fs::remove_dir_all(cluster.server_folder(1)).unwrap();
+    fs::rename(originals.join("server-1"), cluster.server_folder(1)).unwrap();
+
+    (1..=3).for_each(|id| cluster.start_server(id));
+    cluster.leader();
+    cluster.wait_for_agreement();
+    assert_eq!(cluster.cli().value("/kept"), "1");
+}
+
+#[test]
 fn r52_a_data_directory_that_was_rolled_back_does_not_vote() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli();

@@ -55,6 +55,7 @@ mod storms;
 mod support;
 mod text;
 mod top;
+mod trust;
 mod unfit;
 mod upgrades;
 mod versions;

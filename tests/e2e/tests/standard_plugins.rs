@@ -183,6 +183,27 @@ fn a_rival_keeps_its_node_and_its_mount() {
 }
 
 #[test]
+fn r70_the_slower_of_two_creations_of_a_mount_replaces_nothing() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    cli.run_ok(&words("plugin install counter"));
+    let compilation = hold_up("barrier");
+    let slower = cli.start(&words("mount add /jobs barrier"));
+    slower.note("its installation", |line| line.starts_with("installing"));
+    cli.run_ok(&words("mount add /jobs counter"));
+    let winner = mount(&cli, "/jobs");
+    drop(compilation);
+    slower.end().failed(1, "mount-changed", "another client");
+    assert_eq!(mount(&cli, "/jobs"), winner);
+
+    // Several hosts can run the same script.
+    let same = [(); 4].map(|()| cli.start(&words("mount add /same counter")));
+    for command in same {
+        let _ = command.end().succeeded();
+    }
+}
+
+#[test]
 fn a_killed_command_does_not_block_the_next_one() {
     let cluster = Cluster::start(1);
     let compilation = hold_up("lock");

@@ -147,19 +147,29 @@ fn clients_stay_while_no_server_can_serve() {
 fn r51_a_voter_without_memory_stops_and_the_others_continue() {
     let mut cluster = Cluster::start(3);
     let _ = cluster.stop(3);
-    cluster.start_server_with(3, &["--set", "memory.state_bytes_max=2MiB"]);
-    cluster.wait_for_agreement();
     let (session, runtime) = session_at(&cluster, 1, client_config(&cluster));
-    for number in 0..6 {
-        let (path, kind) = (format!("/n{number}"), folkmoot_client::NodeKind::PERSISTENT);
-        let create = session.create(&path, vec![1; 1_000_000], kind);
-        runtime.block_on(create).unwrap();
-    }
+    let add_megabytes = |numbers: std::ops::Range<u32>| {
+        for number in numbers {
+            let (path, kind) = (format!("/n{number}"), folkmoot_client::NodeKind::PERSISTENT);
+            let create = session.create(&path, vec![1; 1_000_000], kind);
+            runtime.block_on(create).unwrap();
+        }
+    };
+    // The state has outgrown it during its absence. It stops once the others report that they serve,
+    // which they do not in a cluster's first moments.
+    add_megabytes(0..4);
+    cluster.start_server_with(3, &["--set", "memory.state_bytes_max=2MiB"]);
+    cluster.ended(3).failed(1, "server-ended", "lacks memory");
+
+    // The state outgrows it while it runs.
+    cluster.start_server_with(3, &["--set", "memory.state_bytes_max=6MiB"]);
+    cluster.wait_for_agreement();
+    add_megabytes(4..10);
     cluster.ended(3).failed(1, "server-ended", "lacks memory");
 
     // Now the majority needs it, so it stays, and limits the state.
     cluster.kill(2);
-    cluster.start_server_with(3, &["--set", "memory.state_bytes_max=2MiB"]);
+    cluster.start_server_with(3, &["--set", "memory.state_bytes_max=6MiB"]);
     let cli = cluster.cli_of(1);
     let is_refused = || {
         let ran = cli.run(&["put", "/more", "x", "--timeout", "2"]);

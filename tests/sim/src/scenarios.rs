@@ -2,6 +2,7 @@
 //! steps of a single state machine, and returns what is wrong if its rule does not hold.
 
 mod access;
+mod archives;
 mod audit;
 mod auto;
 mod bad_values;
@@ -207,6 +208,9 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R73" => restores::a_restore_waits_for_sessions_after_its_backup,
     "R73" => restores::a_restore_continues_an_unfinished_wait,
     "R73" => restores::an_operator_ends_the_wait_of_one_cluster,
+    "R80" => archives::only_a_contradiction_proves_another_history,
+    "R80" => archives::a_state_behind_its_archive_has_another_history,
+    "R80" => archives::archives_that_contradict_each_other_are_kept_apart,
     "R41" => replicas::no_partition_waits_an_hour_for_a_member_that_never_gets_ready,
     "R41" => replicas::a_late_member_can_still_be_first,
     "R37" => replicas::moves_that_wait_for_one_member_delay_no_others,
@@ -313,6 +317,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R54" => access::a_watch_ends_with_its_right,
     "R54" => access::a_revocation_outlasts_later_documents,
     "R54" => access::an_older_list_admits_no_revoked_peer,
+    "R54" => access::the_leader_checks_a_relayed_change,
     "R54" => access::a_revocation_leaves_a_working_majority,
     "R54" => access::a_cut_session_ends_after_its_lease,
     "R54" => access::another_identity_cannot_resume_a_session,
@@ -332,6 +337,8 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R54" => gateway::a_client_that_may_have_missed_an_event_is_disconnected,
     "R55" => sharing::a_team_stays_within_its_space,
     "R55" => team_sessions::a_team_leaves_sessions_for_others,
+    "R55" => team_sessions::a_team_has_a_small_reserve_of_sessions,
+    "R55" => team_sessions::teams_leave_the_last_session_to_administrators,
     "R55" => team_sessions::unacknowledged_replies_leave_memory_for_others,
     "R55" => configurations::a_team_pays_for_the_checks_of_its_schemas,
     "R55" => team_policies::teams_take_turns_at_a_policy,
@@ -377,6 +384,7 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R69" => slow_links::a_leader_keeps_its_clients_during_a_slow_commit,
     "R70" => replacements::only_a_related_recipe_takes_over_holders,
     "R70" => replacements::a_replacement_needs_the_expected_version,
+    "R70" => replacements::a_creation_never_replaces_a_mount,
     "R70" => replacements::endless_migrations_leave_time_for_others,
     "R58" => relay::a_relay_behind_its_client_holds_the_heartbeat,
     "R58" => slow_disks::owners_over_http_keep_their_partitions,

@@ -504,7 +504,10 @@ impl World {
             PeerMessage::Room { .. }
             | PeerMessage::AskReport { .. }
             | PeerMessage::Report(_)
+            | PeerMessage::RelayChange(_)
+            | PeerMessage::RelayedResult { .. }
             | PeerMessage::Keys { .. }
+            | PeerMessage::Trust(_)
             | PeerMessage::Health(_)
             | PeerMessage::HealthReport(_)
             | PeerMessage::Fitness(_) => {}

@@ -110,6 +110,9 @@ pub(crate) enum Cluster {
         /// Value of a key, in place of that file's.
         #[arg(long, value_name = "KEY=VALUE", requires = "config")]
         set: Vec<Setting>,
+        /// Accept that a restart locks out connected clients whose CA was removed, as after a leak.
+        #[arg(long)]
+        lock_out_clients: bool,
         /// The present server.toml. If it does not exist, as before a first installation, no server is asked.
         // Only the chart's hook needs it.
         #[arg(long, hide = true, value_name = "FILE", requires = "config")]

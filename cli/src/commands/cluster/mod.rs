@@ -53,10 +53,11 @@ async fn run_command(global: &Global, command: Cluster, out: Output) -> Result<(
         Cluster::UpgradeCheck {
             config,
             set,
+            lock_out_clients,
             present,
         } => {
             let next = config.map(|path| ConfigFile::with(&path, set));
-            check_upgrade(global, next, present.as_deref(), out).await
+            check_upgrade(global, next, present.as_deref(), lock_out_clients, out).await
         }
         Cluster::Add(options) => servers::add(global, options, None, out).await,
         Cluster::Replace { server, by } => {
@@ -159,6 +160,7 @@ async fn check_upgrade(
     global: &Global,
     next: Option<ConfigFile>,
     present: Option<&Path>,
+    locks_out_clients: bool,
     out: Output,
 ) -> Result<(), Failure> {
     let next = next.map(|file| file.read()).transpose()?;
@@ -182,7 +184,10 @@ async fn check_upgrade(
     {
         return proceed(reason);
     }
-    let ready = admin.check_upgrade().await;
+    let ready = match locks_out_clients {
+        true => admin.check_upgrade_locking_out().await,
+        false => admin.check_upgrade().await,
+    };
     let ready = ready.map_err(|failure| connect::add_endpoint_hint(global, failure))?;
     let runs = |(server, version)| format!("server {server} runs {version}");
     let listed: Vec<_> = ready.versions.iter().map(runs).collect();

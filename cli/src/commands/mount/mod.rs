@@ -9,7 +9,8 @@ use clap::Subcommand;
 use folkmoot_client::{Digest, Session};
 
 use crate::args::{Global, plugin_text};
-use crate::components::{find_or_install, label, mount_or_force, with_digest};
+use crate::components::mounting::Place;
+use crate::components::{find_or_install, label, with_digest};
 use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::Failure;
 use crate::ui::{Changed, Output};
@@ -89,8 +90,9 @@ pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> 
             config,
             force,
         } => {
-            let digest = choose(session, &path, &plugin, config.is_some()).await?;
-            let zxid = mount_or_force(session, &path, digest, config, force).await?;
+            let place = Place::read(session, &path).await?;
+            let digest = choose(session, &place, &plugin, config.is_some()).await?;
+            let zxid = place.mount(session, digest, config, force).await?;
             let (text, path) = (format!("mounted {plugin} at {path}"), &path);
             out.print_at(&text, zxid, Changed::Mount { path, digest })
         }
@@ -123,13 +125,12 @@ pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> 
 /// Finds the plugin for `mount add`.
 async fn choose(
     session: &Session,
-    path: &str,
+    place: &Place<'_>,
     wanted: &str,
     configures: bool,
 ) -> Result<Digest, Failure> {
     if configures {
-        let mounts = session.mounts().await?;
-        let present = mounts.iter().find(|it| it.path == path).map(|it| it.digest);
+        let present = place.present.as_ref().map(|mount| mount.digest);
         if let Some(kept) = crate::components::kept_plugin(session, present, wanted).await? {
             return Ok(kept);
         }

@@ -1,7 +1,9 @@
 //! `folkmoot plugin check`: asks a plugin's schema about a configuration, and then the plugin itself.
 
+use folkmoot_client::access::AccessControl;
 use folkmoot_client::{Digest, PolicyConfig, Session};
 use folkmoot_core::plugin::RECIPE;
+use folkmoot_core::policy::{PolicyWorld, TEAM_DETECTOR_MS};
 use folkmoot_host::schemas::Schemas;
 use folkmoot_sdk::policy::BAD_CONFIGURATION;
 
@@ -15,6 +17,7 @@ pub(super) async fn run(
     configuration: String,
 ) -> Result<(), Failure> {
     let plugins = session.plugins().await?;
+    let mut is_detector = false;
     if let Some(plugin) = with_digest(&plugins, digest) {
         // Servers install a component even if its schema is invalid.
         match Schemas::for_configuration(&plugin.description) {
@@ -26,12 +29,26 @@ pub(super) async fn run(
         if plugin.world() == RECIPE {
             return ask_recipe(session, digest, configuration).await;
         }
+        is_detector = plugin.world() == PolicyWorld::FailureDetector.name();
     }
     let choice = PolicyConfig {
         digest,
         configuration,
     };
-    Ok(session.check_policy(choice).await?)
+    session.check_policy(choice).await?;
+    if is_detector && has_teams(session).await {
+        note(format!(
+            "this check has assessed no sessions. If several teams use failure detectors, each call \
+             gets only {TEAM_DETECTOR_MS} ms: measure the calls with `folkmoot plugin shadow`"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether the cluster has an access document. Servers of the first release refuse the question.
+async fn has_teams(session: &Session) -> bool {
+    let whoami = AccessControl::new(session).whoami().await;
+    whoami.is_ok_and(|whoami| whoami.version > 0)
 }
 
 /// A recipe is configured only for a mount. So this is a dry run at one that has this recipe,

@@ -61,6 +61,9 @@ fn rows(usages: &Usages) -> Vec<Vec<String>> {
         for (resource, gauge) in shares {
             let (resource, place) = match resource.split_once(':') {
                 Some((resource, place)) => (resource, format!(" at {place}")),
+                None if Usages::SERVER_RESOURCES.contains(&resource.as_str()) => {
+                    (resource.as_str(), format!(" on server {}", usages.server))
+                }
                 None => (resource.as_str(), String::new()),
             };
             let what = resource.replace('_', " ") + &place;

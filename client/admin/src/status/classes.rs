@@ -2,6 +2,7 @@
 //! stop and the alerts all follow this one table.
 
 use folkmoot_client::Problem;
+use folkmoot_proto::health::COMPILING;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterStatus, Server};
@@ -9,6 +10,11 @@ use super::{ClusterStatus, Server};
 /// The problems that end at once, and the milliseconds for which they count.
 pub(super) const MOMENTARY: [&str; 2] = ["internal-error", "buffers"];
 const MOMENTARY_COUNT_MS: u64 = 10 * 60_000;
+
+pub(super) const CANNOT_RESTART: &str =
+    "it could not start again: repair the files that `folkmoot cluster status` names";
+const LOCKS_OUT: &str = "its restart would lock out connected clients: give them new certificates, \
+                         or accept that with `upgrade-check --lock-out-clients`";
 
 /// The consequence of a problem, and who must act on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,8 +32,8 @@ pub enum ProblemClass {
 /// A class, with the servers that it forbids to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Row {
-    /// The server that has the problem must keep running.
-    KeepsItself,
+    /// The server that has the problem must keep running, for this reason.
+    KeepsItself(&'static str),
     /// The server that has the problem cannot take over, for this reason. The others must keep running.
     KeepsOthers(&'static str),
     Operator,
@@ -35,7 +41,8 @@ enum Row {
 }
 
 const TABLE: &[(&str, Row)] = &[
-    ("restart", Row::KeepsItself),
+    ("lock-out", Row::KeepsItself(LOCKS_OUT)),
+    ("restart", Row::KeepsItself(CANNOT_RESTART)),
     ("plugin", Row::KeepsOthers("cannot run all plugins")),
     ("unfit", Row::KeepsOthers("sends its clients away")),
     ("audit", Row::Operator),
@@ -65,6 +72,7 @@ const TABLE: &[(&str, Row)] = &[
     ("slow-disk", Row::Operator),
     ("state-differs", Row::Operator),
     ("suspended", Row::Operator),
+    ("trust", Row::Operator),
     ("voters", Row::Operator),
     ("client-expiry", Row::Team),
     ("connection-share", Row::Team),
@@ -87,7 +95,7 @@ impl ProblemClass {
     #[must_use]
     pub fn find(code: &str) -> Option<Self> {
         Some(match row(code)? {
-            Row::KeepsItself | Row::KeepsOthers(_) => Self::Stop,
+            Row::KeepsItself(_) | Row::KeepsOthers(_) => Self::Stop,
             Row::Operator => Self::Operator,
             Row::Team => Self::Team,
         })
@@ -111,17 +119,26 @@ impl Server {
         present.filter_map(|problem| row(&problem.code))
     }
 
-    /// Returns whether a problem of this server forbids stopping it.
-    pub(super) fn must_keep_running(&self) -> bool {
-        self.present_rows().any(|row| row == Row::KeepsItself)
+    /// Returns the reasons for which the problems of this server forbid stopping it.
+    pub(super) fn reasons_to_keep_running(&self) -> impl Iterator<Item = &'static str> {
+        self.present_rows().filter_map(|row| match row {
+            Row::KeepsItself(reason) => Some(reason),
+            Row::KeepsOthers(_) | Row::Operator | Row::Team => None,
+        })
     }
 
     /// Returns why this server cannot take over from one that stops, as the end of a sentence.
     pub(super) fn cannot_take_over(&self) -> Option<&'static str> {
-        self.present_rows().find_map(|row| match row {
+        let problem = self.present_rows().find_map(|row| match row {
             Row::KeepsOthers(reason) => Some(reason),
-            Row::KeepsItself | Row::Operator | Row::Team => None,
-        })
+            Row::KeepsItself(_) | Row::Operator | Row::Team => None,
+        });
+        problem.or_else(|| self.is_compiling().then_some("compiles a new plugin"))
+    }
+
+    /// Returns whether the server compiles a new plugin. Like a lag, this is no problem, and passes.
+    pub(super) fn is_compiling(&self) -> bool {
+        self.pending.iter().any(|notice| notice.code == COMPILING)
     }
 }
 
@@ -177,7 +194,7 @@ mod tests {
         let later = [("of-a-later-release", Row::Operator)];
         for (code, row) in TABLE.iter().chain(&later) {
             let expected: (Verdict, usize, &[u64]) = match row {
-                Row::KeepsItself => (Verdict::Degraded, 0, &[1, 3]),
+                Row::KeepsItself(_) => (Verdict::Degraded, 0, &[1, 3]),
                 Row::KeepsOthers(_) => (Verdict::Degraded, 0, &[2]),
                 Row::Operator => (Verdict::Degraded, 0, &[1, 2, 3]),
                 Row::Team => (Verdict::Healthy, 1, &[1, 2, 3]),

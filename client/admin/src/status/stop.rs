@@ -6,10 +6,8 @@ use folkmoot_proto::released::prevents_restart;
 use serde::Serialize;
 
 use super::advice::SILENT_MS;
+use super::classes::CANNOT_RESTART;
 use super::{ClusterStatus, ConsensusRole, Listed, Reported, Server, ServerRole};
-
-const CANNOT_RESTART: &str =
-    "it could not start again: repair the files that `folkmoot cluster status` names";
 
 /// A server of the cluster, whether it answers or not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -73,8 +71,11 @@ impl ClusterStatus {
 
     fn stop(&self, subject: &Listed, expected: LogIndex) -> Stop {
         let (mut reasons, mut notes) = (Vec::new(), Vec::new());
-        if self.answer_of(subject.server).is_some_and(cannot_restart) {
-            reasons.push(CANNOT_RESTART.to_owned());
+        if let Some(own) = self.answer_of(subject.server) {
+            reasons.extend(own.reasons_to_keep_running().map(str::to_owned));
+            if cannot_restart(own) && !reasons.iter().any(|it| it == CANNOT_RESTART) {
+                reasons.push(CANNOT_RESTART.to_owned());
+            }
         }
         match self.leader() {
             _ if !votes(subject) => notes.push("it does not vote".to_owned()),
@@ -176,7 +177,7 @@ fn cannot_restart(server: &Server) -> bool {
         Some(can_restart) => !can_restart,
         None => health.problems.iter().any(prevents_restart),
     };
-    server.must_keep_running() || server.health.as_ref().is_some_and(by_report)
+    server.health.as_ref().is_some_and(by_report)
 }
 
 #[cfg(test)]
@@ -279,6 +280,19 @@ pub(super) mod tests {
             assert_eq!(safe(&status), [1, 3]);
             assert!(check_upgrade(&status).unwrap_err().contains(CANNOT_RESTART));
         }
+    }
+
+    #[test]
+    fn r72_the_only_server_that_has_compiled_a_new_plugin_stays() {
+        let mut notice = folkmoot_client::Problem::default();
+        notice.code = folkmoot_proto::health::COMPILING.to_owned();
+        let status = cluster(&["voter"; 3], |id, server| {
+            server.pending.extend((id == 2).then(|| notice.clone()));
+            true
+        });
+        assert_eq!(safe(&status), [2]);
+        let verdict = status.headline(LogIndex(10)).verdict;
+        assert_eq!(verdict, crate::status::Verdict::Healthy);
     }
 
     #[test]

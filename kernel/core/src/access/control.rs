@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::access::{
     Access, ClusterPart, Credential, Denial, Right, Rights, Target, is_built_in,
 };
 use folkmoot_proto::client::{CalledPlugin, ControlRequest, ServerStatus};
-use folkmoot_proto::health::{CLIENT_EXPIRY, ServerHealth};
+use folkmoot_proto::health::{CLIENT_EXPIRY, LOCK_OUT, ServerHealth};
 use folkmoot_proto::join::JoinRequest;
+use folkmoot_proto::peer::{LeaderRequest, RelayedChange};
 use folkmoot_proto::released::expiry_in;
 use folkmoot_proto::servers::ServerChange;
 use folkmoot_proto::{ConnEpoch, MountId, ServerId, SessionId};
@@ -18,6 +20,8 @@ use folkmoot_proto::{ConnEpoch, MountId, ServerId, SessionId};
 use super::Permitted;
 use super::joins::{Joins, server_named};
 use crate::state::{LEVEL_OF_ACCESS, LEVEL_OF_GATEWAY_NAMES, State, View};
+
+const SERVERS: Target<'static> = Target::Cluster(ClusterPart::Servers);
 
 /// A control request that may be executed, sorted by its executor.
 #[derive(Debug)]
@@ -45,6 +49,18 @@ pub enum OperatorRequest {
     Health,
     Change(ServerChange),
     Transfer(Option<ServerId>),
+}
+
+impl OperatorRequest {
+    /// Returns the request for another server, if only the leader can carry it out.
+    #[must_use]
+    pub fn for_leader(&self) -> Option<LeaderRequest> {
+        match self {
+            Self::Status | Self::Health => None,
+            Self::Change(change) => Some(LeaderRequest::Change(change.clone())),
+            Self::Transfer(to) => Some(LeaderRequest::Transfer(*to)),
+        }
+    }
 }
 
 /// A request for the whole state.
@@ -83,6 +99,11 @@ impl Gate {
     #[must_use]
     pub fn access(&self) -> Option<&Access> {
         self.access.as_deref()
+    }
+
+    #[must_use]
+    pub fn document_version(&self) -> Option<u64> {
+        self.access().map(Access::version)
     }
 
     /// Returns whether certificates and SASL users have their own identities at the gateway.
@@ -130,7 +151,7 @@ impl Gate {
         request: ControlRequest,
     ) -> Result<Control, Denial> {
         let rights = self.admit(credential)?;
-        let on_servers = || rights.check(Right::Manage, Target::Cluster(ClusterPart::Servers));
+        let on_servers = || rights.check(Right::Manage, SERVERS);
         // Only a join token is admitted without one.
         let any_role = || match rights.is_unlimited() || rights.roles().next().is_some() {
             true => Ok(()),
@@ -173,6 +194,21 @@ impl Gate {
         }
     }
 
+    /// Checks a request that another server has relayed. That server must have applied the same document.
+    /// With an earlier one, it can have missed a revocation. With none, it has not logged the request.
+    #[must_use]
+    pub fn permit_relayed(&self, change: &RelayedChange) -> Option<Permitted<OperatorRequest>> {
+        let request = match change.request.clone() {
+            LeaderRequest::Change(change) => OperatorRequest::Change(change),
+            LeaderRequest::Transfer(to) => OperatorRequest::Transfer(to),
+        };
+        let rights = self.admit(&change.credential);
+        let has_right = rights.is_ok_and(|rights| rights.has(Right::Manage, SERVERS));
+        let is_permitted = has_right && change.document == self.document_version();
+        (is_permitted || mutation::is_on(Mutation::RelayedChangeUnchecked))
+            .then_some(Permitted(request))
+    }
+
     /// Removes the plugins and detectors that an identity may not read from a status. Positions and
     /// totals remain. `path_of` returns the path of a mount.
     pub fn filter_status<'a>(
@@ -202,8 +238,12 @@ impl Gate {
     /// The names of other clients need the right to read the document instead.
     pub fn filter_health(&self, identity: &str, health: &mut ServerHealth) {
         let rights = Rights::new(self.access(), identity);
+        if !rights.has(Right::Read, Target::Cluster(ClusterPart::Servers)) {
+            health.trust.clear();
+        }
         for problem in &mut health.problems {
-            let (code, names_clients) = (&problem.code, problem.code == CLIENT_EXPIRY);
+            let code = &problem.code;
+            let names_clients = [CLIENT_EXPIRY, LOCK_OUT].contains(&code.as_str());
             let needed = Target::Cluster(match names_clients {
                 true => ClusterPart::Access,
                 false => ClusterPart::Servers,

@@ -42,6 +42,9 @@ pub(crate) fn describe(request: &Operation, intent: &mut Intent) {
         Operation::ZooKeeper(login) if login.login_user().is_some() => {
             set("login", login.login_user().unwrap_or_default(), None);
         }
+        Operation::ZooKeeper(probe) if probe.probe_text().is_some() => {
+            set("resume-session", "", None);
+        }
         Operation::ZooKeeper(write) => {
             let described = write.operations.iter().map(zookeeper_name_and_path);
             let operation = match write.operations.as_slice() {

@@ -1,6 +1,6 @@
 //! The state that the parts of execution share, and their way to everything outside.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame};
@@ -48,6 +48,8 @@ pub(super) struct Context {
     barriers: u64,
     /// See [`super::Execution::observe_log_write`].
     pub(super) log_write_ms: u64,
+    /// See [`super::Execution::observe_pool`].
+    pub(super) observed_pools: BTreeMap<&'static str, (Pool, u64)>,
     pub(super) memory: MemoryLimit,
     pub(super) quotas: Quotas,
     /// The bytes of values in the replies to reads among the waiting actions.
@@ -81,6 +83,7 @@ impl Context {
             discards: Vec::new(),
             barriers: 0,
             log_write_ms: 0,
+            observed_pools: BTreeMap::new(),
             memory: MemoryLimit::default(),
             quotas: Quotas::default(),
             read_bytes: 0,

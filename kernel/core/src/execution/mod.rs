@@ -48,6 +48,7 @@ pub use self::leader::{FailingEvent, RESERVE_PROGRAM};
 pub use self::losses::DataLoss;
 use self::recounts::Recounts;
 use self::service_reports::ServiceReports;
+use crate::fairness::Pool;
 use crate::mutation::{self, Mutation};
 pub use crate::partitions::ranges::RangeChanges;
 use crate::plugin::PluginRuntime;
@@ -233,6 +234,12 @@ impl Execution {
     /// the leader's value.
     pub fn observe_log_write(&mut self, millis: u64) {
         self.cx.log_write_ms = millis;
+    }
+
+    /// Records the use and the size of a pool of this server, such as its connections. Execution only lists
+    /// the teams' shares of it.
+    pub fn observe_pool(&mut self, resource: &'static str, pool: Pool, limit: u64) {
+        self.cx.observed_pools.insert(resource, (pool, limit));
     }
 
     /// Sets the size beyond which the state must not grow while this server leads (rule R51).

@@ -47,6 +47,11 @@ impl Pool {
         self.teams.get(team).copied().unwrap_or_default()
     }
 
+    /// Returns the teams that hold something.
+    pub fn teams(&self) -> impl Iterator<Item = &Team> {
+        self.teams.keys()
+    }
+
     /// Returns how much more a user can take.
     #[must_use]
     pub fn room(&self, team: Option<&Team>, limit: u64) -> u64 {

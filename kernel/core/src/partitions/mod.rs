@@ -56,6 +56,7 @@ use self::moves::capacity::Capacities;
 use self::moves::outcomes::Outcomes;
 use self::moves::revokes::Revokes;
 use self::moves::run::UnappliedSteps;
+pub(crate) use self::moves::slots::{moves_in_progress, share_of_moves};
 use self::moves::targets::Targets;
 use self::plan::Planner;
 pub(crate) use self::plan::comparison::PlanQuestion;

@@ -63,7 +63,7 @@ pub(crate) const LEVEL_OF_CEILINGS: u32 = 4;
 /// The feature level from which the recipe of a removed mount is recorded.
 pub(crate) const LEVEL_OF_UNMOUNTED: u32 = 4;
 /// The feature level that adds the cluster's record.
-pub(crate) const LEVEL_OF_CLUSTER_RECORD: u32 = 4;
+pub const LEVEL_OF_CLUSTER_RECORD: u32 = 4;
 /// The feature level from which heartbeats over HTTP can say what their client has seen (rule R58).
 pub(crate) const LEVEL_OF_SEEN: u32 = 4;
 

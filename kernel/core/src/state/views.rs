@@ -171,6 +171,11 @@ impl State {
         Ok(self.add_view(span, team))
     }
 
+    /// Returns the use of the views that have a limit.
+    pub(crate) fn limited_views(&self) -> &Pool {
+        &self.views.limited
+    }
+
     pub(crate) fn has_view_for(&self, team: Option<&Team>) -> bool {
         self.views
             .limited

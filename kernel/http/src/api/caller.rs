@@ -9,9 +9,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use folkmoot_admin::Code;
 use folkmoot_admin::status::ClusterStatus;
-use folkmoot_client::{
-    AttemptError, Client, ClientConfig, ConnectError, EndpointReport, Session, SessionState,
-};
+use folkmoot_client::{AttemptError, Client, ClientConfig, ConnectError, EndpointReport, Session};
 use folkmoot_io::pipes;
 use folkmoot_proto::access::{Proof, Team};
 use folkmoot_proto::{Digest, SecretHash};
@@ -25,6 +23,7 @@ use super::error::ApiError;
 use super::guard::{Rate, too_many_connections};
 use super::inspect::Lingering;
 use super::sessions::RelayHandle;
+use super::slot::Slot;
 use super::teams::{BODIES_BYTES_MAX, Pools};
 use crate::lock;
 
@@ -35,7 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The time for which a request waits for a session without a leader. An election takes less.
 const ELECTION: Duration = Duration::from_secs(3);
 /// The same with a leader, whose disks can be slow.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which a request waits for the kernel's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for closing sessions. Without a leader, they expire instead.
@@ -121,10 +120,8 @@ impl Callers {
 
 async fn close(callers: impl Iterator<Item = Caller>) {
     let close = async |caller: Caller| {
-        let session = caller.0.session.lock().await.take();
-        if let Some(session) = session {
-            let _ = session.close().await;
-        }
+        let slot = std::mem::take(&mut *caller.0.session.lock().await);
+        slot.close().await;
     };
     let closing: JoinSet<_> = callers.map(close).collect();
     let _ = timeout(CLOSE_TIMEOUT, closing.join_all()).await;
@@ -143,9 +140,9 @@ struct State {
     entrance: Entrance,
     admitted: Arc<Mutex<Admitted>>,
     client: Client,
-    session: tokio::sync::Mutex<Option<Session>>,
+    session: tokio::sync::Mutex<Slot>,
     /// Reads in place of that session while the server has no leader.
-    reader: tokio::sync::Mutex<Option<Session>>,
+    reader: tokio::sync::Mutex<Slot>,
     relay: OnceLock<RelayHandle>,
     homes: Arc<Homes>,
     home_places: SharedPool,
@@ -225,8 +222,8 @@ impl Caller {
         match &self.1 {
             Some(reader) => Ok(reader.clone()),
             None => {
-                self.shared(&self.0.session, self.0.client.open_session())
-                    .await
+                let open = |client: Client| async move { client.open_session().await };
+                self.shared(&self.0.session, open).await
             }
         }
     }
@@ -236,40 +233,38 @@ impl Caller {
         // The leader can go or come while either handle opens.
         let is_lost = || self.0.entrance.has_lost_leader();
         if !is_lost() {
-            self.0.reader.lock().await.take();
+            *self.0.reader.lock().await = Slot::default();
             let opened = self.session().await;
             if !is_lost() {
                 return opened.map(|_| None);
             }
         }
-        match self
-            .shared(&self.0.reader, self.0.client.read_without_leader())
-            .await
-        {
+        let open = |client: Client| async move { client.read_without_leader().await };
+        match self.shared(&self.0.reader, open).await {
             Ok(reader) => Ok(Some(Self(self.0.clone(), Some(reader)))),
             // The route tries the session, and reports why that fails too.
             Err(_) => Ok(is_lost().then(|| self.clone())),
         }
     }
 
-    /// Returns the handle in `slot`, or fills it from `opening`.
-    async fn shared(
+    /// Returns the handle in `slot`, or fills it with `open`.
+    async fn shared<Opening>(
         &self,
-        slot: &tokio::sync::Mutex<Option<Session>>,
-        opening: impl Future<Output = Result<Session, ConnectError>>,
-    ) -> Result<Session, ApiError> {
-        let open = async {
-            let mut shared = slot.lock().await;
-            shared.take_if(|session| matches!(session.state(), SessionState::Ended { .. }));
-            match &*shared {
-                Some(session) => Ok(session.clone()),
-                None => {
-                    self.check_room()?;
-                    Ok(shared.insert(opening.await?).clone())
-                }
+        slot: &tokio::sync::Mutex<Slot>,
+        open: impl FnOnce(Client) -> Opening,
+    ) -> Result<Session, ApiError>
+    where
+        Opening: Future<Output = Result<Session, ConnectError>> + Send + 'static,
+    {
+        let get_or_open = async {
+            let mut slot = slot.lock().await;
+            if let Some(session) = slot.get().await {
+                return Ok(session);
             }
+            self.check_room()?;
+            Ok(slot.open(Box::pin(open(self.0.client.clone()))).await?)
         };
-        self.wait_for(open).await
+        self.wait_for(get_or_open).await
     }
 
     /// Waits for a session while this server can get one.

@@ -264,6 +264,7 @@ fn authenticate(callers: &Callers, parts: &Parts) -> Result<Caller, ApiError> {
             .admit(admitted.team(), Urgency::New)
             .map_err(too_many_connections)?,
     }
+    peer.identify(&admitted.credential().identity);
     Ok(callers.get_or_add(admitted, from))
 }
 

@@ -17,6 +17,7 @@ mod replies;
 #[cfg(test)]
 mod schemas;
 mod sessions;
+mod slot;
 mod streams;
 mod teams;
 mod watch;

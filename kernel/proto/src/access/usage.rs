@@ -10,7 +10,7 @@ use crate::ServerId;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usages {
-    /// The server that has answered. Watches are counted for it alone.
+    /// The server that has answered. Watches and [some shares](Self::SERVER_RESOURCES) are counted for it alone.
     pub server: ServerId,
     pub quotas: BTreeMap<String, QuotaUsage>,
     pub roles: BTreeMap<String, RoleUsage>,
@@ -19,14 +19,19 @@ pub struct Usages {
     pub used_by: BTreeMap<String, Vec<String>>,
     /// By team and resource: the shares that are in use. A limit falls when other teams use more.
     ///
-    /// The resources are `sessions`, `result_bytes`, `mounts`, `groups`, `partitions`,
-    /// `failure_detectors`, `uploads`, `components`, `component_bytes` and `policy_requests`. The fullest
-    /// mounts and groups have `waits:PATH` and `live_members:GROUP`. Later releases can add others.
+    /// The resources are `sessions`, `result_bytes`, `mounts`, `groups`, `partitions`, `moves`,
+    /// `failure_detectors`, `uploads`, `components`, `component_bytes`, `policy_requests`, and the
+    /// [`SERVER_RESOURCES`](Self::SERVER_RESOURCES). The fullest mounts and groups have `waits:PATH` and
+    /// `live_members:GROUP`. Later releases can add others.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shares: BTreeMap<String, BTreeMap<String, Gauge>>,
 }
 
 impl Usages {
+    /// The resources of which each server has its own pool.
+    pub const SERVER_RESOURCES: &'static [&'static str] =
+        &["connections", "sockets", "reads", "views"];
+
     /// Creates an empty list.
     #[must_use]
     pub fn new(server: ServerId) -> Self {

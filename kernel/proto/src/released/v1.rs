@@ -27,6 +27,9 @@ former!(enum PeerMessage = crate::peer::PeerMessage {
     Keys { own: Digest, revoked: Vec<Digest>, },
     Health(report: Box<(crate::peer::Fitness, crate::peer::Latencies, Vec<ServerId>)>),
     HealthReport(report: Box<crate::peer::HealthReport>),
+    Trust(ports: Vec<crate::trust::PortTrust>),
+    RelayChange(change: Box<crate::peer::RelayedChange>),
+    RelayedResult { number: u64, result: Box<Result<ServerId, crate::servers::ChangeRefused>>, },
 });
 
 former!(enum ConsensusMessage = crate::peer::ConsensusMessage {
@@ -97,6 +100,7 @@ former!(enum ControlReply = crate::client::ControlReply {
     ServerKeys(keys: Vec<(ServerId, Digest)>),
     Unfit { is_present: bool, },
     ServerLinks(links: Vec<ServerId>),
+    ServerTrust(ports: Vec<crate::trust::PortTrust>),
 });
 
 former!(struct ServerStatus = crate::client::ServerStatus {

@@ -23,6 +23,7 @@ pub(super) const GATED: &[&str] = &[
     // Each answers only a request that the same version has added.
     "ControlReply::Health",
     "ControlReply::Join",
+    "PeerMessage::RelayedResult",
     "PeerMessage::Report",
     "ReadOutcome::Access",
     "ReadOutcome::EndedSessions",
@@ -35,6 +36,7 @@ pub(super) const GATED: &[&str] = &[
     "ControlReply::Outage",
     "ControlReply::ServerKeys",
     "ControlReply::ServerLinks",
+    "ControlReply::ServerTrust",
     "ControlReply::Unfit",
     // The server compares the peer's version first: `kernel/server/src/{network,peers}`.
     "PeerMessage::AskReport",
@@ -42,7 +44,9 @@ pub(super) const GATED: &[&str] = &[
     "PeerMessage::Health",
     "PeerMessage::HealthReport",
     "PeerMessage::Keys",
+    "PeerMessage::RelayChange",
     "PeerMessage::Room",
+    "PeerMessage::Trust",
     "PeerProcess",
     "StreamPurpose::Greeting",
     // Each needs a feature level, which the cluster reaches only when all servers have the variant (rule R5).

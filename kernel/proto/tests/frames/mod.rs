@@ -85,6 +85,7 @@ fn all_samples() -> Samples {
     add_frames_of_plugin_logs(&mut frames);
     add_frames_of_services(&mut frames);
     nested::add_frames(&mut frames);
+    frames.extend(peers::relayed_changes());
     frames
 }
 
@@ -119,6 +120,16 @@ fn add_frames_of_slow_disks(frames: &mut Samples) {
     frames.extend([PeerMessage::HealthReport(Box::new(report))]);
     frames.extend([ControlReply::Unfit { is_present: true }]);
     frames.extend([ControlReply::ServerLinks(vec![ServerId(5)])]);
+    let key = folkmoot_proto::Digest([7; 32]);
+    let mut trust = folkmoot_proto::trust::PortTrust::default();
+    trust.port = text();
+    trust.authorities = vec![folkmoot_proto::trust::TrustedAuthority::new(
+        key,
+        Some(text()),
+    )];
+    trust.issuers = vec![key];
+    frames.extend([PeerMessage::Trust(vec![trust.clone()])]);
+    frames.extend([ControlReply::ServerTrust(vec![trust])]);
 }
 
 fn requests_for_ranges() -> [ClientFrame; 3] {

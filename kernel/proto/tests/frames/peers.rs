@@ -172,6 +172,32 @@ pub(super) fn execution_messages() -> impl Iterator<Item = ExecutionMessage> {
     to_leader.chain(to_frontend).chain([hash])
 }
 
+pub(super) fn relayed_changes() -> [PeerMessage; 4] {
+    use folkmoot_proto::peer::{LeaderRequest, RelayedChange};
+    let relayed = |request| {
+        PeerMessage::RelayChange(Box::new(RelayedChange {
+            number: 1,
+            credential: samples::credential(),
+            document: Some(2),
+            request,
+        }))
+    };
+    let answer = |result| PeerMessage::RelayedResult {
+        number: 1,
+        result: Box::new(result),
+    };
+    let removal = ServerChange::Remove {
+        server: ServerId(3),
+        accept_fewer_failures: true,
+    };
+    [
+        relayed(LeaderRequest::Change(removal)),
+        relayed(LeaderRequest::Transfer(Some(ServerId(4)))),
+        answer(Ok(ServerId(5))),
+        answer(Err(ChangeRefused::InProgress)),
+    ]
+}
+
 pub(super) fn recording_part() -> RecordingPart {
     RecordingPart {
         mount: path(),

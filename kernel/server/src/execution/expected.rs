@@ -35,7 +35,7 @@ pub(super) fn review(state: &State, is_overdue: bool) -> Vec<((ProblemKind, Stri
 }
 
 /// Returns a service in words, and its setting.
-const fn describe(service: Service) -> (&'static str, &'static str) {
+pub(super) const fn describe(service: Service) -> (&'static str, &'static str) {
     match service {
         Service::Backups => ("regular backups", "[backups]"),
         Service::Audit => ("an audit log", "[audit]"),

@@ -6,6 +6,7 @@ mod announcements;
 mod bugs;
 mod conditions;
 mod expected;
+pub(crate) mod former_services;
 mod losses;
 pub(crate) mod plugins;
 mod policies;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use folkmoot_core::driver::{ExecutionInput, execution_turn_with_permits};
 use folkmoot_core::execution::{Execution, ExecutionAction, Progress};
+use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::{LogIndex, ServerId};
 use folkmoot_replication::driver::ConsensusInput;
@@ -33,7 +35,9 @@ use crate::execution::plugins::Plugins;
 use crate::listeners::Listeners;
 use crate::metrics::Observer;
 use crate::services::{ExecutionInbox, Services, ToExecution};
+use crate::shares::usable;
 use crate::snapshots::checkpoint::CheckpointQueue;
+use crate::transport::tcp::sockets_max;
 use crate::views::Service;
 
 /// Maximum number of turns whose output waits for the network stage.
@@ -138,6 +142,9 @@ impl ExecutionStage {
             let allowance = view.allowance();
             self.execution.set_allowance(allowance);
             self.execution.set_state_limit(view.state_limit());
+            if self.services.buffers.take_has_charged() {
+                self.observe_connections();
+            }
             let is_ready = |(input, _): &(_, _)| matches!(input, ExecutionInput::ComponentReady(_));
             let has_loaded = view.is_loading() && inbox.iter().any(is_ready);
             let inputs = std::iter::from_fn(|| inbox.pop_front());
@@ -154,6 +161,7 @@ impl ExecutionStage {
             if has_changed || reviewed.is_none_or(|at| at.elapsed() >= IDLE) {
                 reviewed = Some(Instant::now());
                 self.services.review_expiries();
+                self.observe_connections();
                 self.plugins.review(&self.execution, &view);
             }
             for loss in self.execution.take_losses() {
@@ -187,6 +195,22 @@ impl ExecutionStage {
                 return;
             }
             self.listeners.end_turn();
+        }
+    }
+
+    /// Passes the teams' connections to execution, which lists them with the limits for new clients.
+    fn observe_connections(&mut self) {
+        let buffers = &self.services.buffers;
+        for (resource, pool, limit) in [
+            (
+                "connections",
+                buffers.connection_pool(),
+                buffers.connections_max(),
+            ),
+            ("sockets", &self.services.sockets, sockets_max()),
+        ] {
+            let limit = usable(limit, Urgency::New) as u64;
+            self.execution.observe_pool(resource, pool.used(), limit);
         }
     }
 

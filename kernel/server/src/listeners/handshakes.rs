@@ -40,7 +40,7 @@ use crate::lock::lock;
 use crate::problems::ProblemKind;
 use crate::services::{QueueShare, Services};
 use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, usable};
-use crate::transport::tcp::{OTHER_FILES, files};
+use crate::transport::tcp::sockets_max;
 
 /// The connections beyond the server's limit that operators may have.
 const OPERATORS_MAX: usize = 64;
@@ -202,14 +202,11 @@ impl Handshakes {
     /// caller must close it, because clients or this address have all the files that they may have.
     #[must_use]
     pub fn count_socket(&self, from: IpAddr) -> Option<PoolPermit> {
-        // If the clients of all listeners could take every file, the server could not write its log. So it
-        // reserves `OTHER_FILES` of the process's limit, but at most a quarter, so that clients still get some.
-        let limit = files(|files| files - OTHER_FILES.min(files / 4));
         // Teams have shares only if the cluster has an *access document*, which defines its roles. Until the
         // client proves its identity, its address counts as its team, or one host could take all files. A team
         // gets three quarters of what the others leave, so a higher limit also helps an address at its share.
         let team = self.services.view.gate().access().map(|_| Team::at(from));
-        let permit = self.services.sockets.take(team.as_ref(), limit);
+        let permit = self.services.sockets.take(team.as_ref(), sockets_max());
         if permit.is_none() {
             self.refused(
                 "it needs its other open files: \

@@ -12,6 +12,7 @@ use crate::error::StartError;
 use crate::lock::lock;
 use crate::metrics::Metrics;
 use crate::problems::{ProblemKind, Problems};
+use crate::services::trust::Trust;
 use crate::tls::{self, Expiries, Identity, LOOK_EVERY, Modified};
 use crate::transport::{self, DialConfig};
 use crate::views::ServerKeys;
@@ -29,6 +30,7 @@ pub(super) struct Certificates {
     pub(super) expiry: Expiries,
     pub(super) further: FurtherFiles,
     pub(super) keys: ServerKeys,
+    pub(super) trust: Trust,
     pub(super) problems: Problems,
     pub(super) metrics: Option<Metrics>,
     pub(super) peers: folkmoot_quic::Endpoint,
@@ -89,7 +91,9 @@ impl Certificates {
         let peers = transport::serving(identity.peer_server()?, Protocol::Peer)?;
         let clients = transport::serving(identity.client_server()?, Protocol::Client)?;
         let dial_config = transport::dialler(identity.peer_client()?)?;
-        *lock(&self.tcp) = Arc::new(identity.client_server()?);
+        let tcp = Arc::new(identity.client_server()?);
+        self.trust.set_cluster(&identity.trusted);
+        *lock(&self.tcp) = tcp;
         self.peers.set_server_config(Some(peers));
         self.clients.set_server_config(Some(clients));
         *lock(&self.dial_config) = dial_config;

@@ -68,6 +68,11 @@ impl HealthMonitor {
         }
     }
 
+    /// Returns whether the server compiles a plugin that has come into use after its start.
+    pub(super) fn compiles_later_plugin(&self) -> bool {
+        self.has_loaded && self.services.view.is_loading()
+    }
+
     pub(super) fn review(
         &mut self,
         clock: &ActiveClock,

@@ -10,9 +10,11 @@ mod health_monitor;
 mod leader_commit;
 mod metrics;
 mod operator;
+mod relay;
 mod reports;
 mod revocations;
 mod start;
+mod trust;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -159,6 +161,8 @@ impl NetworkStage {
                 self.services.clone(),
             ),
             round: reports::Round::default(),
+            trust: trust::Comparison::default(),
+            relay: relay::Relay::new(self.own.process.run),
             ensemble: ensemble::Publisher::new(
                 self.services.ensemble.clone(),
                 self.services.elections.clone(),
@@ -209,6 +213,7 @@ impl NetworkStage {
             }
             if pulsed.elapsed() >= PULSE {
                 pulsed = Instant::now();
+                (state.trust).review(state.clock.now(), &state.peers, &self.services);
                 self.services.queue.pulse();
                 self.links.clients.pulse.notify_one();
             }
@@ -256,10 +261,17 @@ impl NetworkStage {
             OperatorEvent::Request {
                 credential,
                 request,
+                may_relay,
                 reply,
             } => {
-                // This fails only if the client has gone.
-                let _ = reply.send(self.answer(&credential.identity, &request, state));
+                let own_reply = match may_relay {
+                    true => self.relay(&credential, &request, reply, state),
+                    false => Some(reply),
+                };
+                if let Some(reply) = own_reply {
+                    // This fails only if the client has gone.
+                    let _ = reply.send(self.answer(&credential.identity, &request, state));
+                }
             }
             OperatorEvent::Reports(answers) => {
                 let own = self.report(state);
@@ -318,7 +330,14 @@ impl NetworkStage {
                             state.inbox.push(input);
                         }
                         PeerMessage::Execution(ExecutionMessage::ToLeader(_))
+                        | PeerMessage::RelayChange(_)
                             if self.consensus.is_replaced(from, incarnation) => {}
+                        PeerMessage::RelayChange(change) => {
+                            self.answer_relayed(from, &change, state);
+                        }
+                        PeerMessage::RelayedResult { number, result } => {
+                            state.relay.answered(number, result);
+                        }
                         PeerMessage::Room { state_bytes_max } => {
                             state
                                 .health_monitor
@@ -332,6 +351,7 @@ impl NetworkStage {
                             self.services.keys.set_peer(from, own);
                             self.services.keys.revoke(revoked);
                         }
+                        PeerMessage::Trust(ports) => state.trust.received(from, ports),
                         PeerMessage::AskReport { round } => {
                             let (status, health) = self.report(state);
                             let report = PeerMessage::Report(Box::new((round, status, health)));
@@ -345,6 +365,7 @@ impl NetworkStage {
                                     .2
                                     .set_links(links.reported_by(from, now).unwrap_or_default());
                             }
+                            report.2.trust = state.trust.reported_by(from, &state.peers);
                             state.round.answered(from, *report);
                         }
                         PeerMessage::Execution(message) => {
@@ -366,6 +387,7 @@ impl NetworkStage {
                 {
                     state.peers.send(peer, &keys);
                 }
+                state.trust.greet(peer, &state.peers);
                 state
                     .execution
                     .push(ExecutionInput::PeerStreamLost(peer).into());
@@ -511,6 +533,8 @@ struct Loop {
     held_until: Option<Instant>,
     health_monitor: health_monitor::HealthMonitor,
     round: reports::Round,
+    trust: trust::Comparison,
+    relay: relay::Relay,
     ensemble: ensemble::Publisher,
     inbox: Vec<ConsensusInput>,
     /// Inputs that are sent to execution at the end of the turn.

@@ -6,7 +6,7 @@ use folkmoot_proto::client::{
     ControlReply, DetectorStatus, ListedServer, PeerStatus, ServerStatus,
 };
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::health::{Problem, ServerHealth, UNANSWERED};
+use folkmoot_proto::health::{COMPILING, Problem, ServerHealth, UNANSWERED};
 use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, FEATURE_LEVEL, ServerRecord};
 use folkmoot_replication::consensus::{ConsensusStatus, Role};
 
@@ -78,6 +78,9 @@ impl NetworkStage {
         let peers = self.consensus.status().peers;
         let waits_ms = peers.iter().filter_map(|peer| peer.awaited_ms);
         health.problems.extend(silence_notice(waits_ms));
+        if state.health_monitor.compiles_later_plugin() {
+            health.problems.push(compiling_notice());
+        }
         for mut pending in self.services.pending.list() {
             pending.count = 0;
             health
@@ -87,6 +90,7 @@ impl NetworkStage {
         let links = &state.health_monitor.health.peers.links;
         health.set_links(links.own(state.clock.now()));
         health.keys = self.services.keys.list(self.own.server);
+        health.trust = self.services.trust.report();
         health.bootstrap = self.bootstrap.to_vec();
         health
     }
@@ -156,6 +160,14 @@ fn silence_notice(waits_ms: impl Iterator<Item = u64>) -> Option<Problem> {
     (notice.code, notice.age_ms) = (UNANSWERED.to_owned(), age_ms);
     notice.message = "this leader has waited over a minute for a server's first answer".into();
     Some(notice)
+}
+
+/// Describes the compilation of a new plugin. It is not a present problem, because any team can cause it.
+fn compiling_notice() -> Problem {
+    let mut notice = Problem::default();
+    notice.code = COMPILING.to_owned();
+    notice.message = "this server compiles a new plugin".to_owned();
+    notice
 }
 
 /// Describes a hold of the feature level. It is not a present problem, because a cluster with a hold is

@@ -153,6 +153,7 @@ fn open_endpoint(
     services: &Services,
 ) -> Result<Certificates, StartError> {
     let identity = &parts.identity;
+    services.trust.set_cluster(&identity.trusted);
     Ok(Certificates {
         files: parts.config.tls.clone(),
         server: parts.config.id,
@@ -161,6 +162,7 @@ fn open_endpoint(
         expiry: identity.expiries.clone(),
         further: FurtherFiles::new(&parts.config, parts.data.directory.path()),
         keys: services.keys.clone(),
+        trust: services.trust.clone(),
         problems: parts.options.problems.clone(),
         metrics: parts.options.metrics.clone(),
         peers: transport::endpoint(stage, peers, keys, identity.peer_server()?, Protocol::Peer)?,

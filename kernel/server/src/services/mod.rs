@@ -5,6 +5,7 @@ mod expiring;
 mod logins;
 mod queue;
 pub(crate) mod state_access;
+pub(crate) mod trust;
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU32;
@@ -21,6 +22,7 @@ pub(crate) use self::queue::{
     Announce, ExecutionInbox, ExecutionQueue, Permit, QueueShare, ToExecution,
 };
 use self::state_access::StateAccess;
+use self::trust::Trust;
 use crate::buffers::Buffers;
 use crate::clock;
 use crate::fatal::Fatal;
@@ -61,6 +63,7 @@ pub(crate) struct Services {
     /// The conditions that become problems unless they pass soon.
     pub(crate) pending: Problems,
     pub(crate) expiring: Expiring,
+    pub(crate) trust: Trust,
     pub(crate) logins: FailedLogins,
     pub(crate) metrics: Option<Metrics>,
     pub(crate) fatal: Fatal,
@@ -156,6 +159,7 @@ pub(crate) mod tests {
                 problems: Problems::default(),
                 pending: Problems::default(),
                 expiring: Expiring::default(),
+                trust: Trust::default(),
                 logins: FailedLogins::new(false),
                 metrics: None,
                 fatal: Fatal::default(),

@@ -104,6 +104,14 @@ impl Claim {
             false => Ok(claim(identity, own.is_none())),
         }
     }
+
+    /// Returns whether an authority may issue this identity. Only external authorities have a prefix.
+    pub(crate) fn may_come_from(&self, prefix: Option<&str>) -> bool {
+        match prefix {
+            Some(prefix) => self.is_outside && is_within(&self.identity, prefix),
+            None => !self.is_outside,
+        }
+    }
 }
 
 pub(crate) fn is_join_token(certificate: &CertificateDer<'_>) -> bool {
@@ -148,7 +156,15 @@ pub(crate) struct ClientVerifier {
 
 /// Returns a verifier that requires a chain to an authority in a file.
 pub(crate) fn trusting_file(file: &Path) -> Result<Arc<dyn ClientCertVerifier>, CertificateError> {
-    let roots = roots(file, &read_certificates(file)?)?;
+    trusting(file, &read_certificates(file)?)
+}
+
+/// Does the same for some of the file's `certificates`.
+pub(super) fn trusting(
+    file: &Path,
+    certificates: &[CertificateDer<'static>],
+) -> Result<Arc<dyn ClientCertVerifier>, CertificateError> {
+    let roots = roots(file, certificates)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider().into()).build();
     verifier.map_err(|error| CertificateError::Authority {
         path: file.to_owned(),
@@ -216,7 +232,7 @@ impl ClientCertVerifier for ClientVerifier {
         let end = claim.expires.filter(|_| !is_built_in(&claim.identity));
         let end = end.and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok());
         let now = end.map_or(now, |end| now.min(UnixTime::since_unix_epoch(end)));
-        if !claim.is_outside {
+        if claim.may_come_from(None) {
             return self.own.verify_client_cert(end_entity, intermediates, now);
         }
         let mut result = Err(rustls::Error::General(format!(
@@ -224,7 +240,7 @@ impl ClientCertVerifier for ClientVerifier {
             claim.identity
         )));
         for (prefix, authority) in &self.outside {
-            if result.is_err() && is_within(&claim.identity, prefix) {
+            if result.is_err() && claim.may_come_from(Some(prefix)) {
                 result = authority.verify_client_cert(end_entity, intermediates, now);
             }
         }

@@ -6,6 +6,7 @@
 //! of the other, and certificates of another cluster are rejected. The first release's certificates
 //! have `member` in place of `server`, which is accepted too.
 
+pub(crate) mod authorities;
 pub(crate) mod clients;
 pub(crate) mod expiry;
 pub(crate) mod http;
@@ -33,6 +34,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
+use self::authorities::Authorities;
 use self::clients::ClientVerifier;
 use self::expiry::Expiry;
 use crate::config;
@@ -49,6 +51,8 @@ pub struct Identity {
     roots: Arc<RootCertStore>,
     /// The outside authorities of clients, each with its prefix.
     outside: Vec<(String, Arc<RootCertStore>)>,
+    /// Both kinds of authorities, one by one.
+    pub(crate) trusted: Authorities,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     key_path: PathBuf,
@@ -170,16 +174,21 @@ impl Identity {
             read_certificates(&tls.ca)?,
             read_certificates(&tls.certificate)?,
         );
+        let mut trusted = Authorities::default();
+        trusted.add(&tls.ca, &authorities, None)?;
         let read_outside = |config::ClientAuthority { file, prefix }: &config::ClientAuthority| {
             let certificates = read_certificates(file)?;
             if certificates.iter().any(|one| authorities.contains(one)) {
                 return Err(CertificateError::NotOutside { path: file.clone() });
             }
+            trusted.add(file, &certificates, Some(prefix))?;
             Ok((prefix.clone(), roots(file, &certificates)?))
         };
         let outside = tls.client_authority.iter().map(read_outside);
+        let outside = outside.collect::<Result<_, _>>()?;
         let identity = Self {
-            outside: outside.collect::<Result<_, _>>()?,
+            outside,
+            trusted,
             expiries: expiries(tls, &authorities, &chain, &provider),
             provider,
             roots: roots(&tls.ca, &authorities)?,

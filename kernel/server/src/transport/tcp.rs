@@ -47,6 +47,12 @@ pub(crate) fn files(part: impl FnOnce(u64) -> u64) -> usize {
     usize::try_from(part(files)).unwrap_or(usize::MAX)
 }
 
+/// Returns the number of sockets for the clients of all listeners. If they could take every file, the server
+/// could not write its log. So it reserves [`OTHER_FILES`], but at most a quarter, so that clients still get some.
+pub(crate) fn sockets_max() -> usize {
+    files(|files| files - OTHER_FILES.min(files / 4))
+}
+
 /// The port before its listener runs.
 pub(crate) struct Bound {
     pub(crate) port: Port,

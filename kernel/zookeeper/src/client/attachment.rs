@@ -3,10 +3,9 @@
 use folkmoot_core::execution::ClientEvent;
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{ClientFrame, MOVING, Operation, ReadOutcome, ReadRefusal};
-use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper::{
-    self, AclEntry, Identity, Life, NewNode, ReadKind, SESSION, WriteOperation, permission,
+    self, AclEntry, Identity, Life, NewNode, ReadKind, SESSION, permission,
 };
 use folkmoot_proto::{RequestId, SessionId, SessionSecret, Tick, Zxid};
 
@@ -69,19 +68,13 @@ impl Client {
         self.phase = Phase::Attaching(hello, now.plus_millis(wait_ms));
     }
 
-    /// Makes a write that is refused, with a reply that only this connection gets.
+    /// Makes a write that changes nothing, with a reply that only this connection gets.
     ///
     /// A server that has crashed can attach the session before it has applied the last requests of an
     /// earlier connection. The next request would then have the id of one of these, and get its reply
     /// in place of being executed. The gateway or the kernel ends such a connection (rule R10).
     pub(super) fn probe(&mut self, text: String, cx: &mut Shared) {
-        let refusal = Refusal::BadArguments {
-            reason: text.clone(),
-        };
-        let write = zookeeper::Write {
-            identities: zookeeper::Identities::default(),
-            operations: vec![WriteOperation::Refused(refusal.into())],
-        };
+        let write = zookeeper::Write::probe(&text);
         self.write(Operation::ZooKeeper(Box::new(write)), cx);
         self.probe = Some((self.writes.last, text));
     }

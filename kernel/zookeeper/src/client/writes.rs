@@ -53,7 +53,12 @@ impl Client {
             return;
         }
         if let Some((_, text)) = self.probe.take_if(|(probe, _)| *probe == id) {
-            let is_own = matches!(&reply, Err(Refusal::MultiRefused { reason, .. }) if reason.contains(&text));
+            let is_own = match &reply {
+                Ok(Outcome::Invoked(echo)) => echo == text.as_bytes(),
+                // The reply of a leader of 0.1.2 or earlier.
+                Err(Refusal::MultiRefused { reason, .. }) => reason.contains(&text),
+                _ => false,
+            };
             return match is_own {
                 true => {
                     self.find_waits(cx);

@@ -7,18 +7,18 @@ use folkmoot_client::{
     Client, Lock, NodeKind, PartitionMap, SessionState, Transport, WatchOptions,
 };
 use folkmoot_e2e::proxy::Proxy;
-use folkmoot_e2e::{Cluster, PATIENCE, free_ports, wait_until};
+use folkmoot_e2e::{Address, Cli, Cluster, PATIENCE, free_ports, wait_until};
 use serde_json::Value;
 
 use super::{config, connect, through};
+use crate::rights::user;
 use crate::support::{cluster_with, runtime, words};
 
 const PROMISED: Duration = Duration::from_secs(2);
 
-#[test]
-fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
-    // The servers listen elsewhere, and nothing answers at the addresses that they report.
-    let mut cluster = Cluster::init(3);
+/// Starts servers that listen elsewhere. Nothing answers at the addresses that they report, whose
+/// sockets come with a forwarder for each server.
+fn start_hidden(cluster: &mut Cluster) -> (Vec<Proxy>, Vec<(UdpSocket, TcpListener)>) {
     let (mut forwarders, mut silent) = (Vec::new(), Vec::new());
     for (id, port) in (1..).zip(free_ports(3)) {
         let (reported, listen) = (cluster.endpoint(id), format!("127.0.0.1:{port}"));
@@ -28,15 +28,26 @@ fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
         cluster.start_server(id);
         forwarders.push(Proxy::dropping_udp(&listen));
     }
-    let first = through(&cluster.cli(), &forwarders[0]);
-    let status = || first.run(&words("cluster status --timeout 2"));
+    (forwarders, silent)
+}
+
+/// Waits until all three servers answer, and returns the leader and a follower.
+fn leader_and_follower(cli: &Cli) -> (u64, u64) {
+    let status = || cli.run(&words("cluster status --timeout 2"));
     let leader = || {
         let servers: Vec<Value> = serde_json::from_str(&status().stdout).ok()?;
         let id = |role: &str| servers.iter().find(|of| of["role"] == role)?["server"].as_u64();
         let is_complete = servers.iter().filter(|of| of["server"].is_u64()).count() == 3;
         id("leader").zip(id("follower")).filter(|_| is_complete)
     };
-    let (leader, follower) = wait_until("a leader", leader, || status().to_string());
+    wait_until("a leader", leader, || status().to_string())
+}
+
+#[test]
+fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
+    let mut cluster = Cluster::init(3);
+    let (forwarders, _silent) = start_hidden(&mut cluster);
+    let (_, follower) = leader_and_follower(&through(&cluster.cli(), &forwarders[0]));
     let forwarder = &forwarders[follower as usize - 1];
     let cli = through(&cluster.cli(), forwarder);
 
@@ -53,8 +64,65 @@ fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
     let backup = cli.ask(&words("backup create state.backup"));
     assert!(backup["zxid"].as_u64().unwrap() >= written, "{backup}");
     cli.run_ok(&words("backup verify state.backup"));
+}
 
-    // Only the leader changes the servers.
+#[test]
+fn r54_a_follower_relays_the_changes_that_it_has_permitted_and_logged() {
+    let home = tempfile::tempdir().unwrap();
+    let audit = format!("--audit={}/audit", home.path().display());
+    let mut cluster = Cluster::init_in(home, 3, &["--segment-bytes", "8MiB", &audit]);
+    let (forwarders, _silent) = start_hidden(&mut cluster);
+    let (leader, follower) = leader_and_follower(&through(&cluster.cli(), &forwarders[0]));
+    let forwarder = &forwarders[follower as usize - 1];
+    let cli = through(&cluster.cli(), forwarder);
+    let document = "[role.admin]\nmembers = ['client']\nmanage = ['*']\n\
+                    [role.pay]\nmembers = ['pay']\nwrite = ['/pay']";
+    std::fs::write(cluster.folder().join("access.toml"), document).unwrap();
+    let apply = || cli.run(&words("auth apply cluster/access.toml"));
+    let applied = || (apply().code == Some(0)).then_some(());
+    wait_until("the document", applied, || apply().to_string());
+
+    let team = through(&user(&cluster, "pay", "pay"), forwarder);
+    let denied = team.run(&words("cluster transfer"));
+    denied.failed(1, "access-denied", "cluster:servers");
+    let unknown = cli.run(&words("cluster remove 9"));
+    unknown.failed(1, "servers-not-changed", "no server 9");
+    let own = cli.run(&words(&format!("cluster remove {follower} --timeout 2")));
+    assert!(own.stderr.contains("that of another server"), "{own}");
+
+    let add = format!("cluster add {} --observer --timeout 3", Address::free());
+    assert_eq!(cli.ask(&words(&add))["server"], 4);
+    cli.run_ok(&words("cluster remove 4"));
+    let third = (1..=3).find(|id| ![leader, follower].contains(id)).unwrap();
+    let transferred = cli.ask(&words(&format!("cluster transfer --to {third}")));
+    assert_eq!(transferred["leader"], third);
+
+    let show = || cli.run(&words("audit show audit --path cluster:servers"));
+    let logged = || {
+        let text = show().stdout;
+        let lines = Vec::from_iter(text.lines().flat_map(serde_json::from_str::<Value>));
+        let has = |identity: &str, operation: &str| {
+            let mut lines = lines.iter();
+            lines.any(|line| line["identity"] == identity && line["operation"] == operation)
+        };
+        let operations = ["add-server", "remove-server", "transfer-leadership"];
+        let has_changes = operations.iter().all(|operation| has("client", operation));
+        (has_changes && has("pay", "transfer-leadership")).then_some(())
+    };
+    wait_until("the audit lines", logged, || show().to_string());
+}
+
+#[test]
+fn servers_of_an_earlier_release_need_the_port_of_the_leader() {
+    let mut cluster = Cluster::init(3);
+    for id in 1..=3 {
+        cluster.configure(id, |config| {
+            drop(config.insert("protocol".into(), 5.into()))
+        });
+    }
+    let (forwarders, _silent) = start_hidden(&mut cluster);
+    let (leader, follower) = leader_and_follower(&through(&cluster.cli(), &forwarders[0]));
+    let cli = through(&cluster.cli(), &forwarders[follower as usize - 1]);
     let transfer = ["cluster", "transfer", "--to", &follower.to_string()];
     let refused = cli.run(&transfer);
     assert!(

@@ -1,5 +1,6 @@
 //! The HTTP API of real servers.
 
+mod abandoned;
 mod balancer;
 mod calls;
 mod inspect;

@@ -7,7 +7,7 @@ use folkmoot_e2e::zookeeper::{
 use folkmoot_e2e::{Cluster, wait_until};
 use serde_json::Value;
 
-use super::support::{Http, token};
+use super::support::{Http, RUNTIME, token};
 use crate::rights::{apply, user};
 
 const TEAMS: &str = "
@@ -66,6 +66,36 @@ fn r55_a_team_has_one_share_of_the_connections_at_all_ports() {
     resumed.ask(CREATE, body().node("/resumed", 0)).unwrap();
     drop(crowd);
     wait_until("a free place", || open(NEW), String::new);
+}
+
+#[test]
+fn r55_open_connections_count_for_their_new_team_and_are_listed() {
+    let (cluster, gateway) = start();
+    apply(&cluster, TEAMS);
+    let cli = cluster.cli();
+    let mut zookeeper = session(&gateway);
+    let _native = user(&cluster, "shop/web", "web").start(&["watch", "/zk"]);
+    let http = Http::of(&cluster, 1).with_token(&token(&cluster, "shop/web"));
+    let watch = http.request("GET", "/v1/watch/zk", &Value::Null);
+    let watch = RUNTIME.block_on(async { watch.send().await }).unwrap();
+    assert_eq!(watch.status(), 200);
+
+    let shares = || cli.ask(&["quota", "list"])["shares"].clone();
+    // Each of the three has a connection, but the one over QUIC has no socket.
+    let has_all = |team: &str| {
+        let own = &shares()[team];
+        (own["connections"]["used"] == 3 && own["sockets"]["used"] == 2).then_some(())
+    };
+    wait_until("the rows", || has_all("shop"), || shares().to_string());
+    let table = cli.text(&["quota", "list"]);
+    assert!(table.contains("connections on server 1"), "{table}");
+    assert!(table.contains("reads on server 1"), "{table}");
+
+    apply(&cluster, &TEAMS.replace("role.shop", "role.store"));
+    // The gateway checks the team when its client sends anything, such as a ping.
+    zookeeper.ask(CREATE, body().node("/later", 0)).unwrap();
+    wait_until("the new team", || has_all("store"), || shares().to_string());
+    assert_eq!(shares()["shop"], Value::Null);
 }
 
 #[test]

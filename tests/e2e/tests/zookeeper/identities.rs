@@ -185,6 +185,20 @@ fn start_secure() -> (Cluster, [String; 2]) {
 }
 
 #[test]
+fn r57_a_resumed_session_has_no_refusal_in_the_audit_log() {
+    let (cluster, [gateway, _]) = start_secure();
+    let own = cluster.folder().join("client");
+    let open = |hello| Connection::open(secure(&cluster, &gateway, &own), hello).unwrap();
+    let first = open(NEW);
+    let _resumed = open(first.hello);
+    let show = || cluster.cli().run(&words("audit show cluster/audit"));
+    let logged = || show().stdout.contains("resume-session").then_some(());
+    wait_until("the line", logged, || show().to_string());
+    let lines = show().stdout;
+    assert!(!lines.contains("bad-arguments"), "{lines}");
+}
+
+#[test]
 fn r57_each_port_audits_its_failed_logins() {
     let ((cluster, [gateway, http]), foreign) = (start_secure(), Cluster::init(1));
     let [own, other] = [&cluster, &foreign].map(|it| it.folder().join("client"));
@@ -328,4 +342,47 @@ fn r55_a_connection_counts_for_the_team_of_its_sasl_user() {
     assert_eq!(open("hbase").unwrap().ask(EXISTS, read), Err(NO_NODE));
     drop(crowd);
     wait_until("a free place", || open("kafka"), String::new);
+}
+
+#[test]
+fn r81_a_restart_names_the_clients_of_http_and_zookeeper_that_it_would_lock_out() {
+    let (cluster, _) = configured(USERS, "");
+    let former = Cluster::init(1);
+    let [own, other] =
+        [&cluster, &former].map(|it| std::fs::read_to_string(it.folder().join("ca.pem")).unwrap());
+    let [ca, gateway_ca] = ["ca.pem", "gateway.pem"].map(|it| cluster.server_folder(1).join(it));
+    for file in [&ca, &gateway_ca] {
+        std::fs::write(file, format!("{own}{other}")).unwrap();
+    }
+    let ports = free_ports(2);
+    let [gateway, http] = [0, 1].map(|index| format!("127.0.0.1:{}", ports[index]));
+    let table = |text: String| toml::Value::Table(toml::from_str(&text).unwrap());
+    cluster.configure(1, |config| {
+        let files = "certificate = 'server.pem'\nkey = 'server.key'\nca = 'gateway.pem'";
+        let tls = table(format!("listen = '{gateway}'\n{files}"));
+        config["zookeeper"]
+            .as_table_mut()
+            .unwrap()
+            .insert("tls".to_owned(), tls);
+        config.insert("http".to_owned(), table(format!("tls.listen = '{http}'")));
+    });
+    let cluster = cluster.start_all();
+    let certificate = former.folder().join("client");
+
+    let client = Connection::open(secure(&cluster, &gateway, &certificate), NEW).unwrap();
+    std::fs::write(&gateway_ca, &own).unwrap();
+    let message = cluster.wait_for_problem(1, "lock-out", true);
+    assert!(message.contains("client at 127.0.0.1"), "{message}");
+    drop(client);
+    cluster.wait_for_problem(1, "lock-out", false);
+
+    let mut watch = secure(&cluster, &http, &certificate);
+    write!(watch, "GET /v1/watch/a HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut status = [0; 12];
+    watch.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    std::fs::write(&ca, &own).unwrap();
+    cluster.wait_for_problem(1, "lock-out", true);
+    drop(watch);
+    cluster.wait_for_problem(1, "lock-out", false);
 }

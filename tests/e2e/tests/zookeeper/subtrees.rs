@@ -100,7 +100,9 @@ fn files_move_to_other_paths() {
         }
         cli.run(&import)
             .failed(1, "import-loses", "can still write");
-        cli.run_ok(&[&import[..], &["--delete", "--accept-loss"]].concat());
+        let copied = cli.run(&[&import[..], &["--delete", "--accept-loss"]].concat());
+        let notes = copied.succeeded().stderr;
+        assert!(notes.contains("pass its zoo.cfg to check"), "{notes}");
         cli.run_ok(&[&import[..], &["--verify"]].concat());
     }
     cli.run_ok(&["stat", "/zk/new/place/n2/n2"]);

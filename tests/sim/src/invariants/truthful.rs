@@ -209,6 +209,9 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
         (Operation::ZooKeeper(write), Outcome::Written(results)) => {
             write.operations.len() == results.len()
         }
+        (Operation::ZooKeeper(write), Outcome::Invoked(echo)) => {
+            effects.is_empty() && write.probe_text().map(str::as_bytes) == Some(echo.as_slice())
+        }
         (Operation::ZooKeeperCall(_), Outcome::Waiting(_)) => true,
         (Operation::SetDetector { .. }, Outcome::DetectorSet)
         | (Operation::CheckPolicy { .. }, Outcome::Waiting(_)) => true,

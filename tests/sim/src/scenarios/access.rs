@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use folkmoot_client_core::remaining_servers;
+use folkmoot_core::access::control::Gate;
 use folkmoot_core::access::peers::RevokedKeys;
 use folkmoot_core::execution::ClientEvent;
 use folkmoot_core::state::View as _;
@@ -10,7 +11,7 @@ use folkmoot_proto::access::{Credential, Proof, ROOT};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Operation, ServerFrame, Watch, WatchEnd, WatchScope,
 };
-use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
+use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage, LeaderRequest, RelayedChange};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{Digest, RequestId, ServerId, WatchId};
 use serde_json::{Value, json};
@@ -251,6 +252,32 @@ pub(super) fn an_older_list_admits_no_revoked_peer() -> Result<(), String> {
         ([true, true, false], [true, false, false]) => Ok(()),
         other => Err(format!("the refusals and the announcements are {other:?}")),
     }
+}
+
+/// A follower relays changes, although it has not applied the document that has replaced an operator.
+pub(super) fn the_leader_checks_a_relayed_change() -> Result<(), String> {
+    let managed_by = |name| json!({"role": {"ops": {"members": [name], "manage": ["*"]}}});
+    let (mut leader, mut root) = with_document(&managed_by("former"))?;
+    leader.call_ok(&mut root, replace(1, &managed_by("present")))?;
+    let gate = Gate::new(leader.state());
+    for (identity, document, expected) in [
+        ("present", Some(2), true),
+        ("former", Some(1), false),
+        ("former", Some(2), false),
+        // A follower without a document has not logged the request.
+        ("present", None, false),
+    ] {
+        let change = RelayedChange {
+            number: 1,
+            credential: Credential::named(identity),
+            document,
+            request: LeaderRequest::Transfer(None),
+        };
+        if gate.permit_relayed(&change).is_some() != expected {
+            return Err(format!("the leader decides wrongly on {change:?}"));
+        }
+    }
+    Ok(())
 }
 
 /// An operator revokes the key of each of three voters, while the third is down.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 pub(super) use folkmoot_core::execution::testbed::Client;
 use folkmoot_core::execution::testbed::{self, Failure, Plugins, Proposals, Testbed};
 use folkmoot_core::execution::{
-    Bug, ClientEvent, Execution, ExecutionAction, ExecutionConfig, StreamId,
+    Bug, ClientEvent, Execution, ExecutionAction, ExecutionConfig, RESERVE_PROGRAM, StreamId,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
 use folkmoot_core::state::State;
@@ -19,6 +19,7 @@ use folkmoot_proto::frame::to_bytes;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::reply::Reply;
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{Digest, Now, RequestId, ServerId, SessionSecret, Tick, WallTime, Zxid};
 use folkmoot_replication::consensus::{ProposeRefused, ProposedBatch};
 
@@ -261,6 +262,20 @@ impl Leader {
 
     pub(super) fn open(&mut self, name: u32) -> Result<Client, String> {
         let stream = self.ask_session(name);
+        self.run()?;
+        self.attached(stream, secret_of(name))
+    }
+
+    /// Opens a session from the reserve of the client's team.
+    pub(super) fn open_from_reserve(&mut self, name: u32) -> Result<Client, String> {
+        let program = Some(RESERVE_PROGRAM.to_owned());
+        let open = ClientFrame::OpenFor {
+            secret: secret_of(name),
+            timeout_ms: TIMEOUT_MS,
+            process: Box::new(ClientProcess::new(None, 1, program)),
+        };
+        let stream = self.testbed.new_stream();
+        self.frame(stream, open);
         self.run()?;
         self.attached(stream, secret_of(name))
     }

@@ -103,6 +103,18 @@ pub(super) fn a_replacement_needs_the_expected_version() -> Result<(), String> {
     operator.fails(replace(next.force(true)), ErrorKind::MountChanged)
 }
 
+/// Of two creations at one path, the second fails, even if forced.
+pub(super) fn a_creation_never_replaces_a_mount() -> Result<(), String> {
+    let mut operator = Operator::new()?;
+    let create = |known: Known, force: bool| -> Operation {
+        let creation = Replacement::new(known.digest()).only_new().force(force);
+        ReplacePlugin::new("/new", creation).into()
+    };
+    operator.passes(create(Known::Lock, false))?;
+    operator.fails(create(Known::Counter, false), ErrorKind::MountChanged)?;
+    operator.fails(create(Known::Counter, true), ErrorKind::MountChanged)
+}
+
 /// Long migrations never run back to back, and end with the team's time. Other changes continue.
 pub(super) fn endless_migrations_leave_time_for_others() -> Result<(), String> {
     let mut operator = Operator::new()?;

@@ -15,7 +15,8 @@ use super::sources::Sources;
 use crate::args::{self, Global};
 use crate::commands::partition;
 use crate::commands::server::dev;
-use crate::components::{latest, mount_at, with_digest};
+use crate::components::mounting::Place;
+use crate::components::{latest, with_digest};
 use crate::connect::{self, Interrupts, with_session_of};
 use crate::failure::{Code, Failure};
 use crate::ui::{note, progress};
@@ -180,7 +181,9 @@ async fn mount(session: &Session, plugin: &PluginInfo, arguments: &Dev) -> Resul
         Some(path) => path.clone(),
         None => format!("/{}", plugin.name),
     };
-    mount_at(session, &path, plugin.digest, arguments.config.clone()).await?;
+    let place = Place::read(session, &path).await?;
+    let config = arguments.config.clone();
+    place.mount(session, plugin.digest, config, false).await?;
     Ok(format!(
         "is mounted at {path}: call it with `folkmoot call {path} OPERATION ARGUMENTS`"
     ))

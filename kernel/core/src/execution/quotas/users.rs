@@ -15,7 +15,8 @@ use folkmoot_proto::{MountId, SessionId};
 use crate::access::{identity_of, team_of};
 use crate::execution::memory_limit::MemoryLimit;
 use crate::execution::results::result_share;
-use crate::fairness::share;
+use crate::fairness::{Pool, share};
+use crate::partitions::{moves_in_progress, share_of_moves};
 use crate::state::team_sums::Measure;
 use crate::state::{View, is_within, usage};
 use crate::transaction::{KERNEL_MOUNT, TransactionBuilder, component_pool, detectors, policies};
@@ -31,16 +32,8 @@ pub(in crate::execution) fn add_users(
     memory: MemoryLimit,
     identity: &str,
 ) {
-    let Some(access) = view.access().map(|access| &**access) else {
+    let Some(mut listing) = Listing::new(usages, view, identity) else {
         return;
-    };
-    let rights = Rights::new(Some(access), identity);
-    let mut listing = Listing {
-        sees_all: rights.has(Right::Read, DOCUMENT),
-        own: access.identity_team(identity),
-        usages,
-        access,
-        rights,
     };
     listing.add_roles();
     listing.add_sums(view, memory);
@@ -48,6 +41,29 @@ pub(in crate::execution) fn add_users(
     listing.add_components(view);
     listing.add_waits(view);
     listing.add_members(view);
+}
+
+/// Adds the shares in the pools of this server, each given with its name and its size. The use of some
+/// lasts only for a moment, so each team with a session has a share in the list.
+pub(in crate::execution) fn add_server_pools<'p>(
+    usages: &mut Usages,
+    view: &impl View,
+    identity: &str,
+    pools: impl Iterator<Item = (&'p str, &'p Pool, u64)>,
+) {
+    let Some(mut listing) = Listing::new(usages, view, identity) else {
+        return;
+    };
+    let sums = usage::kept(view).teams.into_keys();
+    let with_sessions = Vec::from_iter(sums.filter_map(|(_, team)| team));
+    for (resource, pool, limit) in pools {
+        for team in with_sessions.iter().chain(pool.teams()) {
+            if listing.sees(team) {
+                let used = pool.held_by(team);
+                listing.add_share(team, resource, used, share(limit, pool.total() - used));
+            }
+        }
+    }
 }
 
 struct Listing<'a> {
@@ -58,7 +74,20 @@ struct Listing<'a> {
     own: Option<Team>,
 }
 
-impl Listing<'_> {
+impl<'a> Listing<'a> {
+    /// Returns none if the cluster has no access document.
+    fn new(usages: &'a mut Usages, view: &'a impl View, identity: &'a str) -> Option<Self> {
+        let access = &**view.access()?;
+        let rights = Rights::new(Some(access), identity);
+        Some(Self {
+            sees_all: rights.has(Right::Read, DOCUMENT),
+            own: access.identity_team(identity),
+            usages,
+            access,
+            rights,
+        })
+    }
+
     fn add_roles(&mut self) {
         let all = self.access.document().role.iter();
         let mut roles: Vec<(&str, &Role)> = match self.sees_all {
@@ -112,12 +141,28 @@ impl Listing<'_> {
         let chosen = detectors::chosen(view);
         let chosen = chosen.iter().map(|(of, _)| (detectors::target(of), 1));
         self.add_pool("failure_detectors", DETECTORS_MAX as u64, chosen);
+
+        let moves = view.maps().into_iter().filter_map(|map| {
+            let moves = u32::try_from(moves_in_progress(view, map)).unwrap_or(u32::MAX);
+            Some((Target::Group(&view.map(map)?.group), moves))
+        });
+        self.add_pool_with("moves", share_of_moves, moves);
     }
 
     fn add_pool<'t>(
         &mut self,
         resource: &str,
         limit: u64,
+        items: impl Iterator<Item = (Target<'t>, u32)>,
+    ) {
+        self.add_pool_with(resource, |others| share(limit, others), items);
+    }
+
+    /// Adds a pool, given the share that a team has beside the use of all others.
+    fn add_pool_with<'t>(
+        &mut self,
+        resource: &str,
+        share_beside: impl Fn(u64) -> u64,
         items: impl Iterator<Item = (Target<'t>, u32)>,
     ) {
         let (mut total, mut teams) = (0, BTreeMap::<Team, u64>::new());
@@ -131,7 +176,7 @@ impl Listing<'_> {
             }
         }
         for (team, used) in teams {
-            self.add_share(&team, resource, used, share(limit, total - used));
+            self.add_share(&team, resource, used, share_beside(total - used));
         }
     }
 

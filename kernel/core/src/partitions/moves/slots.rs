@@ -81,10 +81,8 @@ impl MoveSlots {
         // A requested move has the least urgent class, so all moves in progress count.
         let class = Class::Balance;
         let slots = Self::around(view, map);
-        let moving = view.handovers(map).into_iter();
-        let in_map =
-            moving.filter_map(|id| Class::in_progress(&view.partition(map, id)?.assignment));
-        let with_request = (in_map.count() + slots.own.competing_with(class) + 1) as u64;
+        let in_map = moves_in_progress(view, map);
+        let with_request = (in_map + slots.own.competing_with(class) + 1) as u64;
         let limit = slots.team_limit(class);
         if with_request > limit {
             let team = team.to_string();
@@ -95,13 +93,25 @@ impl MoveSlots {
 
     /// Returns how many moves of this class and of more urgent ones the map's team can have in progress.
     fn team_limit(&self, class: Class) -> u64 {
-        let foreign = FOREIGN_MAX.min(self.foreign.competing_with(class) as u64);
+        let foreign = self.foreign.competing_with(class) as u64;
         match self.team {
-            // A share leaves some of the free slots for a team that comes later.
-            Some(_) => share(SLOTS, foreign),
-            None => SLOTS - foreign,
+            Some(_) => share_of_moves(foreign),
+            None => SLOTS - foreign.min(FOREIGN_MAX),
         }
     }
+}
+
+/// Returns how many moves a team can have in progress, beside those of other teams. It leaves some of the
+/// free slots for a team that comes later.
+pub(crate) fn share_of_moves(foreign: u64) -> u64 {
+    share(SLOTS, foreign.min(FOREIGN_MAX))
+}
+
+/// Returns the number of slots that the moves of a map take.
+pub(crate) fn moves_in_progress(view: &impl View, map: MapId) -> usize {
+    let moving = view.handovers(map).into_iter();
+    let classes = moving.filter_map(|id| Class::in_progress(&view.partition(map, id)?.assignment));
+    classes.count()
 }
 
 /// Returns the moving partitions of all maps but `map`, ordered by map. The index leaves out those in

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use folkmoot_client::{FrameStream, StreamLost};
 use folkmoot_io::pipes;
-use folkmoot_proto::Tick;
 use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ControlRequest, ServerFrame};
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
+use folkmoot_proto::{SessionSecret, Tick};
 use folkmoot_relay::{
-    Call, CallId, Failure, Limits, Output, Relay, Response, StreamKey, Unavailable,
+    Ask, Call, CallId, Failure, Limits, Output, Relay, Response, SessionKey, StreamKey, Unavailable,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -28,6 +28,24 @@ type Answer = Result<Response, Failure>;
 /// Passes a request to the caller's relay, and waits for the response.
 pub(super) async fn ask(caller: &Caller, call: Call) -> Answer {
     caller.relay().ask(caller, call).await
+}
+
+/// Opens a session whose secret only the response contains. If the client goes away before, nobody can
+/// use that session, so a task closes it.
+pub(super) async fn open_or_close(caller: Caller, secret: SessionSecret, open: Call) -> Answer {
+    let (respond, response) = oneshot::channel();
+    tokio::spawn(async move {
+        let unsent = respond.send(ask(&caller, open).await);
+        if let Err(Ok(Response::Opened { session: id, .. })) = unsent {
+            let close = Call::Session(SessionKey { id, secret }, Ask::Close);
+            let _ = ask(&caller, close).await;
+        }
+    });
+    response.await.unwrap_or_else(stopped)
+}
+
+fn stopped(_: oneshot::error::RecvError) -> Answer {
+    Err(Unavailable::Detached("the server is stopping".to_owned()).into())
 }
 
 /// The way to the task of a relay, which ends with it. The caller's limit on open requests bounds the
@@ -63,7 +81,6 @@ impl RelayHandle {
         let _waiting = Waiting(self, id);
         let submit = Command::Submit(id, Box::new(call), caller.clone(), respond);
         let _ = self.commands.send(submit);
-        let stopped = |_| Err(Unavailable::Detached("the server is stopping".to_owned()).into());
         response.await.unwrap_or_else(stopped)
     }
 }

@@ -112,8 +112,8 @@ async fn open(
     _: Query<NoParameters>,
     Json(body): Json<Open>,
 ) -> Result<(StatusCode, Json<Opened>), ApiError> {
-    let secret = match body.secret {
-        Some(text) => headers::parse_secret(&text)?,
+    let secret = match &body.secret {
+        Some(text) => headers::parse_secret(text)?,
         None => random_secret(),
     };
     // The listener limits the texts, and adds the address.
@@ -124,7 +124,12 @@ async fn open(
         timeout_ms: body.timeout_ms.unwrap_or(TIMEOUT_MS),
         process,
     };
-    match driver::ask(&caller, open).await? {
+    let answer = match body.secret {
+        // The client can repeat its request, and then gets the same session.
+        Some(_) => driver::ask(&caller, open).await,
+        None => driver::open_or_close(caller, secret, open).await,
+    };
+    match answer? {
         relay::Response::Opened {
             session: id,
             timeout_ms,

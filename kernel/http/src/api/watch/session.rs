@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::BEGIN_WITHIN;
-use crate::api::caller::Caller;
+use crate::api::caller::{Caller, OPEN_TIMEOUT};
 use crate::api::error::ApiError;
 use crate::api::sessions::{RelayHandle, random_secret, unexpected};
 use crate::api::streams::no_leader;
@@ -38,7 +38,8 @@ impl WatchSession {
         let (sender, frames) = mpsc::channel(1);
         let limits = Limits {
             call_ms: BEGIN_WITHIN.as_secs() * 1000,
-            open_ms: BEGIN_WITHIN.as_secs() * 1000,
+            // The opening outlives the request, so that a late session is closed and does not expire.
+            open_ms: OPEN_TIMEOUT.as_secs() * 1000,
             ..Limits::default()
         };
         let session = Self {

@@ -1,6 +1,7 @@
 //! The requests on a connection's control stream.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use folkmoot_core::access::Permitted;
 use folkmoot_core::access::control::{BackUp, Control, Heartbeat, OperatorRequest, Renewal};
@@ -20,6 +21,9 @@ use crate::snapshots::transfer::{self, SnapshotError};
 use crate::transport::close::Close;
 use crate::transport::stream::FrameReader;
 use crate::{clock, tls};
+
+/// The time after which a request of an operator stays without an answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) struct ControlStream {
     client: Client,
@@ -122,12 +126,12 @@ impl ControlStream {
             rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
             sessions,
         };
-        let team_queue = self.client.team_queue.as_ref();
+        let team_queue = self.client.tenant.team_queue();
         let permit = self
             .context
             .services
             .queue
-            .admit_heartbeat(team_queue, bytes)
+            .admit_heartbeat(team_queue.as_ref(), bytes)
             .await;
         let event = ClientsEvent::Heartbeat(self.id, heartbeat, permit);
         self.context.send(event).await;
@@ -139,17 +143,20 @@ impl ControlStream {
         let event = OperatorEvent::Request {
             credential: self.client.authenticated.credential.clone(),
             request,
+            // `[auto]` asks each server in turn, and several would relay the same addition.
+            may_relay: !matches!(self.client.handle, Handle::Pipes(..)),
             reply,
         };
         let turn = self
             .context
             .operator_semaphores
-            .turn(self.client.team())
+            .turn(self.client.tenant.team().as_ref())
             .await;
         // These fail only while the server stops.
         let _ = self.context.operators.send(event).await;
         drop(turn);
-        if let Ok(mut reply) = replied.await {
+        // A leader's answer can be lost. The change may have begun, so the client gets no refusal.
+        if let Ok(Ok(mut reply)) = tokio::time::timeout(ANSWER_TIMEOUT, replied).await {
             if let ControlReply::Health(health) = &mut reply {
                 omit_later_warnings(health, self.client.version);
             }
@@ -158,8 +165,8 @@ impl ControlStream {
             {
                 self.reply(ControlReply::ServerKeys(health.keys.clone()))
                     .await;
-                if let Some(links) = super::reports::links_frame(health, self.client.version) {
-                    self.reply(links).await;
+                for part in super::reports::later_parts(health, self.client.version) {
+                    self.reply(part).await;
                 }
             }
             self.conclude(intent, reply).await;
@@ -289,6 +296,7 @@ mod tests {
 
     use super::*;
     use crate::listeners::admission::Authenticated;
+    use crate::listeners::quic::Tenant;
     use crate::problems::{ProblemKind, Problems};
 
     #[tokio::test]
@@ -303,7 +311,7 @@ mod tests {
                 handle: Handle::Pipes(folkmoot_io::pipes::Connection::pair().0, from),
                 version: Version::NEWEST,
                 authenticated: Authenticated::anonymous(team, from),
-                team_queue: Some(context.services.queue.team_queue(team.into())),
+                tenant: Tenant::new(Some(context.services.queue.team_queue(team.into()))),
             };
             let gate = context.services.view.gate();
             let request = gate.permit(&Credential::named(CLIENT), ControlRequest::Status);

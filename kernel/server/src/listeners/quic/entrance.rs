@@ -1,5 +1,6 @@
 //! The way into the kernel for listeners that run outside this crate, such as that of HTTP.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::time::SystemTime;
@@ -21,7 +22,10 @@ use crate::listeners::admission::{Authenticated, Rejection, until_denied};
 use crate::listeners::handshakes::Handshakes;
 use crate::services::Login;
 use crate::services::state_access::StateRequest;
+use crate::services::trust::ConnectedClient;
 use crate::shares::{BeyondShare, ConnectionPermits};
+use crate::tls::authorities::Port;
+use crate::tls::clients::Claim;
 use crate::transport::close::Close;
 use crate::views::Election;
 
@@ -167,6 +171,19 @@ impl Entrance {
         })
     }
 
+    /// Records the verified chain of a connection, so that the server can name the client if a restart
+    /// would lock it out (rule R81). Keep the result as long as the connection.
+    #[must_use]
+    pub fn record_chain(
+        &self,
+        chain: &[CertificateDer<'static>],
+        from: SocketAddr,
+    ) -> Option<ConnectedClient> {
+        let claim = Claim::read(chain.first()?, SystemTime::now()).ok()?;
+        let trust = &self.context.services.trust;
+        Some(trust.connect(Port::Client, chain, &claim.identity, from))
+    }
+
     /// Audits a login that has failed before [`Entrance::admit`]. The reason must contain no secret.
     pub fn audit_login(&self, login: Login, from: SocketAddr, reason: &impl ToString) {
         self.context.services.audit_login(login, from, reason);
@@ -186,6 +203,23 @@ impl Entrance {
         }
         let reason = until_denied(gates, |gate| client.authenticated.check(gate)).await;
         self.refusal(&reason)
+    }
+
+    /// Charges a socket to the team of its client after each change of roles. It never returns.
+    /// `identity` returns that of the socket's last admitted request.
+    pub async fn follow_team(
+        &self,
+        permits: &ConnectionPermits,
+        identity: impl Fn() -> Option<String>,
+    ) -> Infallible {
+        let mut gates = self.context.services.view.gates();
+        while gates.changed().await.is_ok() {
+            let gate = gates.borrow_and_update().clone();
+            if let Some((access, identity)) = gate.access().zip(identity()) {
+                permits.transfer(access.identity_team(&identity).as_ref());
+            }
+        }
+        std::future::pending().await
     }
 
     fn refusal(&self, reason: &Rejection) -> NotAdmitted {

@@ -4,7 +4,7 @@ use folkmoot_io::urgency::Urgency;
 use folkmoot_proto::access::is_join_identity;
 use folkmoot_proto::client::ControlRequest;
 
-use super::{Budget, Client, ClientsContext, Handle, audit};
+use super::{Budget, Client, ClientsContext, Handle, Tenant, audit};
 use crate::listeners::admission::{Authenticated, Rejection};
 use crate::shares::ConnectionPermits;
 use crate::transport::close::Close;
@@ -97,7 +97,7 @@ pub(super) async fn greet(
         handle: connection.clone(),
         version,
         authenticated,
-        team_queue,
+        tenant: Tenant::new(team_queue),
     };
     Ok((client, control, reader))
 }

@@ -2,6 +2,7 @@
 //! It serves connections over [`tcp`], and the pipes of the [`Entrance`], in the same way.
 
 mod audit;
+mod certificates;
 mod control;
 mod deposits;
 mod entrance;
@@ -12,6 +13,7 @@ mod pacing;
 mod registry;
 mod reports;
 mod tcp;
+mod tenant;
 mod thread;
 
 use std::collections::HashMap;
@@ -23,7 +25,7 @@ use folkmoot_core::access::Permitted;
 use folkmoot_core::access::control::OperatorRequest;
 use folkmoot_core::execution::{ConnectionId, StreamId};
 use folkmoot_io::urgency::Urgency;
-use folkmoot_proto::access::{Credential, Team};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, ServerId};
@@ -36,8 +38,8 @@ use crate::listeners::Ids;
 use crate::listeners::admission::{Authenticated, until_denied};
 use crate::listeners::handshakes::Handshakes;
 use crate::lock::lock;
-use crate::services::{Permit, QueueShare, Services};
-use crate::shares::{BeyondShare, ConnectionPermits, PoolPermit, SharedPool, TeamSemaphores};
+use crate::services::{Permit, Services};
+use crate::shares::{BeyondShare, ConnectionPermits, SharedPool, TeamSemaphores};
 use crate::transport;
 use crate::transport::close::Close;
 use crate::transport::stream::{FrameReader, Outgoing, Sink, Source};
@@ -48,6 +50,7 @@ use handle::Handle;
 pub(crate) use output::{TurnReceiver, mailbox};
 use registry::{Clients, Connection, Heartbeat, SessionStream};
 pub(crate) use reports::Answers;
+use tenant::{StreamCharge, Tenant};
 pub(crate) use thread::{ClientsLink, ClientsStage, threads};
 
 /// The number of unfinished handshakes beyond which a client must first prove its address. Packets
@@ -69,6 +72,8 @@ pub(crate) enum OperatorEvent {
     Request {
         credential: Arc<Credential>,
         request: Permitted<OperatorRequest>,
+        /// Whether a follower sends a change to the leader, instead of refusing it.
+        may_relay: bool,
         reply: oneshot::Sender<ControlReply>,
     },
     /// A client needs the reports of all servers.
@@ -293,15 +298,10 @@ struct Client {
     handle: Handle,
     version: Version,
     authenticated: Authenticated,
-    /// The queue of the team that the client had at its hello.
-    team_queue: Option<QueueShare>,
+    tenant: Tenant,
 }
 
 impl Client {
-    fn team(&self) -> Option<&Team> {
-        self.team_queue.as_ref().map(|team_queue| &team_queue.team)
-    }
-
     fn identity(&self) -> &str {
         &self.authenticated.credential.identity
     }
@@ -329,6 +329,7 @@ async fn serve(
     let mut evicted = std::pin::pin!(account.evicted());
     let (mut identity, servers) = (None, context.greeting.servers.subscribe());
     let mut stream = None;
+    let connection_permits = arrival.1.clone();
     let greeted = tokio::select! {
         greeted = hello::greet(&connection, proved, arrival, &budget, &context, &mut identity, &mut stream) => greeted,
         () = tokio::time::sleep(HELLO_TIMEOUT) => Err(Close::NoHello),
@@ -346,6 +347,13 @@ async fn serve(
     tracing::debug!(identity, from = %client.address(), "a client has connected");
     let denied = async {
         let reason = until_denied(services.view.gates(), |gate| {
+            let team = client.authenticated.team(gate);
+            if team != client.tenant.team() {
+                connection_permits.transfer(team.as_ref());
+                account.transfer(team.as_ref());
+                let team_queue = team.map(|team| services.queue.team_queue(team));
+                client.tenant.transfer(team_queue);
+            }
             client.authenticated.check_use(gate, &services.expiring)
         })
         .await;
@@ -356,16 +364,18 @@ async fn serve(
         tcp::send_reports(&client, &context).await;
         std::future::pending().await
     };
+    let id = ConnectionId(context.ids.next());
     let ended = async {
         tokio::select! {
             () = reporting => {}
+            () = certificates::follow(&client, id, &context) => {}
             () = evicted => client.close(Close::Evicted),
             reason = denied => client.close(Close::Denied(reason.to_string())),
         }
         std::future::pending().await
     };
     tokio::select! {
-        () = serve_streams(&client, (control, reader, servers), budget, context.clone()) => {}
+        () = serve_streams(&client, id, (control, reader, servers), budget, context.clone()) => {}
         () = ended => {}
     }
 }
@@ -373,12 +383,12 @@ async fn serve(
 /// Serves a connection whose welcome had the `servers`.
 async fn serve_streams(
     client: &Client,
+    id: ConnectionId,
     (control, reader, servers): (Outgoing, FrameReader, watch::Receiver<Servers>),
     budget: Budget,
     context: ClientsContext,
 ) {
     let connection = &client.handle;
-    let id = ConnectionId(context.ids.next());
     let opened = Connection {
         client: client.clone(),
         control,
@@ -416,17 +426,13 @@ fn charge_stream(
     client: &Client,
     budget: &Budget,
     context: &ClientsContext,
-) -> Result<Option<PoolPermit>, BeyondShare> {
+) -> Result<Option<StreamCharge>, BeyondShare> {
     let is_further = Arc::strong_count(&budget.streams) > OWN_STREAMS;
-    let Some(team) = client.team().filter(|_| is_further) else {
+    if !is_further {
         return Ok(None);
-    };
+    }
     let limit = STREAMS_PER_CONNECTION * context.services.buffers.connections_max();
-    let permit = context.streams.take(Some(team), limit);
-    permit.map(Some).ok_or_else(|| BeyondShare {
-        team: team.clone(),
-        pool: "streams of sessions",
-    })
+    client.tenant.charge_stream(&context.streams, limit)
 }
 
 /// Ends a stream without a task, which a client that reads nothing could keep.
@@ -496,8 +502,9 @@ async fn read_session(
                     let from = client.address();
                     first.name_process(|process| process.at(from));
                 }
-                let (queue, team_queue) = (&context.services.queue, client.team_queue.as_ref());
-                let permit = queue.admit(team_queue, frames.len(), bytes).await;
+                let queue = &context.services.queue;
+                let team_queue = client.tenant.team_queue();
+                let permit = queue.admit(team_queue.as_ref(), frames.len(), bytes).await;
                 context
                     .send(ClientsEvent::Frames {
                         connection: id,
@@ -587,7 +594,7 @@ mod tests {
                 handle: Handle::Pipes(ours, from),
                 version: Version::NEWEST,
                 authenticated: Authenticated::anonymous(team, from),
-                team_queue: Some(context.services.queue.team_queue(team.into())),
+                tenant: Tenant::new(Some(context.services.queue.team_queue(team.into()))),
             };
             let budget = Budget::new(&context.services.buffers.account());
             for left in (0..=OWN_STREAMS + share).rev() {

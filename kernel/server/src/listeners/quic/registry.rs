@@ -492,6 +492,7 @@ impl Clients {
 mod tests {
     use super::*;
     use crate::listeners::admission::Authenticated;
+    use crate::listeners::quic::Tenant;
 
     const ID: ConnectionId = ConnectionId(1);
 
@@ -501,7 +502,7 @@ mod tests {
             handle: Handle::Pipes(folkmoot_io::pipes::Connection::pair().0, from),
             version: Version::NEWEST,
             authenticated: Authenticated::anonymous("client", from),
-            team_queue: None,
+            tenant: Tenant::new(None),
         };
         let connection = Connection {
             client,

@@ -94,10 +94,17 @@ impl ClientsContext {
     }
 }
 
-/// Returns the frame with the links of a report, if it has any, and the client can read it.
-pub(super) fn links_frame(health: &ServerHealth, version: Version) -> Option<ControlReply> {
-    let links = health.links.clone().filter(|_| version >= Version::V5);
-    links.map(ControlReply::ServerLinks)
+/// Returns the frames with the parts of a report for which `Health` has no room, as far as the client can
+/// read them.
+pub(super) fn later_parts(health: &ServerHealth, version: Version) -> Vec<ControlReply> {
+    let mut frames = Vec::new();
+    if version >= Version::V5 {
+        frames.extend(health.links.clone().map(ControlReply::ServerLinks));
+    }
+    if version >= Version::V6 {
+        frames.push(ControlReply::ServerTrust(health.trust.clone()));
+    }
+    frames
 }
 
 /// Runs a round, and returns a report for each server. `endpoint` stands for this server while its

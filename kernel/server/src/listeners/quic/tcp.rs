@@ -392,10 +392,10 @@ pub(super) async fn send_reports(client: &Client, context: &ClientsContext) {
         };
         let mut frames = Vec::new();
         for (status, health) in reports.into_iter().flat_map(|report| report.answer) {
-            let links = super::reports::links_frame(&health, client.version);
+            let parts = super::reports::later_parts(&health, client.version);
             let health = ControlReply::Health(Box::new(health));
             let status = ControlReply::Status(Box::new(status));
-            for reply in links.into_iter().chain([health, status]) {
+            for reply in parts.into_iter().chain([health, status]) {
                 if let Err(error) = frame::encode(&reply, client.version, &mut frames) {
                     tracing::error!(%error, "cannot encode a control frame");
                 }

@@ -46,6 +46,7 @@ use crate::listeners::{Ids, mailbox};
 use crate::lock::lock;
 use crate::services::{Login, Services, ToExecution};
 use crate::shares::ConnectionPermits;
+use crate::tls::authorities::Port;
 use crate::tls::expiry::Expiry;
 use crate::transport::stream::Outgoing;
 use crate::views::Service;
@@ -265,7 +266,8 @@ impl ZooKeeperThread {
                 return fatal.ended(RunError::Socket { what: "zookeeper" });
             };
             if let Some(certificates) = tls.clone() {
-                fatal.spawn(certificates.renew(shared.services.problems.clone()));
+                let services = &shared.services;
+                fatal.spawn(certificates.renew(services.problems.clone(), services.trust.clone()));
             }
             fatal.spawn(shared.clone().accept(socket, tls));
         }
@@ -398,6 +400,10 @@ impl Shared {
                 let expires = own.and_then(crate::tls::not_after);
                 let valid = Expiry::read_chain(session.peer_certificates().unwrap_or_default());
                 let owner = certificate.as_ref().map(|own| own.owner());
+                let identity = owner.as_ref().map_or("zookeeper", |it| &it.identity);
+                let chain = session.peer_certificates().unwrap_or_default();
+                let trust = &self.services.trust;
+                let _recorded = trust.connect(Port::ZooKeeper, chain, identity, address);
                 // Without a document, a connection outlasts its certificate, as in ZooKeeper.
                 let expired = until_denied(self.services.view.gates(), move |gate| {
                     if let Some(owner) = &owner {

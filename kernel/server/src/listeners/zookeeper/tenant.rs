@@ -77,6 +77,14 @@ impl Tenant {
         let team = gate
             .access()
             .and_then(|access| access.identity_team(&identity));
+        // A new share closes nothing, and a client without a team has no share.
+        if is_admitted || team.is_none() {
+            self.connection_permits.transfer(team.as_ref());
+            self.account.transfer(team.as_ref());
+            self.team_queue = team.map(|team| shared.services.queue.team_queue(team));
+            self.charged = Some(identity);
+            return Ok(());
+        }
         let assign = |team| {
             shared
                 .handshakes
@@ -84,8 +92,8 @@ impl Tenant {
         };
         match team.clone().map(assign).transpose() {
             Ok(team_queue) => (self.team_queue, self.charged) = (team_queue, Some(identity)),
-            // The client can still turn out to belong to another team, and a new share closes nothing.
-            Err(_) if can_log_in || is_admitted => {
+            // The client can still turn out to belong to another team.
+            Err(_) if can_log_in => {
                 self.team_queue = team.map(|team| shared.services.queue.team_queue(team))
             }
             Err(refusal) => return Err(refusal),

@@ -12,6 +12,8 @@ use super::subject::distinguished_name;
 use crate::config::{Tls, ZooKeeperTls};
 use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
+use crate::services::trust::Trust;
+use crate::tls::authorities::Authorities;
 use crate::tls::clients::{ClientVerifier, trusting_file};
 use crate::tls::{CertificateError, LOOK_EVERY, Modified, provider, read_certificates, read_key};
 
@@ -20,6 +22,8 @@ pub(super) struct Settings {
     pub(super) server: Arc<rustls::ServerConfig>,
     /// The authorities of this port.
     authorities: Vec<CertificateDer<'static>>,
+    /// The same, one by one.
+    trusted: Authorities,
     /// The verifier of the cluster's other ports.
     cluster: ClientVerifier,
 }
@@ -27,9 +31,14 @@ pub(super) struct Settings {
 impl Settings {
     fn load((own, cluster): &(ZooKeeperTls, Tls)) -> Result<Self, CertificateError> {
         let authorities = own.ca.as_deref().map(read_certificates).transpose()?;
+        let mut trusted = Authorities::default();
+        if let Some((file, certificates)) = own.ca.as_deref().zip(authorities.as_deref()) {
+            trusted.add(file, certificates, None)?;
+        }
         Ok(Self {
             server: Arc::new(server(own)?),
             authorities: authorities.unwrap_or_default(),
+            trusted,
             cluster: ClientVerifier::load(cluster)?,
         })
     }
@@ -71,7 +80,8 @@ impl Certificates {
     }
 
     /// Reads the files again whenever they have changed.
-    pub(super) async fn renew(self, problems: Problems) {
+    pub(super) async fn renew(self, problems: Problems, trust: Trust) {
+        trust.set_gateway(&self.settings().trusted);
         let mut seen = self.modified;
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -87,6 +97,7 @@ impl Certificates {
             seen = modified;
             match read {
                 Ok(config) => {
+                    trust.set_gateway(&config.trusted);
                     *lock(&self.settings) = Arc::new(config);
                     tracing::info!(
                         "new connections of ZooKeeper's clients use the new certificates"

@@ -10,7 +10,8 @@ use folkmoot_proto::access::{
 use crate::access::rights_of;
 use crate::execution::RoleWatches;
 use crate::execution::context::Context;
-use crate::execution::quotas::users::add_users;
+use crate::execution::quotas::users::{add_server_pools, add_users};
+use crate::fairness::Pool;
 use crate::state::{AppliedTxn, State, View, usage};
 
 /// The activity under one document.
@@ -59,9 +60,24 @@ impl Activity {
     }
 
     /// Returns the usages with their users. Metrics omit these, because counting them takes longer.
-    pub(in crate::execution::frontend) fn listing(&self, cx: &Context, identity: &str) -> Usages {
+    pub(in crate::execution::frontend) fn listing(
+        &self,
+        cx: &Context,
+        waiting_reads: &Pool,
+        identity: &str,
+    ) -> Usages {
+        let state = cx.state();
         let mut usages = self.usages(cx, identity);
-        add_users(&mut usages, cx.state(), cx.memory, identity);
+        add_users(&mut usages, state, cx.memory, identity);
+        let views_max = u64::from(state.limits().views_max);
+        let own = [
+            ("reads", waiting_reads, super::WAITING_MAX),
+            ("views", state.limited_views(), views_max),
+        ];
+        let observed = cx.observed_pools.iter();
+        let observed = observed.map(|(resource, (pool, limit))| (*resource, pool, *limit));
+        let pools = own.into_iter().chain(observed);
+        add_server_pools(&mut usages, state, identity, pools);
         usages
     }
 

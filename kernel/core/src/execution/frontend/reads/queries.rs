@@ -73,6 +73,7 @@ impl Reads {
             Query::Access(query) => Ok(ReadOutcome::Access(rights::answer(
                 cx,
                 env.watching.activity(),
+                &self.queue.pool,
                 session,
                 *query,
             ))),

@@ -11,6 +11,7 @@ use folkmoot_proto::intent::Intent;
 use super::activity::Activity;
 use crate::access::{cut, cut_by, identity_of, rights_of};
 use crate::execution::context::Context;
+use crate::fairness::Pool;
 use crate::state::{State, View};
 use crate::transaction::access::{check_keeps_control, next};
 use crate::transaction::groups::json;
@@ -39,6 +40,7 @@ pub(super) fn intent(query: &Query) -> Option<Intent> {
 pub(super) fn answer(
     cx: &Context,
     activity: &Activity,
+    waiting_reads: &Pool,
     session: SessionId,
     query: AccessQuery,
 ) -> Vec<u8> {
@@ -82,7 +84,9 @@ pub(super) fn answer(
                 },
             })
         }
-        AccessQuery::Usage => json(&activity.listing(cx, identity_of(state, session))),
+        AccessQuery::Usage => {
+            json(&activity.listing(cx, waiting_reads, identity_of(state, session)))
+        }
         AccessQuery::Preview(payload) => json(&dry_run(state, session, &payload)),
     }
 }

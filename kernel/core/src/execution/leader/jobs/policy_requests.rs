@@ -6,22 +6,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::access::Team;
+use folkmoot_proto::access::{Right, Team};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Tick, Ticket};
 
 use super::Job;
+use crate::access::rights_of;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::execution::leader::executor::LeaderTurn;
 use crate::partitions::{Maps, Preview, check_map};
 use crate::plugin::PluginRuntime;
 use crate::policy::client::{Asker, timeout};
-use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure};
+use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld};
 use crate::state::View;
-use crate::transaction::KERNEL_MOUNT;
 use crate::transaction::components::world_of_policy;
 use crate::transaction::policies::{Memo, memo_of, waiting_team};
+use crate::transaction::{KERNEL_MOUNT, detectors};
 use crate::turn::{Turn, Work};
 
 /// Time for which a policy that is not compiled yet is asked again, in milliseconds.
@@ -252,16 +253,29 @@ fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<
         Memo::Try { choice } => (About::Configuration, choice, None),
         Memo::Shadow | Memo::Install { .. } => return Err(Refusal::DeadlineExceeded),
     };
+    let world = world_of_policy(turn.view(), choice.digest)?;
     let call = PolicyCall {
-        world: world_of_policy(turn.view(), choice.digest)?,
+        world,
         digest: choice.digest,
         configuration: choice.configuration.into_bytes(),
         tables,
         for_operator: true,
-        delays_others: false,
+        // A check must not accept a configuration for which the detector would have no time in use.
+        delays_others: world == PolicyWorld::FailureDetector
+            && others_have_detectors(turn.view(), ticket),
         team: waiting_team(turn.view(), ticket),
     };
     Ok(Step::Asked(turn.ask(Asker::Request(ticket), call), about))
+}
+
+/// Returns whether a team waits, and a detector is in use that this team cannot choose.
+fn others_have_detectors(view: &impl View, ticket: Ticket) -> bool {
+    let (Some(wait), Some(_)) = (view.wait(ticket), waiting_team(view, ticket)) else {
+        return false;
+    };
+    let rights = rights_of(view, wait.session);
+    let mut chosen = detectors::chosen(view).into_iter();
+    chosen.any(|(group, _)| !rights.has(Right::Write, detectors::target(&group)))
 }
 
 /// Converts a policy's answer about its configuration into a reply.

@@ -74,6 +74,10 @@ pub(in crate::execution::leader) fn execute(
         Operation::ZooKeeper(login) if login.login_user().is_some() => {
             access::log_in(builder, session, login.login_user().unwrap_or_default())
         }
+        Operation::ZooKeeper(probe) if probe.probe_text().is_some() => {
+            let text = probe.probe_text().unwrap_or_default();
+            Ok(Outcome::Invoked(text.as_bytes().to_vec()))
+        }
         Operation::ZooKeeper(operations) => {
             let guards: Vec<_> = zookeeper::guards(&operations)
                 .chain(guards.iter().cloned())

@@ -10,7 +10,7 @@
 //!
 //! `mutation::is_on` switches on a deliberate bug, to prove that a test finds it. It is false in normal builds.
 
-use folkmoot_proto::access::Rights;
+use folkmoot_proto::access::{Rights, Team};
 use folkmoot_proto::{SessionId, Tick};
 
 use crate::access::rights_of;
@@ -35,23 +35,30 @@ pub(in crate::execution::leader) struct SessionRateLimiter(
     TokenBuckets<(u64, String), BURST_NANOS>,
 );
 
+/// Returns whether the cluster has room for another session. Its last one is for the administrators, who
+/// belong to no team. A share does not ensure that, because it is rounded up.
+pub(super) fn cluster_has_room(view: &impl View, team: Option<&Team>) -> bool {
+    let leaves_last = team.is_some() && !mutation::is_on(Mutation::TeamsTakeLastSession);
+    view.counters().sessions + u64::from(leaves_last) < u64::from(view.limits().sessions_max)
+}
+
 /// Returns whether the cluster, the identity's team and each of its roles have room for another session.
 pub(super) fn has_room(view: &impl View, identity: Option<&str>) -> bool {
-    let limit = u64::from(view.limits().sessions_max);
-    let total = view.counters().sessions;
-    let cluster_has_room = total < limit;
     let Some((access, identity)) = view.access().zip(identity) else {
         // Without a document or an identity, there are no roles and no team.
-        return cluster_has_room;
+        return cluster_has_room(view, None);
     };
-    // Without a share, one team could open all sessions, and lock the others out. Administrators
-    // belong to no team.
-    let team_has_room = access.identity_team(identity).is_none_or(|team| {
-        let own = sum(view, Measure::Sessions, Some(&team));
-        let others = total.saturating_sub(own);
-        own < share(limit, others) || mutation::is_on(Mutation::SessionsUnshared)
+    // Without a share, one team could open all sessions, and lock the others out.
+    let team = access.identity_team(identity);
+    let team_has_room = team.as_ref().is_none_or(|team| {
+        let own = sum(view, Measure::Sessions, Some(team));
+        let others = view.counters().sessions.saturating_sub(own);
+        let limit = share(view.limits().sessions_max.into(), others);
+        own < limit || mutation::is_on(Mutation::SessionsUnshared)
     });
-    cluster_has_room && team_has_room && usage::full_role(view, identity).is_none()
+    cluster_has_room(view, team.as_ref())
+        && team_has_room
+        && usage::full_role(view, identity).is_none()
 }
 
 impl SessionRateLimiter {

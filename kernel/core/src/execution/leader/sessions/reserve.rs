@@ -10,6 +10,8 @@ use folkmoot_proto::SessionId;
 use folkmoot_proto::access::Team;
 use folkmoot_proto::session::ClientProcess;
 
+use super::rate_limiter::cluster_has_room;
+use crate::mutation::{self, Mutation};
 use crate::state::{Key, Value, View};
 
 /// The name of the program with which a client asks for a session of the reserve.
@@ -39,11 +41,11 @@ impl Reserve {
             let credential = view.credential(**session);
             credential.and_then(|it| team_of(&it.identity)) == team
         });
-        let limit = u64::from(view.limits().sessions_max);
-        let free = limit.saturating_sub(view.counters().sessions);
-        // The reserves of teams must not lock out the administrators, who belong to no team.
-        let kept_free = u64::from(team.is_some());
-        own.count() < RESERVE_SESSIONS_MAX && free > kept_free
+        let reserve_has_room =
+            own.count() < RESERVE_SESSIONS_MAX || mutation::is_on(Mutation::ReserveUnlimited);
+        reserve_has_room
+            && cluster_has_room(view, team.as_ref())
+            && !mutation::is_on(Mutation::NoSessionReserve)
     }
 
     /// Records a session that the leader has opened after [`Reserve::has_room`].

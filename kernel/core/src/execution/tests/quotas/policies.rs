@@ -129,6 +129,28 @@ fn a_candidate_has_the_time_that_it_would_have_in_use() {
 }
 
 #[test]
+fn a_check_of_a_detector_has_the_time_that_its_team_would_have() {
+    for (chooser, expected) in [("pay", 2_000), ("shop", 200)] {
+        let (mut cluster, digest, [_, mut pay]) = two_teams("failure-detector");
+        with_groups(&mut cluster, |team, group| match team == chooser {
+            true => Operation::SetDetector {
+                group,
+                choice: Some(policy_config(digest, "")),
+            },
+            false => Operation::Sync,
+        });
+        let choice = policy_config(digest, "checked");
+        cluster.call_waiting(&mut pay, Operation::CheckPolicy { choice });
+        let questions = Vec::from_iter(cluster.questions());
+        let check = questions
+            .iter()
+            .find(|(.., call)| call.configuration == b"checked");
+        let limit = check.map(|(.., call)| call.millis_max(2_000));
+        assert_eq!(limit, Some(expected), "{chooser}");
+    }
+}
+
+#[test]
 fn r55_a_plan_waits_for_one_slow_plan_of_another_team() {
     let (mut cluster, digest, _) = two_teams("rebalancer");
     with_groups(&mut cluster, |team, group| {

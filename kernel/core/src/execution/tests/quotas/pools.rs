@@ -201,6 +201,7 @@ fn r55_a_team_has_a_share_of_the_moves() {
     assert_eq!(begin("shop", "shop.a", 3100), 3072);
     assert_eq!(begin("shop", "shop.b", 1), 0);
     assert_eq!(begin("pay", "pay.a", 10), 10);
+    assert_eq!(it.listed("moves"), (3072, Some(3065)));
     let (partition, members) = (PartitionId(0), vec!["m".to_owned()]);
     assert_beyond(
         it.shop(map_write(
@@ -237,6 +238,7 @@ fn r55_drops_take_no_place_from_a_requested_move() {
         .call_ok(&mut it.root, KernelOperation::DropPartitions(drop).into());
     let (map, _) = it.state().map_of(group).expect("a map");
     assert_eq!(it.state().moving(map).len(), 3072);
+    assert_eq!(it.listed("moves"), (0, Some(3072)));
     it.shop(member_write(group, "n", join_at("", None)))
         .unwrap();
     let (partition, members) = (PartitionId(0), vec!["n".to_owned()]);
