@@ -91,7 +91,6 @@ pub use folkmoot_proto::ended::{EndCause, EndedSession, LastConnection};
 pub use folkmoot_proto::group::{GroupConfig, MemberRecord, MemberSpec, MemberState};
 pub use folkmoot_proto::group_call::NewPartition;
 pub use folkmoot_proto::health::{Problem, ServerHealth};
-pub use folkmoot_proto::trust::{PortTrust, TrustedAuthority};
 pub use folkmoot_proto::partition::{HotKey, KeyLoad, Merging, Origin, RangeLimits, RangeLoad};
 pub use folkmoot_proto::partition::{
     Layout, MapConfig, MapSettings, MovePhase, MoveReason, OnLoss, PartitionChange, PartitionId,
@@ -103,6 +102,7 @@ pub use folkmoot_proto::replacement::{BudgetUse, Replaced, Replacement};
 pub use folkmoot_proto::reply::{NodeChanges, TreeOutcome};
 pub use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 pub use folkmoot_proto::session::{ClientProcess, SessionInfo};
+pub use folkmoot_proto::trust::{PortTrust, TrustedAuthority};
 pub use folkmoot_proto::{
     ClusterId, Digest, ErrorKind, InvalidValue, LogIndex, LogTime, MountId, NodePath, ServerId,
     SessionId, Term, WallTime, Zxid,

@@ -33,6 +33,9 @@ standardPlugins: true
 # and any change while a server is down.
 updateCheck: true
 
+# Whether that check permits a change that locks out connected clients, as after a leak of their CA.
+lockOutClients: false
+
 # Whether Kubernetes refuses `kubectl scale` below `replicas`. This needs Kubernetes 1.30, and the
 # permission to create a ValidatingAdmissionPolicy.
 scaleCheck: false

@@ -38,6 +38,9 @@ spec:
             - cluster
             - upgrade-check
             - --present=/etc/folkmoot/present/server.toml
+            {{- if .Values.lockOutClients }}
+            - --lock-out-clients
+            {{- end }}
             {{- include "folkmoot.configArguments" . | nindent 12 }}
           env:
             - {name: POD, value: {{ $name }}-1}

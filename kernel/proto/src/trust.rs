@@ -38,3 +38,10 @@ impl TrustedAuthority {
         Self { key, prefix }
     }
 }
+
+/// Returns whether a URI begins with all segments of a prefix.
+#[must_use]
+pub fn is_within(uri: &str, prefix: &str) -> bool {
+    let rest = uri.strip_prefix(prefix.trim_end_matches('/'));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}

@@ -124,19 +124,12 @@ fn r81_the_operator_can_accept_a_lock_out() {
         .with("FOLKMOOT_KEY", leaked.folder().join("client.key"));
     let job = start_script(&thief, "lock /locks/a", "echo begun; exec sleep 600");
     job.line("the job", |line| line == "begun");
-    // In this order, the client finds no other server that still accepts it.
     for id in [1, 3] {
         trust(&cluster.server_folder(id), &own);
     }
-    let cli = cluster.cli();
-    let only_second = || {
-        let authorities = reported(&cli).into_iter().map(|[trusted, _]| trusted);
-        authorities.eq([1, 2, 1]).then_some(())
-    };
-    wait_until("the new files", only_second, String::new);
-    trust(&cluster.server_folder(2), &own);
-
+    // The second server still accepts the client, but no other one would during its restart.
     cluster.wait_for_problem(2, "lock-out", true);
+    let cli = cluster.cli();
     let refused = cli.run(&words("cluster upgrade-check"));
     refused.failed(1, "not-ready", "--lock-out-clients");
     refused.failed(1, "not-ready", "client at 127.0.0.1");

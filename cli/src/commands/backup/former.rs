@@ -27,8 +27,6 @@ pub(super) struct Former {
     others: BTreeSet<String>,
     /// Whether there were credentials with which to ask.
     was_asked: bool,
-    /// Whether the authority is that of a successor, whose servers were thus asked too.
-    has_asked_successor: bool,
     /// Whether the backups record an earlier restore.
     pub(super) was_restored: bool,
 }
@@ -70,7 +68,6 @@ impl Former {
         // After an earlier restore, the authority's cluster is not that of the backup.
         let own = state.bootstrap().cluster;
         let successor = authority.and_then(cluster_in).filter(|it| *it != own);
-        former.has_asked_successor = successor.is_some();
         let clusters = [Some(own), successor];
         for answers in <[_; 2]>::from(answers).into_iter().flatten() {
             former.was_asked = true;
@@ -128,7 +125,7 @@ impl Former {
             format!("servers run at {refusing}, but your context or --authority is not theirs")
         } else if !self.was_asked {
             "the former servers were not asked, which needs their context or --authority".to_owned()
-        } else if self.was_restored && !self.has_asked_successor {
+        } else if self.was_restored {
             "an earlier restore has created a cluster, which can run at addresses that were not asked"
                 .to_owned()
         } else {

@@ -14,8 +14,8 @@ use folkmoot_admin::Admin;
 use folkmoot_admin::access::SHORT_KEY_DIGITS;
 use folkmoot_admin::servers::Changed;
 use folkmoot_admin::status::{
-    Assessment, ConsensusRole, Endpoint, Observation, SETTLE, Server, ServerRole, Topic, Verdict,
-    Versions,
+    Assessment, ConsensusRole, Endpoint, Observation, PlannedRestart, SETTLE, Server, ServerRole,
+    Topic, Verdict, Versions,
 };
 use folkmoot_proto::ServerId;
 use folkmoot_proto::cluster::Amendment;
@@ -167,6 +167,12 @@ async fn check_upgrade(
     for mistake in next.iter().flat_map(|(config, _)| &config.mistakes) {
         note(format!("warning: {mistake}"));
     }
+    let mut restart = PlannedRestart::default();
+    restart.may_lock_out = locks_out_clients;
+    restart.external_prefixes = next.as_ref().map(|(config, _)| {
+        let authorities = config.tls.client_authority.iter();
+        authorities.map(|it| it.prefix.clone()).collect()
+    });
     let proceed = |reason| {
         let versions = BTreeMap::new();
         out.print(
@@ -184,10 +190,7 @@ async fn check_upgrade(
     {
         return proceed(reason);
     }
-    let ready = match locks_out_clients {
-        true => admin.check_upgrade_locking_out().await,
-        false => admin.check_upgrade().await,
-    };
+    let ready = admin.check_restart(&restart).await;
     let ready = ready.map_err(|failure| connect::add_endpoint_hint(global, failure))?;
     let runs = |(server, version)| format!("server {server} runs {version}");
     let listed: Vec<_> = ready.versions.iter().map(runs).collect();

@@ -6,10 +6,10 @@ mod classes;
 mod headline;
 mod state;
 mod stop;
+mod upgrade;
 mod wait;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 #[cfg(feature = "_schemas")]
 use folkmoot_client::schemas;
@@ -17,7 +17,6 @@ use folkmoot_client::{
     ChangeError, ClusterId, DetectorStatus, Digest, EndpointReport, ListedServer, LogIndex,
     PeerStatus, Problem, ServerHealth, ServerId, ServerStatus, Term, Zxid, cluster_report,
 };
-use folkmoot_proto::health::LOCK_OUT;
 pub use folkmoot_proto::servers::{ConsensusRole, Reported, ServerRole};
 use serde::{Deserialize, Serialize};
 
@@ -26,15 +25,9 @@ pub use self::checks::Check;
 pub use self::classes::ProblemClass;
 pub use self::headline::{Assessment, Headline, Verdict};
 pub use self::stop::{Standing, Stop};
+pub use self::upgrade::PlannedRestart;
 pub use self::wait::{Observation, SETTLE};
 use crate::{Admin, Code, Failure};
-
-/// The time in which the servers have to catch up before an upgrade continues.
-const CATCH_UP: Duration = Duration::from_secs(5);
-/// The same while a server compiles a new plugin.
-const COMPILE: Duration = Duration::from_secs(60);
-/// The pause between two looks at their progress.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The answers of all servers of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,56 +172,6 @@ impl Admin<'_> {
         check_admitted(&reports)?;
         Ok(reports.into())
     }
-
-    /// Checks whether the cluster continues if one more server stops, as for an upgrade.
-    pub async fn check_upgrade(&self) -> Result<Versions, Failure> {
-        self.check_stop(LockOut::Forbidden).await
-    }
-
-    /// Does the same, but accepts that a restart locks out connected clients whose CA was removed.
-    pub async fn check_upgrade_locking_out(&self) -> Result<Versions, Failure> {
-        self.check_stop(LockOut::Accepted).await
-    }
-
-    async fn check_stop(&self, lock_out: LockOut) -> Result<Versions, Failure> {
-        let began = Instant::now();
-        let mut expected = None;
-        let mut patience = CATCH_UP;
-        loop {
-            let mut status = self.status().await?;
-            let locked_out = Vec::from_iter(status.lock_outs());
-            if lock_out == LockOut::Accepted {
-                status.accept_lock_outs();
-            }
-            // While the leader changes, there is none for a moment.
-            let ready = status.serving().and_then(|leader| {
-                let expected = *expected.get_or_insert(leader.commit_index);
-                status.check_spare_server(leader, expected)
-            });
-            let is_compiling = status.servers().any(Server::is_compiling);
-            if ready.is_err() && is_compiling && patience != COMPILE {
-                (self.note)("waiting for the servers to compile a new plugin".to_owned());
-                patience = COMPILE;
-            }
-            match ready {
-                Ok(versions) => {
-                    locked_out.into_iter().for_each(self.note);
-                    return Ok(versions);
-                }
-                Err(failure) if began.elapsed() > patience => {
-                    return Err(failure.and_all(locked_out));
-                }
-                Err(_) => tokio::time::sleep(LOOK_EVERY).await,
-            }
-        }
-    }
-}
-
-/// Whether a stop may lock out connected clients (rule R81).
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LockOut {
-    Forbidden,
-    Accepted,
 }
 
 /// Fails if a server has refused the identity, and no other one has answered.
@@ -293,25 +236,6 @@ impl ClusterStatus {
         let server = asked.server().map(|own| own.server);
         self.keys()
             .remove(&server.or(listed.map(|listed| listed.server))?)
-    }
-
-    /// Describes the connected clients that the restart of each server would lock out.
-    fn lock_outs(&self) -> impl Iterator<Item = String> {
-        self.servers().flat_map(|own| {
-            let problems = own.all_problems();
-            let present = problems.filter(|it| it.code == LOCK_OUT && it.is_present);
-            present.map(|it| format!("server {}: {}", own.server, it.message))
-        })
-    }
-
-    fn accept_lock_outs(&mut self) {
-        for endpoint in &mut self.endpoints {
-            if let Answer::Server(server) = &mut endpoint.answer
-                && let Some(health) = &mut server.health
-            {
-                health.problems.retain(|it| it.code != LOCK_OUT);
-            }
-        }
     }
 
     /// Returns the answer of one server.

@@ -6,9 +6,11 @@ use folkmoot_client::{Absence, AttemptError, EndpointReport, LogIndex, cluster_r
 use tokio::time::{Instant, sleep};
 
 use super::state::{Outage, State};
-use super::{Assessment, ClusterStatus, LOOK_EVERY, check_admitted};
+use super::{Assessment, ClusterStatus, check_admitted};
 use crate::{Admin, Failure, Notes};
 
+/// The pause between two looks at the servers.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time in which servers have to apply an entry before they count as behind. Under load, each of
 /// them lacks the latest one.
 pub const SETTLE: Duration = Duration::from_secs(1);

@@ -460,7 +460,7 @@ fn is_fresh(asked_at: Tick, now: Tick) -> bool {
 }
 
 /// Returns the team of a group's detector. The default detector has none.
-fn team_on(view: &impl View, group: &str) -> Option<Team> {
+pub(crate) fn team_on(view: &impl View, group: &str) -> Option<Team> {
     let access = view.access().filter(|_| !group.is_empty())?;
     access.target_team(Target::Group(group))
 }

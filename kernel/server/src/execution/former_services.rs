@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -51,7 +52,12 @@ impl FormerServices {
 
     /// Reports the lost services, and updates the file. Returns whether the file is still needed.
     fn look(&mut self) -> bool {
-        let content = fs::read(&self.file).unwrap_or_default();
+        let content = match fs::read(&self.file) {
+            Ok(content) => content,
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            // A lack of file descriptors must not pass for the operator's deletion.
+            Err(_) => return true,
+        };
         let former: BTreeSet<Service> = serde_json::from_slice(&content).unwrap_or_default();
         self.report(&former - &self.own);
         let Some(level) = self.services.state().feature_level() else {

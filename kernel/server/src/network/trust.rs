@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::trust::{PortTrust, TrustedAuthority};
-use folkmoot_proto::{ServerId, Tick};
+use folkmoot_proto::{Digest, ServerId, Tick};
 
 use crate::peers::dial::Peers;
 use crate::problems::ProblemKind;
@@ -58,6 +58,33 @@ impl Comparison {
         }
         let problem = self.lasting_difference(now, |peer| reports(peer, peers));
         services.problems.update(ProblemKind::Trust, problem);
+        services.trust.set_only_here(self.only_here(peers));
+    }
+
+    /// Returns the authorities whose clients no other server would accept while this one is down, each
+    /// with the name of its port.
+    fn only_here(&self, peers: &Peers) -> BTreeSet<(String, Digest)> {
+        let mut only_here = BTreeSet::new();
+        // A server of an earlier release does not report, and may accept them.
+        if peers.has_any_before(Version::V6) {
+            return only_here;
+        }
+        let reported = self.peers.iter().filter(|(peer, _)| reports(**peer, peers));
+        let reported = Vec::from_iter(reported.flat_map(|(_, ports)| ports));
+        for own in &self.own {
+            let others = Vec::from_iter(reported.iter().filter(|it| it.port == own.port));
+            for TrustedAuthority { key, .. } in &own.authorities {
+                // A port without authorities asks for no certificate.
+                let refuses = |port: &PortTrust| {
+                    let is_trusted = port.authorities.iter().any(|it| it.key == *key);
+                    !is_trusted && !port.authorities.is_empty()
+                };
+                if !others.is_empty() && others.iter().all(|port| refuses(port)) {
+                    only_here.insert((own.port.clone(), *key));
+                }
+            }
+        }
+        only_here
     }
 
     /// A server that is down can have other files by now, so only those that are connected count.

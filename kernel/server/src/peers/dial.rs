@@ -269,6 +269,12 @@ impl Peers {
         self.link(to)?.version()
     }
 
+    /// Returns whether a connected peer has an earlier version of the protocol.
+    pub(crate) fn has_any_before(&self, version: Version) -> bool {
+        let mut versions = self.links.keys().filter_map(|server| self.version(*server));
+        versions.any(|own| own < version)
+    }
+
     /// Returns the connection to a peer, for a snapshot.
     pub(crate) fn connection(&self, to: ServerId) -> Option<folkmoot_quic::Connection> {
         lock(&self.link(to)?.connection).clone()

@@ -53,8 +53,8 @@ pub(crate) enum StateRequest {
     Limits(oneshot::Sender<Vec<Limits>>),
     /// Copy the longest session timeout that any listener permits, in milliseconds, as the only item.
     PermittedTimeout(oneshot::Sender<Vec<u32>>),
-    /// Copy the position of the last applied entry, as the only item.
-    Position(oneshot::Sender<Vec<Position>>),
+    /// Copy the position of the last applied entry.
+    Position(oneshot::Sender<Position>),
     /// Copy the feature level of the applied entries.
     FeatureLevel(oneshot::Sender<u32>),
     /// Continue on the state of an installed snapshot.
@@ -108,7 +108,7 @@ impl StateRequest {
             Self::Auditor(answer) => _ = answer.send(Auditor::after(state)),
             Self::Limits(answer) => _ = answer.send(vec![state.limits().clone()]),
             Self::PermittedTimeout(answer) => _ = answer.send(vec![permitted_timeout_ms(state)]),
-            Self::Position(answer) => _ = answer.send(vec![state.position()]),
+            Self::Position(answer) => _ = answer.send(state.position()),
             Self::FeatureLevel(answer) => _ = answer.send(state.feature_level()),
             Self::Holders(mount, name, answer) => {
                 let mount = state.mount_at(&mount).map(|mount| mount.id);
@@ -178,6 +178,14 @@ impl StateAccess {
                 return Some(delta.sort());
             }
         }
+    }
+
+    /// Returns the position of the last applied entry, however long execution stalls. Returns none if the
+    /// server stops.
+    pub(crate) async fn position(&self) -> Option<Position> {
+        let (answer, answered) = oneshot::channel();
+        self.ask(StateRequest::Position(answer));
+        answered.await.ok()
     }
 
     /// Returns the feature level of the state. Blocks. Returns none if the server stops.

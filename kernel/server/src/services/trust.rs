@@ -37,6 +37,8 @@ struct State {
     judged_by: [ByPort; 2],
     /// The issuers of the chains at the last review, so that a report need not visit all chains.
     issuers: BTreeMap<Port, BTreeSet<Digest>>,
+    /// The authorities that the other servers refuse, so that their clients need this server.
+    only_here: BTreeSet<(String, Digest)>,
     connections: u64,
 }
 
@@ -82,6 +84,11 @@ impl Trust {
     pub(crate) fn set_gateway(&self, authorities: &Authorities) {
         let running = &mut lock(&self.0).running;
         running.insert(Port::ZooKeeper, authorities.clone());
+    }
+
+    /// Records the authorities that no other server trusts, each with the name of its port.
+    pub(crate) fn set_only_here(&self, authorities: BTreeSet<(String, Digest)>) {
+        lock(&self.0).only_here = authorities;
     }
 
     /// Records a connection whose handshake has verified a chain. That is empty if the port asks for none.
@@ -189,9 +196,11 @@ fn judge(
 
 impl State {
     fn lock_out(&self) -> Option<String> {
-        let chains = self.chains.values();
-        let refused = chains.filter(|chain| chain.survives_restart == Some(false));
-        let clients = refused.flat_map(|chain| chain.clients.values());
+        let refused = self.chains.iter().filter(|((port, _), chain)| {
+            let is_only_here = |issuer| self.only_here.contains(&(port.name().to_owned(), issuer));
+            chain.survives_restart == Some(false) || chain.issuer.is_some_and(is_only_here)
+        });
+        let clients = refused.flat_map(|(_, chain)| chain.clients.values());
         // A client of HTTP has several connections.
         let clients = BTreeSet::from_iter(clients.map(|(identity, from)| (identity, from.ip())));
         if clients.is_empty() {
@@ -204,8 +213,9 @@ impl State {
             named.push(format!("and {} more", clients.len() - NAMED_MAX));
         }
         Some(format!(
-            "a restart would lock out connected clients, because this server's files lack the CA of \
-             their certificates ({}): restart them with new certificates, or trust that CA again",
+            "a restart would lock out connected clients, because this server's files or all other \
+             servers lack the CA of their certificates ({}): restart them with new certificates, or \
+             trust that CA again",
             named.join(", ")
         ))
     }
@@ -250,7 +260,12 @@ mod tests {
         }
 
         fn issue(&self, uri: &str) -> [CertificateDer<'static>; 1] {
+            self.issue_until(uri, 4000)
+        }
+
+        fn issue_until(&self, uri: &str, year: i32) -> [CertificateDer<'static>; 1] {
             let mut params = CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
             params.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
             let signed = params.signed_by(&KeyPair::generate().unwrap(), &self.1);
             [signed.unwrap().der().clone()]
@@ -295,6 +310,16 @@ mod tests {
         drop(forgotten);
         assert_eq!(trust.review(&ByPort::new()), None);
         assert_eq!(trust.report()[1].issuers.len(), 1);
+    }
+
+    #[test]
+    fn r81_an_expired_certificate_forbids_no_stop() {
+        let ca = Ca::new();
+        let trust = Trust::default();
+        trust.set_cluster(&authorities(&[(&ca, None)]));
+        let uri = format!("{}late", folkmoot_io::certificate::OWN_SCHEME);
+        let _client = trust.connect(Port::Client, &ca.issue_until(&uri, 2020), "late", host());
+        assert_eq!(trust.review(&ByPort::new()), None);
     }
 
     #[test]

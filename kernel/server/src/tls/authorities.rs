@@ -98,6 +98,7 @@ impl Authorities {
         };
         let since_epoch = at.duration_since(SystemTime::UNIX_EPOCH);
         let at = UnixTime::since_unix_epoch(since_epoch.unwrap_or(Duration::ZERO));
+        let at = claim.as_ref().map_or(at, |it| it.time_to_verify(at));
         let issuer = self.0.iter().find(|(name, verifier)| {
             let prefix = name.prefix.as_deref();
             let may_issue = claim.as_ref().is_none_or(|it| it.may_come_from(prefix));

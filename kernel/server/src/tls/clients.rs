@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use folkmoot_io::certificate::{JOIN_SUBJECT, OPERATOR_NAME, OWN_SCHEME};
 use folkmoot_proto::access::{CLIENT, JOIN, ROOT, check_identity, is_built_in, is_join_identity};
 use folkmoot_proto::handshake::{CLIENT_NAME, SERVER_NAME};
+use folkmoot_proto::trust::is_within;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -105,6 +106,14 @@ impl Claim {
         }
     }
 
+    /// Returns the time for which to verify the chain. A named certificate that has expired passes the
+    /// handshake, so that the hello can refuse it in the same way as a revoked one.
+    pub(super) fn time_to_verify(&self, now: UnixTime) -> UnixTime {
+        let end = self.expires.filter(|_| !is_built_in(&self.identity));
+        let end = end.and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok());
+        end.map_or(now, |end| now.min(UnixTime::since_unix_epoch(end)))
+    }
+
     /// Returns whether an authority may issue this identity. Only external authorities have a prefix.
     pub(crate) fn may_come_from(&self, prefix: Option<&str>) -> bool {
         match prefix {
@@ -136,12 +145,6 @@ fn uris<'a>(certificate: &'a X509Certificate<'_>) -> Vec<&'a str> {
         _ => None,
     };
     names(certificate).filter_map(uri).collect()
-}
-
-/// Returns whether a URI begins with all segments of a prefix.
-fn is_within(uri: &str, prefix: &str) -> bool {
-    let rest = uri.strip_prefix(prefix.trim_end_matches('/'));
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Requires an identity, and a chain to an authority that may issue it.
@@ -228,10 +231,7 @@ impl ClientCertVerifier for ClientVerifier {
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
         let claim = Claim::read(end_entity, time)
             .map_err(|error| rustls::Error::General(error.to_string()))?;
-        // The hello refuses a named certificate that has expired, in the same way as a revoked one.
-        let end = claim.expires.filter(|_| !is_built_in(&claim.identity));
-        let end = end.and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let now = end.map_or(now, |end| now.min(UnixTime::since_unix_epoch(end)));
+        let now = claim.time_to_verify(now);
         if claim.may_come_from(None) {
             return self.own.verify_client_cert(end_entity, intermediates, now);
         }

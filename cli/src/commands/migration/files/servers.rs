@@ -188,8 +188,8 @@ impl Ensemble {
                 .extend(doubt.map(|text| (Kind::StaleFiles, text)));
             let runs = |role: &Role| (Kind::ZookeeperRuns, format!("{} answers", role.address));
             report.findings.extend(running.iter().map(runs));
-            // An address is the better evidence, because it also shows a server's role.
-            if self.addresses.is_empty() {
+            // An answer is the better evidence, because it also shows a server's role.
+            if running.is_empty() {
                 for process in processes::running_on(&self.paths()) {
                     let text = format!("the process {process} runs on these files");
                     report.findings.push((Kind::ZookeeperRuns, text));

@@ -58,7 +58,8 @@ pub(in crate::execution) fn add_server_pools<'p>(
     let with_sessions = Vec::from_iter(sums.filter_map(|(_, team)| team));
     for (resource, pool, limit) in pools {
         for team in with_sessions.iter().chain(pool.teams()) {
-            if listing.sees(team) {
+            // A pool also counts sockets without an identity, by their addresses.
+            if !team.roles().is_empty() && listing.sees(team) {
                 let used = pool.held_by(team);
                 listing.add_share(team, resource, used, share(limit, pool.total() - used));
             }

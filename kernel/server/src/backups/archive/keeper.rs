@@ -176,10 +176,10 @@ impl Keeper {
             return ended;
         }
         let state = services.state();
-        // Without an answer, the server stops or has stalled. That proves nothing.
-        if let Some(position) = state.list(StateRequest::Position).await.pop()
-            && let Some(proof) = tail.disprove_state(position)
-        {
+        let Some(position) = state.position().await else {
+            return Ended::Stopped;
+        };
+        if let Some(proof) = tail.disprove_state(position) {
             return Ended::OtherHistory(proof);
         }
         drop(tail);

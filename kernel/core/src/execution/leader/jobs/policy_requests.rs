@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::access::{Right, Team};
+use folkmoot_proto::access::Team;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Tick, Ticket};
 
 use super::Job;
-use crate::access::rights_of;
+use crate::detection::team_on;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
 use crate::execution::leader::executor::LeaderTurn;
@@ -268,14 +268,13 @@ fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<
     Ok(Step::Asked(turn.ask(Asker::Request(ticket), call), about))
 }
 
-/// Returns whether a team waits, and a detector is in use that this team cannot choose.
+/// Returns whether a team waits, and the group of another one has a detector.
 fn others_have_detectors(view: &impl View, ticket: Ticket) -> bool {
-    let (Some(wait), Some(_)) = (view.wait(ticket), waiting_team(view, ticket)) else {
+    let Some(team) = waiting_team(view, ticket) else {
         return false;
     };
-    let rights = rights_of(view, wait.session);
     let mut chosen = detectors::chosen(view).into_iter();
-    chosen.any(|(group, _)| !rights.has(Right::Write, detectors::target(&group)))
+    chosen.any(|(group, _)| team_on(view, &group).as_ref() != Some(&team))
 }
 
 /// Converts a policy's answer about its configuration into a reply.
