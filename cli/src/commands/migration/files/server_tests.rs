@@ -143,11 +143,8 @@ fn an_idle_server_on_this_machine_is_found_without_its_configuration() {
     let config = files.path().join("zoo.cfg");
     fs::write(&config, format!("dataDir={}", files.path().display())).unwrap();
     // Nothing answers at this port, as if the server ran in a container.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = silent.local_addr().unwrap().port();
-    std::thread::spawn(move || silent.incoming().for_each(drop));
     let unanswered = other.path().join("container.cfg");
-    let settings = format!("clientPort={port}\ndataDir={}", files.path().display());
+    let settings = format!("clientPort=1\ndataDir={}", files.path().display());
     fs::write(&unanswered, settings).unwrap();
     let class = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
     for (script, name, expected) in [
