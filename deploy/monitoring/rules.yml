@@ -131,7 +131,7 @@ groups:
         labels:
           severity: warning
           class: >-
-            {{ if match "^(client-expiry|connection-share|expiries|ownerless|policy-stopped|quota|replicas|stuck-events|throttled)$" $labels.code }}team
+            {{ if match "^(buffers|client-expiry|connection-share|expiries|ownerless|policy-stopped|quota|replicas|stuck-events|throttled)$" $labels.code }}team
             {{- else if match "^(lock-out|plugin|restart|unfit)$" $labels.code }}stop
             {{- else }}operator{{ end }}
         annotations:

@@ -214,15 +214,21 @@ impl Command {
 
     /// Returns whether a team at its limits needs the command, to find their cause or to free something.
     fn relieves_quotas(&self) -> bool {
+        use mount::Mount;
+        use node::args::Node;
+        use partition::args::Partition;
+        use plugin::args::Plugin;
         matches!(
             self,
             Self::Session(_)
                 | Self::Quota(_)
                 | Self::Auth(_)
-                | Self::Node(node::args::Node::Delete(_))
-                | Self::Mount(mount::Mount::Remove { .. })
-                | Self::Plugin(plugin::args::Plugin::Remove { .. })
-                | Self::Partition(partition::args::Partition::Remove { .. })
+                | Self::Node(
+                    Node::Delete(_) | Node::Get { .. } | Node::Ls { .. } | Node::Stat { .. }
+                )
+                | Self::Mount(Mount::Remove { .. } | Mount::List)
+                | Self::Plugin(Plugin::Remove { .. } | Plugin::List)
+                | Self::Partition(Partition::Remove { .. } | Partition::List)
         )
     }
 

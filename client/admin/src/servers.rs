@@ -109,7 +109,7 @@ impl Admin<'_> {
             )
             .await?;
             authority.register.warn(self.note);
-            self.update_contexts(&leader);
+            self.update_contexts(|listed| *listed = endpoints(&leader));
             Ok(token)
         };
         invited.await.map_err(|failure| half_added(failure, id))
@@ -154,7 +154,7 @@ impl Admin<'_> {
         let leader = self
             .committed(|leader| leader.listed(server).is_none())
             .await?;
-        self.update_contexts(&leader);
+        self.update_contexts(|listed| *listed = endpoints(&leader));
         if self.context.is_some() {
             config.endpoints = endpoints(&leader);
         }
@@ -205,7 +205,16 @@ impl Admin<'_> {
             client_address: to.client(),
         };
         change_servers(self.config.clone(), change).await?;
-        self.update_contexts(&self.committed(|_| true).await?);
+        self.committed(|_| true).await?;
+        // The recorded addresses of the others can be outdated, and by now those of another cluster.
+        let former = leader.listed(server).map(|it| &it.client_address);
+        self.update_contexts(|endpoints| {
+            let place = endpoints.iter().position(|it| Some(it) == former);
+            endpoints.retain(|it| Some(it) != former);
+            if !endpoints.contains(&to.client()) {
+                endpoints.insert(place.unwrap_or(endpoints.len()), to.client());
+            }
+        });
         Ok(())
     }
 
@@ -282,11 +291,11 @@ impl Admin<'_> {
         leader.await.ok_or_else(|| Code::InProgress.because(text))
     }
 
-    /// Writes the present addresses to the context file, and to the one beside the cluster's
+    /// Changes the addresses in the context file, and in the one beside the cluster's
     /// authority. Other clients learn them from any server that they can still reach.
-    fn update_contexts(&self, leader: &Server) {
+    fn update_contexts(&self, change: impl Fn(&mut Vec<String>)) {
         if let Some(used) = &self.context
-            && let Err(failure) = write_contexts(used, &endpoints(leader))
+            && let Err(failure) = write_contexts(used, change)
         {
             let text = format!("the addresses in the context file are out of date: {failure}");
             (self.note)(text);
@@ -302,7 +311,7 @@ pub(crate) fn half_added(failure: Failure, server: ServerId) -> Failure {
     ))
 }
 
-fn write_contexts(used: &Path, endpoints: &[String]) -> Result<(), Failure> {
+fn write_contexts(used: &Path, change: impl Fn(&mut Vec<String>)) -> Result<(), Failure> {
     let beside = Context::load(Some(used))?.ca.with_file_name("context.toml");
     for file in [used, &beside] {
         let Ok(text) = text::read(file) else {
@@ -311,7 +320,10 @@ fn write_contexts(used: &Path, endpoints: &[String]) -> Result<(), Failure> {
         let lines = text.split_inclusive('\n');
         let comments: String = lines.take_while(|line| line.starts_with('#')).collect();
         let mut table: toml::Table = toml::from_str(&text).map_err(Failure::configuration)?;
-        table.insert("endpoints".to_owned(), endpoints.to_vec().into());
+        let listed = table.remove("endpoints").map(toml::Value::try_into);
+        let mut endpoints = listed.and_then(Result::ok).unwrap_or_default();
+        change(&mut endpoints);
+        table.insert("endpoints".to_owned(), endpoints.into());
         let text = toml::to_string(&table).map_err(Failure::configuration)?;
         files::replace(file, &format!("{comments}{text}"))?;
     }

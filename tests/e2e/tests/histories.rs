@@ -171,6 +171,25 @@ fn go_back(has_run: bool, has_later_backup: bool) {
 }
 
 #[test]
+fn r80_the_other_history_can_be_in_the_archive_of_another_server() {
+    let mut site = Site::new(3);
+    let folder = site.cluster.folder();
+    let snapshot = folder.with_file_name("snapshot");
+    copy(&folder, &snapshot);
+    site.start();
+    site.archive("/undone");
+    site.stop();
+    fs::remove_dir_all(&folder).unwrap();
+    fs::rename(snapshot, folder).unwrap();
+    fs::rename(site.directory(OLD), site.directory("server-2")).unwrap();
+
+    site.start();
+    create(&site.cluster.cli(), "/later");
+    let message = site.cluster.wait_for_problem(1, "other-history", true);
+    assert!(message.contains("history is in server-2"), "{message}");
+}
+
+#[test]
 fn r80_machines_are_reset() {
     go_back(true, false);
 }

@@ -166,8 +166,14 @@ fn all_servers_can_move_to_the_other_family_of_addresses() {
     let check = || cli.run(&["cluster", "upgrade-check"]);
     let is_whole = || (check().code == Some(0)).then_some(());
     wait_until("three voters", is_whole, || check().to_string());
+    // The context gets the new addresses first. No move may bring back the former ones of the others.
+    let context = cluster.folder().join("context.toml");
+    let read = || std::fs::read_to_string(&context).unwrap();
+    std::fs::write(&context, read().replace("[::1]", "127.0.0.1")).unwrap();
+    let cli = cluster.cli();
     for (id, to) in ["1", "2", "3"].into_iter().zip(addresses) {
         cli.run_ok(&["cluster", "move", id, &to.to_string()]);
+        assert_eq!(read().matches("127.0.0.1").count(), 3, "{}", read());
     }
 }
 

@@ -131,7 +131,7 @@ impl ClusterStatus {
         let (verdict, title, lead) = self.words(outage, refusing);
         let (code, attention) = match outage {
             Outage::Unreachable | Outage::Declined => (Code::NoServerReachable, None),
-            Outage::SeveralClusters(_) => (Code::OtherCluster, None),
+            Outage::SeveralClusters(_) | Outage::Cloned(_) => (Code::OtherCluster, None),
             Outage::Empty | Outage::Unlinked | Outage::Electing => (Code::NoLeader, None),
             Outage::CutOff | Outage::Refused | Outage::TooFew | Outage::LostMajority(_) => {
                 (Code::NoLeader, self.best_survivor())
@@ -180,7 +180,8 @@ impl ClusterStatus {
             ),
             Outage::Declined => cut_off(
                 "No server reports its status yet",
-                "Servers run, but are busy, or need a leader before they admit this identity.",
+                "Servers run, but are busy, need a leader before they admit this identity, or do not \
+                 trust the CA of your certificate.",
             ),
             Outage::Refused => {
                 let (refusing, absent) = self.refusing_and_absent(refusing);
@@ -201,6 +202,14 @@ impl ClusterStatus {
                     "{first} belongs to cluster {}, but {second} to cluster {}: stop the servers of \
                      the wrong one.",
                     one.cluster, other.cluster
+                ),
+            ),
+            Outage::Cloned([first, second]) => (
+                Verdict::SeveralClusters,
+                "The cluster exists twice".to_owned(),
+                format!(
+                    "{first} and {second} are copies of one server, so a lock can have two holders: \
+                     stop the servers of the clone."
                 ),
             ),
             Outage::Empty if self.all_answer() => no_leader(
@@ -325,6 +334,23 @@ mod tests {
             assert_eq!(headline.verdict, verdict, "{servers}");
             assert!(headline.lead.contains(lead), "{servers}: {headline:?}");
             assert_eq!(status.awaits_leader(), waits, "{servers}");
+        }
+    }
+
+    #[test]
+    fn a_server_and_its_clone_are_several_clusters() {
+        for (listed, verdict) in [("b:1", Verdict::SeveralClusters), ("a:1", Verdict::Healthy)] {
+            let mut status = voters("LFF");
+            let second = status.endpoints[0].clone();
+            status.endpoints.push(second);
+            for (number, endpoint, address) in [(0, "a:1", "a:1"), (3, "b:1", listed)] {
+                let at = &mut status.endpoints[number];
+                at.endpoint = endpoint.to_owned();
+                if let crate::status::Answer::Server(own) = &mut at.answer {
+                    own.servers[0].client_address = address.to_owned();
+                }
+            }
+            assert_eq!(status.headline(LogIndex(10)).verdict, verdict);
         }
     }
 

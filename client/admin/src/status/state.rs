@@ -1,5 +1,7 @@
 //! The state of a cluster, from which its headline, its error and the wait for it follow.
 
+use std::collections::BTreeMap;
+
 use folkmoot_client::{LogIndex, ServerId, Term};
 
 use super::{ClusterStatus, ConsensusRole, Server};
@@ -20,6 +22,8 @@ pub(super) enum Outage<'a> {
     Refused,
     /// Two endpoints whose servers belong to different clusters.
     SeveralClusters([(&'a str, &'a Server); 2]),
+    /// Two endpoints at which a server and its clone answer.
+    Cloned([&'a str; 2]),
     /// No server that has answered has any data.
     Empty,
     /// The servers that have not answered may have a leader.
@@ -42,6 +46,9 @@ impl ClusterStatus {
         };
         if let Some(other) = answers.find(|(_, own)| own.cluster != first.1.cluster) {
             return State::Down(Outage::SeveralClusters([first, other]));
+        }
+        if let Some(endpoints) = self.clones() {
+            return State::Down(Outage::Cloned(endpoints));
         }
         if let Some(leader) = self.leader() {
             return State::Led(leader);
@@ -69,6 +76,23 @@ impl ClusterStatus {
         })
     }
 
+    /// Finds two answers with one server id, each of which lists the endpoint at which it was given as its
+    /// own address. A server that answers at several endpoints lists only one of them.
+    fn clones(&self) -> Option<[&str; 2]> {
+        let mut found = BTreeMap::new();
+        for at in &self.endpoints {
+            let endpoint = at.endpoint.as_str();
+            if let Some(own) = at.server().and_then(|own| own.listed(own.server))
+                && own.client_address == endpoint
+                && let Some(other) = found.insert(own.server, endpoint)
+                && other != endpoint
+            {
+                return Some([other, endpoint]);
+            }
+        }
+        None
+    }
+
     /// Returns whether the servers that have answered may soon have a leader without any help.
     pub(super) fn awaits_leader(&self) -> bool {
         let State::Down(outage) = self.state() else {
@@ -82,9 +106,11 @@ impl ClusterStatus {
             Outage::Empty => self.all_answer(),
             // The followers of a leader that has failed name it until their timeout.
             Outage::CutOff => self.can_elect(),
-            Outage::Unreachable | Outage::Refused | Outage::SeveralClusters(_) | Outage::TooFew => {
-                false
-            }
+            Outage::Unreachable
+            | Outage::Refused
+            | Outage::SeveralClusters(_)
+            | Outage::Cloned(_)
+            | Outage::TooFew => false,
         }
     }
 

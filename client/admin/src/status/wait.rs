@@ -51,7 +51,8 @@ impl Observation {
 
     /// Returns the verdict, with all that follows from it.
     pub fn assess(&self) -> Assessment {
-        let any_runs = self.absent.iter().any(|it| it.1 == Absence::Declines);
+        let any_declines = self.absent.iter().any(|it| it.1 == Absence::Declines);
+        let any_runs = any_declines || !self.refusing.is_empty();
         let state = match self.status.state() {
             State::Down(Outage::Unreachable) if any_runs => State::Down(Outage::Declined),
             // These outages would advise starting servers that already run.
@@ -249,6 +250,18 @@ mod tests {
             };
             assert_eq!(seen.awaited().is_some(), waits, "{seen:?}");
         }
+    }
+
+    #[test]
+    fn servers_that_refuse_the_certificate_are_not_reported_as_unreachable() {
+        let seen = Observation {
+            status: cluster(&["voter"; 3], |_, _| false),
+            expected: None,
+            absent: Vec::new(),
+            refusing: vec!["first".to_owned()],
+        };
+        let lead = seen.assess().headline.lead;
+        assert!(lead.contains("the CA of your certificate"), "{lead}");
     }
 
     #[test]

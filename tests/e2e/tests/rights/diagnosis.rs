@@ -50,6 +50,7 @@ fn r55_a_team_that_has_used_up_its_quotas_can_find_the_cause_and_free_them() {
         &[
             "quota list",
             "auth whoami",
+            "ls /shop",
             "delete /shop/a --recursive",
             &expire,
         ],

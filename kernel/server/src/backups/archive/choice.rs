@@ -35,6 +35,19 @@ impl Archives<'_> {
         histories.iter().map(|it| it.name().to_owned()).collect()
     }
 
+    /// Returns the directories that share no history with the directory `name`. There are none if that
+    /// has no files yet.
+    pub(super) async fn apart_from(&mut self, name: &str) -> Vec<String> {
+        let histories = self.histories().await.into_iter();
+        let histories = histories.map(|history| history.directories);
+        let (own, others): (Vec<_>, Vec<_>) =
+            histories.partition(|directories| directories.iter().any(|it| it == name));
+        let shared = own.concat();
+        let mut apart = others.concat();
+        apart.retain(|directory| !shared.is_empty() && !shared.contains(directory));
+        apart
+    }
+
     /// Keeps only the history with the directory `name`. Without a name, there must be only one.
     ///
     /// # Errors

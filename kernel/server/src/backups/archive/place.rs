@@ -6,6 +6,7 @@ use std::time::Duration;
 use folkmoot_proto::ServerId;
 
 use super::files::ArchiveName;
+use super::reader::Archives;
 use crate::private_file::PrivateFile;
 use crate::problems::{ProblemKind, Problems};
 use crate::store::{Reporter, Store};
@@ -16,6 +17,8 @@ const NOTE: &str = "archive-directory";
 const LIST: &str = "list the archives";
 /// The time between two searches for other histories, which a clone can begin at any time.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
+/// The longest time between two comparisons with the archives of other servers: an hour.
+const SEARCHES_BETWEEN_COMPARISONS_MAX: u64 = 360;
 
 /// The archives of one server in the directory of its cluster.
 pub(super) struct Place {
@@ -59,11 +62,26 @@ impl Place {
         });
     }
 
-    /// Keeps a problem present while the server has archives of other histories. Never returns.
+    /// Keeps a problem present while the backups have other histories. Never returns.
     pub(super) async fn report_others(&self, problems: &Problems) {
-        loop {
-            let others = self.all().await.into_iter().filter(|it| *it != self.own);
-            let others = Vec::from_iter(others.map(|name| name.to_string())).join(" and ");
+        let mut of_other_servers = Vec::new();
+        let mut next_comparison = 1;
+        for search in 0..u64::MAX {
+            let all = self.all().await;
+            let is_alone = all.iter().all(|name| name.server == self.own.server);
+            // A comparison reads files, so it becomes rarer. A restore makes its own.
+            if search == next_comparison {
+                next_comparison += search.min(SEARCHES_BETWEEN_COMPARISONS_MAX);
+                if !is_alone {
+                    of_other_servers = self.compare().await;
+                }
+            }
+            let is_other = |name: &&ArchiveName| match name.server == self.own.server {
+                true => **name != self.own,
+                false => of_other_servers.contains(&name.to_string()),
+            };
+            let others = all.iter().filter(is_other).map(ToString::to_string);
+            let others = Vec::from_iter(others).join(" and ");
             let (cluster, own) = (&self.cluster, self.own);
             let message = (!others.is_empty()).then(|| {
                 format!(
@@ -78,6 +96,17 @@ impl Place {
         }
     }
 
+    /// Returns the directories that contradict this server's archive. Their servers need not make
+    /// backups any more, and then cannot notice that themselves.
+    async fn compare(&self) -> Vec<String> {
+        // Unreadable directories prove nothing.
+        match Archives::open(&self.cluster, &|_| {}).await {
+            Ok(mut archives) => archives.apart_from(&self.own.to_string()).await,
+            Err(_) => Vec::new(),
+        }
+    }
+
+    /// Returns the archives of all servers.
     async fn all(&self) -> Vec<ArchiveName> {
         let list = async || match self.cluster.directories().await {
             // A server whose permissions cover only its own directory must keep making backups.
@@ -86,14 +115,13 @@ impl Place {
         };
         let names = self.reporter.insist(LIST, 0, list).await;
         let names = names.iter().filter_map(|name| ArchiveName::parse(name));
-        names
-            .filter(|name| name.server == self.own.server)
-            .collect()
+        names.collect()
     }
 
     async fn newest(&self) -> ArchiveName {
         let all = self.all().await.into_iter();
-        all.fold(self.own, Ord::max)
+        all.filter(|name| name.server == self.own.server)
+            .fold(self.own, Ord::max)
     }
 
     /// Reads the note. One for another cluster, store or server does not count.
