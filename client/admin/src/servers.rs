@@ -205,14 +205,19 @@ impl Admin<'_> {
             client_address: to.client(),
         };
         change_servers(self.config.clone(), change).await?;
-        self.committed(|_| true).await?;
-        // The recorded addresses of the others can be outdated, and by now those of another cluster.
+        let moved = self.committed(|_| true).await?;
         let former = leader.listed(server).map(|it| &it.client_address);
-        self.update_contexts(|endpoints| {
-            let place = endpoints.iter().position(|it| Some(it) == former);
-            endpoints.retain(|it| Some(it) != former);
-            if !endpoints.contains(&to.client()) {
-                endpoints.insert(place.unwrap_or(endpoints.len()), to.client());
+        self.update_contexts(|listed| {
+            // Nothing answers at the new address before the restart, so the context needs others.
+            if listed.iter().all(|it| Some(it) == former) {
+                *listed = endpoints(&moved);
+                return;
+            }
+            // The recorded addresses of the others can be outdated, and by now those of another cluster.
+            let place = listed.iter().position(|it| Some(it) == former);
+            listed.retain(|it| Some(it) != former);
+            if !listed.contains(&to.client()) {
+                listed.insert(place.unwrap_or(listed.len()), to.client());
             }
         });
         Ok(())

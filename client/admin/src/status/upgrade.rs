@@ -89,14 +89,22 @@ impl ClusterStatus {
         })
     }
 
-    /// Describes the external authorities of connected clients that none of the `next` prefixes covers.
+    /// Describes the external authorities of connected clients that the `next` prefixes drop entirely.
+    /// Servers report issuers and not identities, so a narrower prefix may still cover all clients.
     fn dropped_authorities(&self, next: &[String]) -> Vec<String> {
+        let remains = |own: &&str| {
+            let overlaps = |next: &String| is_within(own, next) || is_within(next, own);
+            next.iter().any(overlaps)
+        };
         let mut dropped = BTreeSet::new();
         for port in self.healths().flat_map(|(_, health)| &health.trust) {
-            let authorities = port.authorities.iter();
-            let used = authorities.filter(|it| port.issuers.contains(&it.key));
-            let prefixes = used.filter_map(|it| it.prefix.as_deref());
-            dropped.extend(prefixes.filter(|own| !next.iter().any(|next| is_within(own, next))));
+            for issuer in &port.issuers {
+                let entries = port.authorities.iter().filter(|it| it.key == *issuer);
+                let prefixes = Vec::from_iter(entries.filter_map(|it| it.prefix.as_deref()));
+                if !prefixes.iter().any(remains) {
+                    dropped.extend(prefixes);
+                }
+            }
         }
         let describe = |prefix| format!("clients are connected with certificates for {prefix}");
         dropped.into_iter().map(describe).collect()
@@ -125,8 +133,12 @@ mod tests {
     #[test]
     fn r81_the_next_configuration_must_cover_the_authorities_in_use() {
         let mut port = PortTrust::default();
-        for prefix in ["spiffe://a/pay", "spiffe://unused"] {
-            let key = Digest::sha256(prefix.as_bytes());
+        for (key, prefix) in [
+            (b"a", "spiffe://a/pay"),
+            (b"a", "spiffe://a/old"),
+            (b"b", "spiffe://unused"),
+        ] {
+            let key = Digest::sha256(key);
             let authority = TrustedAuthority::new(key, Some(prefix.to_owned()));
             port.authorities.push(authority);
         }
@@ -138,8 +150,9 @@ mod tests {
         for (next, dropped) in [
             ("spiffe://a/pay", 0),
             ("spiffe://a/", 0),
-            ("spiffe://a/pay/api", 1),
-            ("spiffe://unused", 1),
+            ("spiffe://a/pay/api", 0),
+            ("spiffe://a/old", 0),
+            ("spiffe://unused", 2),
         ] {
             let found = status.dropped_authorities(&[next.to_owned()]);
             assert_eq!(found.len(), dropped, "{next}");

@@ -73,7 +73,9 @@ impl Comparison {
         let reported = Vec::from_iter(reported.flat_map(|(_, ports)| ports));
         for own in &self.own {
             let others = Vec::from_iter(reported.iter().filter(|it| it.port == own.port));
-            for TrustedAuthority { key, .. } in &own.authorities {
+            // The others learn of a new external authority by their restarts, which must stay possible.
+            let reloaded = own.authorities.iter().filter(|it| it.prefix.is_none());
+            for TrustedAuthority { key, .. } in reloaded {
                 // A port without authorities asks for no certificate.
                 let refuses = |port: &PortTrust| {
                     let is_trusted = port.authorities.iter().any(|it| it.key == *key);

@@ -35,17 +35,25 @@ impl Archives<'_> {
         histories.iter().map(|it| it.name().to_owned()).collect()
     }
 
-    /// Returns the directories that share no history with the directory `name`. There are none if that
-    /// has no files yet.
-    pub(super) async fn apart_from(&mut self, name: &str) -> Vec<String> {
-        let histories = self.histories().await.into_iter();
-        let histories = histories.map(|history| history.directories);
-        let (own, others): (Vec<_>, Vec<_>) =
-            histories.partition(|directories| directories.iter().any(|it| it == name));
-        let shared = own.concat();
-        let mut apart = others.concat();
-        apart.retain(|directory| !shared.is_empty() && !shared.contains(directory));
-        apart
+    /// Returns the directories whose archives contradict the one in the directory `name`.
+    pub(super) async fn contradicting(mut self, name: &str) -> Vec<String> {
+        let Some(place) = self.archives.iter().position(|it| it.name == name) else {
+            return Vec::new();
+        };
+        let mut own = self.archives.remove(place);
+        let own_tail = own.tail().await;
+        let mut contradicting = Vec::new();
+        for other in &mut self.archives {
+            let tail = other.tail().await;
+            let relation = match own_tail.end() >= tail.end() {
+                true => relate((&mut own, &own_tail), (other, &tail)).await,
+                false => relate((other, &tail), (&mut own, &own_tail)).await,
+            };
+            if relation == Relation::Different {
+                contradicting.push(other.name.clone());
+            }
+        }
+        contradicting
     }
 
     /// Keeps only the history with the directory `name`. Without a name, there must be only one.

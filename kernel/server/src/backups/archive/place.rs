@@ -72,10 +72,12 @@ impl Place {
             // A comparison reads files, so it becomes rarer. A restore makes its own.
             if search == next_comparison {
                 next_comparison += search.min(SEARCHES_BETWEEN_COMPARISONS_MAX);
-                if !is_alone {
-                    of_other_servers = self.compare().await;
+                if !is_alone && let Some(found) = self.compare().await {
+                    of_other_servers = found;
                 }
             }
+            // A directory that was moved away can be created again with the present history.
+            of_other_servers.retain(|other| all.iter().any(|name| name.to_string() == *other));
             let is_other = |name: &&ArchiveName| match name.server == self.own.server {
                 true => **name != self.own,
                 false => of_other_servers.contains(&name.to_string()),
@@ -97,13 +99,10 @@ impl Place {
     }
 
     /// Returns the directories that contradict this server's archive. Their servers need not make
-    /// backups any more, and then cannot notice that themselves.
-    async fn compare(&self) -> Vec<String> {
-        // Unreadable directories prove nothing.
-        match Archives::open(&self.cluster, &|_| {}).await {
-            Ok(mut archives) => archives.apart_from(&self.own.to_string()).await,
-            Err(_) => Vec::new(),
-        }
+    /// backups any more, and then cannot notice that themselves. Returns none if the store is unreadable.
+    async fn compare(&self) -> Option<Vec<String>> {
+        let archives = Archives::open(&self.cluster, &|_| {}).await.ok()?;
+        Some(archives.contradicting(&self.own.to_string()).await)
     }
 
     /// Returns the archives of all servers.

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::access::Team;
+use folkmoot_proto::access::{Right, Team};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Tick, Ticket};
 
 use super::Job;
+use crate::access::rights_of;
 use crate::detection::team_on;
 use crate::execution::context::Context;
 use crate::execution::leader::Leader;
@@ -268,13 +269,19 @@ fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<
     Ok(Step::Asked(turn.ask(Asker::Request(ticket), call), about))
 }
 
-/// Returns whether a team waits, and the group of another one has a detector.
+/// Returns whether a team waits, and another one has a detector. A check names no group, so this holds
+/// if the team cannot choose a detector that is in use, or if several teams have one.
 fn others_have_detectors(view: &impl View, ticket: Ticket) -> bool {
-    let Some(team) = waiting_team(view, ticket) else {
+    let (Some(wait), Some(_)) = (view.wait(ticket), waiting_team(view, ticket)) else {
         return false;
     };
-    let mut chosen = detectors::chosen(view).into_iter();
-    chosen.any(|(group, _)| team_on(view, &group).as_ref() != Some(&team))
+    let rights = rights_of(view, wait.session);
+    let groups = Vec::from_iter(detectors::chosen(view).into_iter().map(|(group, _)| group));
+    let teams = BTreeSet::from_iter(groups.iter().map(|group| team_on(view, group)));
+    let is_foreign = groups
+        .iter()
+        .any(|group| !rights.has(Right::Write, detectors::target(group)));
+    is_foreign || teams.len() > 1
 }
 
 /// Converts a policy's answer about its configuration into a reply.
