@@ -84,8 +84,8 @@ impl<'a> Context<'a> {
         Ticket(self.call.zxid.0)
     }
 
-    /// Returns the time of the transaction. There is no other clock, and it stands still while the
-    /// cluster has no leader.
+    /// Returns the time of the transaction. This clock stands still while the cluster has no leader.
+    /// For the date, see [`Context::wall_time`].
     #[must_use]
     pub fn now(&self) -> LogTime {
         self.call.now

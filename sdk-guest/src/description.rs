@@ -3,6 +3,8 @@
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::capabilities::Capability;
+
 /// The name, version and operations of a recipe. The kernel reads it when the component is
 /// installed.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -19,6 +21,8 @@ pub struct Description {
     events: Vec<&'static str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     views: Vec<View>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    capabilities: Vec<&'static str>,
     #[serde(skip_serializing_if = "Value::is_null")]
     configuration: Value,
 }
@@ -58,6 +62,7 @@ impl Description {
             operations: Vec::new(),
             events: Vec::new(),
             views: Vec::new(),
+            capabilities: Vec::new(),
             configuration: Value::Null,
         }
     }
@@ -94,6 +99,14 @@ impl Description {
     #[must_use]
     pub fn handles_changed_nodes(mut self) -> Self {
         self.events.push(crate::event::NODES_CHANGED);
+        self
+    }
+
+    /// Declares that the recipe needs a capability. The commands then warn an operator who mounts it
+    /// without allowing that.
+    #[must_use]
+    pub fn needs(mut self, capability: Capability) -> Self {
+        self.capabilities.push(capability.name());
         self
     }
 

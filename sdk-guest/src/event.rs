@@ -42,8 +42,8 @@ pub enum Event {
     /// configuration. Grant what waits for it;
     /// [`FairQueue::settle_after`](crate::fair_queue::FairQueue::settle_after) does.
     ConfigurationChanged,
-    /// A write of a client, for [`Event::changed_nodes`], or an event that this version of the SDK
-    /// does not support. Ignore those that you do not know.
+    /// A write of a client, for [`Event::changed_nodes`], a change for [`Event::is_outside_change`],
+    /// or an event that this version of the SDK does not support. Ignore those that you do not know.
     Other {
         /// The kind of event, in kebab-case.
         kind: String,
@@ -54,8 +54,18 @@ pub enum Event {
 
 /// The kind of the event about the writes of a client.
 pub(crate) const NODES_CHANGED: &str = "nodes-changed";
+/// The kind of the event about changes outside the mount.
+const OUTSIDE_CHANGED: &str = "outside-changed";
 
 impl Event {
+    /// Returns whether this event reports changes of the paths or groups that the mount
+    /// [reads outside](crate::capabilities::Outside), or of its permissions. [`Event::Resync`] can
+    /// replace such an event.
+    #[must_use]
+    pub fn is_outside_change(&self) -> bool {
+        matches!(self, Self::Other { kind, .. } if kind == OUTSIDE_CHANGED)
+    }
+
     /// Returns the paths of the nodes that a client has created, set or deleted, relative to the
     /// mount. The list is empty for all other events. See
     /// [`Description::handles_changed_nodes`](crate::description::Description::handles_changed_nodes).

@@ -1,6 +1,8 @@
 //! The kernel's side of a recipe, as a trait. In a component, the WIT's imports implement it;
 //! natively, the program that runs the recipe does.
 
+#[cfg(not(target_arch = "wasm32"))]
+use crate::capabilities::{HostError, Member, OutsideNode};
 use crate::ids::{LogTime, SessionId, Ticket, Zxid};
 use crate::rejection::Rejection;
 
@@ -98,8 +100,8 @@ pub trait HostCalls {
     /// Writes a line to the log of the server that runs the call.
     fn log(&mut self, message: &str);
 
-    // In a component, every method of a trait object is linked. With these two, all recipes would
-    // import `folkmoot:access`, which the servers of earlier releases refuse.
+    // In a component, every method of a trait object is linked. With the following ones, all recipes
+    // would import packages that the servers of earlier releases refuse.
 
     /// Returns the identity of a session, or `None` if it is not open.
     #[cfg(not(target_arch = "wasm32"))]
@@ -112,6 +114,83 @@ pub trait HostCalls {
     fn has_role(&self, session: SessionId, role: &str) -> bool {
         let _ = (session, role);
         false
+    }
+
+    /// Returns whether the call should leave further work to a timer.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn is_budget_low(&self) -> bool {
+        false
+    }
+
+    /// Returns the fuel that the call has left.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn fuel_left(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Revokes a grant of the mount. Returns false if there is no such grant.
+    ///
+    /// # Errors
+    ///
+    /// See [`Context::revoke`](crate::context::Context::revoke).
+    #[cfg(not(target_arch = "wasm32"))]
+    fn revoke(&mut self, path: &str, token: Zxid) -> Result<bool, HostError> {
+        let _ = (path, token);
+        Err(HostError::unsupported())
+    }
+
+    /// Returns the milliseconds since 1970 in UTC.
+    ///
+    /// # Errors
+    ///
+    /// [`HostError::NotGranted`].
+    #[cfg(not(target_arch = "wasm32"))]
+    fn wall_time(&self) -> Result<u64, HostError> {
+        Err(HostError::unsupported())
+    }
+
+    /// Returns the node at an absolute path, if it exists.
+    ///
+    /// # Errors
+    ///
+    /// The mount may not read the path, or it is invalid.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn outside_node(&self, path: &str) -> Result<Option<OutsideNode>, HostError> {
+        let _ = path;
+        Err(HostError::unsupported())
+    }
+
+    /// Does the same as [`HostCalls::children`] for an absolute path. A missing node has no children.
+    ///
+    /// # Errors
+    ///
+    /// The mount may not read the path, or it is invalid.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn outside_children(
+        &self,
+        path: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<String>, HostError> {
+        let _ = (path, after, limit);
+        Err(HostError::unsupported())
+    }
+
+    /// Returns the members of a group that come after `after`, at most `limit` of them, and never more
+    /// than 100.
+    ///
+    /// # Errors
+    ///
+    /// The mount may not read the group, or its name is invalid.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn members(
+        &self,
+        group: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<Member>, HostError> {
+        let _ = (group, after, limit);
+        Err(HostError::unsupported())
     }
 }
 

@@ -36,13 +36,16 @@
 //! [`Context`](context::Context). The struct holds only the configuration: the kernel can discard
 //! an instance at any time, and it undoes a rejected call in the tree, but not in memory.
 //!
-//! The interface to the kernel is the WIT packages `folkmoot:plugin` and `folkmoot:access`, in `wit/`.
+//! The interface to the kernel is the WIT packages `folkmoot:plugin`, `folkmoot:access` and
+//! `folkmoot:host`, in `wit/`.
 
 #![warn(missing_docs)]
 // A released exhaustive type can never get another field or variant.
 #![deny(clippy::exhaustive_enums, clippy::exhaustive_structs)]
 
+pub mod budget;
 pub mod callers;
+pub mod capabilities;
 pub mod context;
 pub mod description;
 pub mod detector;

@@ -1,5 +1,6 @@
 //! Reads, finds, installs and mounts plugins, for all commands that need one.
 
+pub(crate) mod capabilities;
 pub(crate) mod mounting;
 pub(crate) mod policy;
 pub(crate) mod previous;
@@ -87,7 +88,7 @@ fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
     component.map_err(|error| {
         format!(
             "cannot be encoded as a component ({error:#}): build it for wasm32-unknown-unknown, \
-             with imports from folkmoot:plugin and folkmoot:access only"
+             with imports from folkmoot:plugin, folkmoot:access and folkmoot:host only"
         )
     })
 }

@@ -1,8 +1,13 @@
 //! Creates a mount, or replaces the one that a command has found at its start.
 
-use folkmoot_client::{Digest, ErrorKind, MountInfo, Replacement, Session, Zxid};
+use std::collections::BTreeSet;
 
-use super::standard;
+use folkmoot_client::{
+    Capability, ChangePlugin, Digest, ErrorKind, MountInfo, Replacement, Session, Zxid,
+};
+
+use super::capabilities::{Amendment, warn_of_missing};
+use super::{standard, with_digest};
 use crate::failure::{Code, Failure};
 
 /// A path, and the mount that it had before the command installed any plugin.
@@ -19,45 +24,65 @@ impl<'a> Place<'a> {
     }
 
     /// Mounts a plugin. Without a new configuration, an existing mount keeps its own. With `force`, any
-    /// recipe can take over a mount that is in use.
+    /// recipe can take over a mount that is in use. This needs no way back, and can end grants.
     pub(crate) async fn mount(
         &self,
         session: &Session,
         digest: Digest,
         config: Option<String>,
+        amendment: &Amendment,
         force: bool,
     ) -> Result<Zxid, Failure> {
         let path = self.path;
-        let mut wanted = Replacement::new(digest).force(force);
-        wanted.config = config;
-        let mount = async |session: &Session| match (&self.present, &wanted.config) {
-            (None, _) => create(session, path, wanted.clone()).await,
-            (Some(_), Some(config)) if !force => {
-                Ok(session.mount(path, digest, config.as_str()).await?)
-            }
-            (Some(_), _) => Ok(session.replace_plugin(path, wanted.clone()).await?.zxid),
+        let mut replacement = Replacement::new(digest).force(force);
+        replacement.config = config;
+        let wanted = amendment.add_to(ChangePlugin::new(path, replacement));
+        let wanted = wanted.try_way_back(false).end_grants(true);
+        let before = self.capabilities(session).await?;
+        let mount = async |session: &Session| match &self.present {
+            None => create(session, wanted.clone()).await,
+            Some(_) => Ok(session.change_plugin(wanted.clone()).await?.replaced.zxid),
         };
-        standard::without_rivals(session, path, mount).await
+        let zxid = standard::without_rivals(session, path, mount).await?;
+        amendment.warn_of_mistakes(path, &before);
+        // The mount has changed, so the command must not fail because of a warning.
+        if let Ok(plugins) = session.plugins().await
+            && let Some(plugin) = with_digest(&plugins, digest)
+        {
+            warn_of_missing(path, plugin, &amendment.applied_to(&before));
+        }
+        Ok(zxid)
+    }
+
+    async fn capabilities(&self, session: &Session) -> Result<BTreeSet<Capability>, Failure> {
+        match &self.present {
+            Some(mount) => Ok(session.capabilities(mount.id).await?.allowed),
+            None => Ok(BTreeSet::new()),
+        }
     }
 }
 
 /// Creates a mount. If another client is faster, its mount stays, unless nobody has chosen it.
-async fn create(session: &Session, path: &str, wanted: Replacement) -> Result<Zxid, Failure> {
-    match session
-        .replace_plugin(path, wanted.clone().only_new())
-        .await
-    {
+async fn create(session: &Session, wanted: ChangePlugin) -> Result<Zxid, Failure> {
+    let path = &wanted.mount;
+    let at_version = |version| {
+        let mut change = wanted.clone();
+        change.replacement.if_version = Some(version);
+        change
+    };
+    match session.change_plugin(at_version(Zxid::ZERO)).await {
         Err(error) if error.kind() == ErrorKind::MountChanged => {}
-        created => return Ok(created?.zxid),
+        created => return Ok(created?.replaced.zxid),
     }
     if let Some(winner) = Place::read(session, path).await?.present {
-        let config = wanted.config.as_deref().unwrap_or_default();
-        if winner.digest == wanted.digest && winner.config == config {
+        let config = wanted.replacement.config.as_deref().unwrap_or_default();
+        let is_same = winner.digest == wanted.replacement.digest && winner.config == config;
+        if is_same && wanted.allow.is_empty() {
             return Ok(winner.version);
         }
-        if standard::is_automatic(session, &winner).await? {
-            let replacement = wanted.if_version(winner.version);
-            return Ok(session.replace_plugin(path, replacement).await?.zxid);
+        if is_same || standard::is_automatic(session, &winner).await? {
+            let changed = session.change_plugin(at_version(winner.version)).await?;
+            return Ok(changed.replaced.zxid);
         }
     }
     let text = format!(

@@ -4,6 +4,8 @@
 //! The data of a Wasm store must be `'static`. The [`TxnView`] therefore owns the state during a
 //! call: it is moved into the runtime and returned with the result.
 
+mod attempts;
+mod budget;
 mod call;
 mod migration;
 mod sessions;
@@ -12,12 +14,20 @@ mod view;
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{Digest, LogTime, MountId, SessionId, Term, Zxid};
 
+pub use self::attempts::Attempt;
+pub(crate) use self::budget::{BudgetAnswers, HEAVY_FUEL, LONG_NANOS};
+pub use self::budget::{FUEL_MAX, INTERPRETER_FUEL_FACTOR, Spent, WRITE_BYTES_MAX};
 pub(crate) use self::call::{Call, Called};
-pub(crate) use self::migration::MigrationTime;
-pub use self::migration::{MIGRATION_FUEL_MAX, MIGRATION_HOST_CALLS_MAX, MIGRATION_MILLIS_MAX};
+pub use self::migration::{
+    MIGRATION_FUEL_MAX, MIGRATION_HOST_CALLS_MAX, MIGRATION_MILLIS_MAX,
+    MIGRATION_RELEASE_MILLIS_MAX,
+};
+pub(crate) use self::migration::{MigrationTime, team_at};
 pub(crate) use self::sessions::{Caller, RecordedCallers};
+pub use self::view::capabilities::{HostError, MEMBERS_MAX, OutsideMember};
 pub(crate) use self::view::refusal_of;
 pub use self::view::{CHILDREN_MAX, TreeError, TxnView};
+pub use crate::transaction::MEMO_BYTES_MAX;
 pub use crate::transaction::components::NEEDS_FEATURE_LEVEL;
 
 /// The number of host calls in one call of a recipe. A call that makes more is a plugin fault.
@@ -142,12 +152,26 @@ impl FaultKind {
 /// The resources that a call has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallCost {
-    /// The time for which others waited, including the creation of a fresh instance.
+    /// The time for which others waited, including the creation of a fresh instance, and a first
+    /// attempt that was undone.
     pub nanos: u64,
     /// The same without the time in which the call itself waited for a processor core.
     pub cpu_nanos: u64,
     /// The fuel of the called function alone, which is what its limit applies to.
     pub fuel: u64,
+    /// Whether the component has the fuel of an interpreter.
+    pub is_interpreted: bool,
+}
+
+impl CallCost {
+    /// Returns the factor of all limits on the call's fuel.
+    #[must_use]
+    pub const fn fuel_factor(self) -> u64 {
+        match self.is_interpreted {
+            true => INTERPRETER_FUEL_FACTOR,
+            false => 1,
+        }
+    }
 }
 
 pub type CallResult = Result<Result<GuestOutcome, Rejection>, PluginFault>;

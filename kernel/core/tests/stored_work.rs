@@ -31,6 +31,7 @@ fn each_kind_of_work_keeps_its_name_and_its_json() {
         (Work::FailureDetection, "failure-detection-b50b99e91dc375b8", r#"{"work":"failure-detection"}"#),
         (Work::Inspection, "inspection-e4a7f6aa9c7819fc", r#"{"work":"inspection"}"#),
         (Work::Suspensions, "suspensions-c9c834a0e3fa0e8a", r#"{"work":"suspensions"}"#),
+        (Work::OutsideChanges, "outside-changes-b6d43d9c3e9bdbf9", r#"{"work":"outside-changes"}"#),
     ];
     for (work, name, json) in stored {
         assert_eq!(work.name(), name);

@@ -20,10 +20,16 @@ use crate::world::{World, WrongWorld};
 const PACKAGE: &str = "folkmoot:plugin";
 /// The version of the package that this host supports.
 const VERSION: &str = "0.1.0";
-/// The interface of another package that a recipe can import.
-const CALLERS: &str = "folkmoot:access/callers@0.1.0";
-/// The feature level at which all servers provide it.
-const LEVEL_OF_CALLERS: u32 = 2;
+/// The interfaces of other packages that a recipe can import, each with the feature level at which all
+/// servers provide it.
+const LATER_INTERFACES: [(&str, u32); 6] = [
+    ("folkmoot:access/callers@0.1.0", 2),
+    ("folkmoot:host/budget@0.1.0", 5),
+    ("folkmoot:host/capabilities@0.1.0", 5),
+    ("folkmoot:host/revocation@0.1.0", 5),
+    ("folkmoot:host/clock@0.1.0", 5),
+    ("folkmoot:host/outside@0.1.0", 5),
+];
 /// The maximum length of a plugin's name.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -249,8 +255,8 @@ pub fn gate(bytes: &[u8], bytes_max: usize) -> Result<World, ExamineError> {
     let world = outside.world()?;
     let unknown = outside.imports.iter().find(|import| {
         let known = |interface: &&str| names_interface(import, interface);
-        let is_callers = world == World::Recipe && **import == CALLERS;
-        !is_callers && !world.imports().iter().any(known)
+        let is_later = world == World::Recipe && level_of_import(import).is_some();
+        !is_later && !world.imports().iter().any(known)
     });
     match unknown {
         None => Ok(world),
@@ -269,7 +275,13 @@ pub(crate) fn world_of(bytes: &[u8]) -> Result<World, ExamineError> {
 /// Returns the feature level that the imports of a component need, unless the first is enough.
 pub(crate) fn level_of(bytes: &[u8]) -> Result<Option<u32>, ExamineError> {
     let imports = outside(bytes, |_| Ok(()))?.imports;
-    Ok(imports.contains(&CALLERS).then_some(LEVEL_OF_CALLERS))
+    Ok(imports.into_iter().filter_map(level_of_import).max())
+}
+
+/// Returns the feature level of an interface that a later package adds.
+fn level_of_import(import: &str) -> Option<u32> {
+    let mut interfaces = LATER_INTERFACES.into_iter();
+    interfaces.find_map(|(name, level)| (name == import).then_some(level))
 }
 
 /// Returns the names of the interfaces that a component imports.

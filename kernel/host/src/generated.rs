@@ -49,3 +49,12 @@ pub mod access {
         imports: { default: trappable },
     });
 }
+
+/// The package `folkmoot:host`.
+pub mod host {
+    wasmtime::component::bindgen!({
+        path: ["../../wit", "../../wit/access", "../../wit/host"],
+        world: "folkmoot:host/imports",
+        imports: { default: trappable },
+    });
+}

@@ -29,12 +29,15 @@ pub mod schemas;
 pub mod service;
 pub mod world;
 
+mod budget;
+mod capabilities;
 mod contents;
 mod first_release;
 mod generated;
 mod log_share;
 mod meter;
 mod state;
+mod uses;
 
 pub use compile::Compiler;
 pub use components::Components;

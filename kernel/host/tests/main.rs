@@ -2,7 +2,9 @@
 
 #![cfg(test)]
 
+mod budget;
 mod callers;
+mod capabilities;
 mod components;
 mod examine;
 mod execution;

@@ -144,6 +144,14 @@ mutations! {
     KeepInstances = "R14",
     /// A warm instance is kept after a call whose writes were undone.
     KeepInstanceAfterRejection = "R14",
+    /// A call fails because earlier calls have filled the memory of its instance.
+    WornInstanceFaults = "R82",
+    /// A call is repeated on top of the effects of its first attempt.
+    RepeatWithoutUndo = "R82",
+    /// The budget of a call stays high while the call becomes long.
+    BudgetIgnoresTime = "R82",
+    /// The candidate of a shadow or a replay stops its work at another point than the real call.
+    CandidateHasOwnBudget = "R82",
     /// Requests and touches of an older attachment are accepted.
     IgnoreEpoch = "R15",
     /// A server reports the end of a session before it is committed.
@@ -751,6 +759,40 @@ mutations! {
     RemovalForgetsLayout = "R70",
     /// A replacement ignores the version that it requires.
     ReplaceAnyVersion = "R70",
+    /// An upgrade passes if its plugin only declares the conversion back.
+    WayBackOnlyDeclared = "R83",
+    /// A conversion back passes its trial although it returns other data.
+    WayBackMayLoseData = "R83",
+    /// The conversion back sees writes that the trial's first migration has not seen.
+    TrialSeesLaterWrites = "R83",
+    /// The next step of a trial runs before a rollback that waits.
+    TrialOvertakesRollback = "R83",
+    /// A team cannot roll back if its trials have used up its time.
+    TrialsUseTimeOfRollbacks = "R83",
+    /// A plugin gets nodes of a newer layout, although no conversion is declared.
+    AnyLayoutIsConverted = "R83",
+    /// A migration ends grants without the operator's consent.
+    MigrationEndsGrants = "R83",
+    /// A recipe uses capabilities that no operator has allowed.
+    CapableWithoutOperator = "R84",
+    /// A mount is allowed to read what its team may not.
+    AllowBeyondTeam = "R84",
+    /// A recipe keeps reading after its team has lost the permission.
+    ReadAfterDenial = "R84",
+    /// A recipe reads without limits once its mount has lost its team.
+    NoTeamReadsAll = "R84",
+    /// A mount gets events about nodes that its team may not read.
+    EventsBeyondTeam = "R84",
+    /// A change outside a mount queues no event.
+    OutsideNotQueued = "R84",
+    /// A new leader queues no event for the changes that its predecessor has not handled.
+    OutsideLostWithLeader = "R84",
+    /// Each change outside a mount queues an event of its own.
+    OutsideNotCombined = "R84",
+    /// Two mounts that read each other react to each other for ever.
+    EndlessReactions = "R84",
+    /// A chain of reactions ends although it still serves waiting requests.
+    WaitersStallInChain = "R84",
 }
 
 #[cfg(feature = "mutants")]

@@ -341,6 +341,14 @@ pub enum Effect {
         partitions: Vec<PartitionId>,
         whole: Box<PartitionRecord>,
     },
+    /// Changes nothing, and names a grant that a recipe revokes in this transaction (rule R49). Since
+    /// feature level 5.
+    ExplainRevocation {
+        path: String,
+        token: Zxid,
+        /// The holder.
+        session: SessionId,
+    },
 }
 
 /// How a session ends.
@@ -388,11 +396,16 @@ pub enum MountEvent {
         /// Relative to the mount.
         paths: Vec<String>,
     },
+    /// Paths or groups that the mount may read have changed, or its permissions for them (rule R84).
+    /// Since feature level 5.
+    OutsideChanged,
 }
 
 impl MountEvent {
     /// The kind with which plugins receive [`MountEvent::NodesChanged`].
     pub const NODES_CHANGED: &str = "nodes-changed";
+    /// The kind with which plugins receive [`MountEvent::OutsideChanged`].
+    pub const OUTSIDE_CHANGED: &str = "outside-changed";
 
     /// Returns eight hexadecimal digits by which an operator can name this event.
     #[must_use]
@@ -411,6 +424,7 @@ impl MountEvent {
             Self::Resync => "the request to read its nodes again".to_owned(),
             Self::ConfigurationChanged => "its new configuration".to_owned(),
             Self::NodesChanged { .. } => "a client's write".to_owned(),
+            Self::OutsideChanged => "a change outside the mount".to_owned(),
         };
         format!("event {}, {what}", self.id())
     }
@@ -486,6 +500,7 @@ crate::compact_enum!(Effect {
     55 = HideMap { map },
     56 = SweepMap { map, count },
     57 = LoseData { map, partitions, holder, accepted },
+    58 = ExplainRevocation { path, token, session },
 });
 
 crate::compact_enum!(MountEvent {
@@ -495,6 +510,7 @@ crate::compact_enum!(MountEvent {
     4 = Resync,
     5 = ConfigurationChanged,
     6 = NodesChanged { paths },
+    7 = OutsideChanged,
 });
 
 crate::compact_enum!(WaitEndCause {

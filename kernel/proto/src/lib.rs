@@ -9,6 +9,7 @@
 //! - [`entry`], [`batch`] and [`effect`]: the entries of the log, in a compact encoding.
 //! - [`session`]: sessions as operators see them, and revocations. [`ended`]: why they ended.
 //! - [`access`]: identities, rights and quotas.
+//! - [`capability`]: what an operator allows the recipe of a mount to do.
 //! - [`intent`]: descriptions of requests, for the audit log.
 //! - [`group`]: members of groups. [`group_call`]: later operations on groups and their maps.
 //! - [`partition`]: partition maps.
@@ -28,6 +29,7 @@ pub mod access;
 pub mod batch;
 pub mod bootstrap;
 pub mod calendar;
+pub mod capability;
 pub mod client;
 pub mod cluster;
 pub mod codec;

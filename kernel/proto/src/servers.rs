@@ -23,7 +23,7 @@ pub const SERVERS_MAX: usize = 32;
 
 /// The latest feature level that this release supports, and the level of the clusters that it creates.
 /// A level stands for what the log and the state can contain, and is equal on all servers.
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 /// The feature level of a cluster whose bootstrap file names none.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 

@@ -388,6 +388,15 @@ fn every_effect() -> Vec<Effect> {
             holder: "a".to_owned(),
             accepted: true,
         },
+        Effect::ExplainRevocation {
+            path: "/a".to_owned(),
+            token: Zxid(5),
+            session: SessionId(300),
+        },
+        Effect::QueueEvent {
+            mount,
+            event: MountEvent::OutsideChanged,
+        },
     ]);
     effects
 }

@@ -1,5 +1,7 @@
 //! A mount and its clients.
 
+mod capabilities;
+
 use std::collections::BTreeMap;
 
 use folkmoot_core::state::{View as _, Wait};

@@ -3,6 +3,7 @@
 mod identities;
 mod leadership;
 mod policies;
+mod surroundings;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -64,6 +65,8 @@ pub struct Server {
     unacknowledged: BTreeMap<StreamId, Vec<Ticket>>,
     lines: Vec<String>,
     policy_calls: usize,
+    /// The sessions of the members that [`Server::set_member`] has added, by group and name.
+    members: BTreeMap<(String, String), Client>,
 }
 
 /// A client with an open session.
@@ -81,6 +84,8 @@ struct Plugins {
     host: Box<dyn PluginHost>,
     /// Whether every event faults, so that the kernel delivers it again later.
     hold_events: bool,
+    /// Whether no component counts as compiled, so that events wait without a fault.
+    is_paused: bool,
     /// The number of events to replace by one `resync`.
     lost_events: u64,
     /// The result of the last call.
@@ -118,7 +123,7 @@ impl Plugins {
 
 impl PluginRuntime for Plugins {
     fn is_ready(&self, digest: Digest) -> bool {
-        self.host.is_ready(digest)
+        !self.is_paused && self.host.is_ready(digest)
     }
 
     fn check_configuration(
@@ -177,6 +182,7 @@ impl Server {
         let plugins = Plugins {
             host,
             hold_events: false,
+            is_paused: false,
             lost_events: 0,
             last_result: None,
         };
@@ -193,6 +199,7 @@ impl Server {
             unacknowledged: BTreeMap::new(),
             lines: Vec::new(),
             policy_calls: 0,
+            members: BTreeMap::new(),
         }
     }
 

@@ -2,13 +2,16 @@
 
 use std::cell::Cell;
 
-use folkmoot_core::plugin::{CallContext, Rejection, TreeError, TxnView};
+use folkmoot_core::plugin::{
+    CallContext, FUEL_MAX, HostError, OutsideMember, Rejection, Spent, TreeError, TxnView,
+};
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::{MountEvent, WaitEndCause};
-use folkmoot_proto::{LogTime, SessionId, Ticket};
+use folkmoot_proto::{LogTime, SessionId, Ticket, Zxid};
 
 /// The SDK's types. Many have the same names as the kernel's.
 mod sdk {
+    pub(super) use folkmoot_sdk::capabilities::{HostError, Member, OutsideNode};
     pub(super) use folkmoot_sdk::context::CallContext;
     pub(super) use folkmoot_sdk::event::{Event, WaitEndCause};
     pub(super) use folkmoot_sdk::host::{Created, HostCalls, Node, Stat, TreeError};
@@ -91,6 +94,10 @@ pub(super) fn event(event: MountEvent) -> sdk::Event {
         },
         MountEvent::Resync => sdk::Event::Resync,
         MountEvent::ConfigurationChanged => sdk::Event::ConfigurationChanged,
+        MountEvent::OutsideChanged => sdk::Event::Other {
+            kind: MountEvent::OUTSIDE_CHANGED.to_owned(),
+            payload: b"{}".to_vec(),
+        },
         MountEvent::NodesChanged { paths } => sdk::Event::Other {
             kind: MountEvent::NODES_CHANGED.to_owned(),
             payload: MountEvent::payload_of_paths(&paths),
@@ -162,6 +169,52 @@ impl sdk::HostCalls for Host<'_> {
 
     fn has_role(&self, session: sdk::SessionId, role: &str) -> bool {
         self.enter().has_role(SessionId(session.0), role)
+    }
+
+    fn is_budget_low(&self) -> bool {
+        self.view.is_low(Spent {
+            host_calls: self.calls.get(),
+            ..Spent::default()
+        })
+    }
+
+    fn fuel_left(&self) -> u64 {
+        self.view.fuel_left(FUEL_MAX)
+    }
+
+    fn revoke(&mut self, path: &str, token: sdk::Zxid) -> Result<bool, sdk::HostError> {
+        let revoked = self.enter_mut().revoke(path, Zxid(token.0));
+        revoked.map_err(host_error)
+    }
+
+    fn wall_time(&self) -> Result<u64, sdk::HostError> {
+        Ok(self.enter().wall_time().map_err(host_error)?.0)
+    }
+
+    fn outside_node(&self, path: &str) -> Result<Option<sdk::OutsideNode>, sdk::HostError> {
+        let found = self.enter().read_outside(path).map_err(host_error)?;
+        Ok(found.map(|(data, stat)| outside_node(data, stat)))
+    }
+
+    fn outside_children(
+        &self,
+        path: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<String>, sdk::HostError> {
+        let names = self.enter().children_outside(path, after, limit);
+        names.map_err(host_error)
+    }
+
+    fn members(
+        &self,
+        group: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<sdk::Member>, sdk::HostError> {
+        let members = self.enter().members(group, after, limit);
+        let members = members.map_err(host_error)?;
+        Ok(members.into_iter().map(member).collect())
     }
 
     fn follow(&mut self, session: sdk::SessionId) -> bool {
@@ -236,5 +289,34 @@ fn tree_error(error: TreeError) -> sdk::TreeError {
             what: what.to_owned(),
         },
         TreeError::ReadOnly => sdk::TreeError::Other("read-only".to_owned()),
+    }
+}
+
+fn outside_node(data: Vec<u8>, stat: Stat) -> sdk::OutsideNode {
+    let mut node = sdk::OutsideNode::default();
+    node.data = data;
+    node.czxid = sdk::Zxid(stat.czxid.0);
+    node.mzxid = sdk::Zxid(stat.mzxid.0);
+    node.version = stat.version;
+    node
+}
+
+fn member(found: OutsideMember) -> sdk::Member {
+    let mut member = sdk::Member::default();
+    member.name = found.name;
+    found.state.name().clone_into(&mut member.state);
+    member.available = found.available;
+    member.session = found.session.map(|session| sdk::SessionId(session.0));
+    member.metadata = found.metadata;
+    member
+}
+
+fn host_error(error: HostError) -> sdk::HostError {
+    match error {
+        HostError::NotGranted(advice) => sdk::HostError::NotGranted(advice),
+        HostError::AccessDenied(denial) => sdk::HostError::AccessDenied(denial),
+        HostError::BadPath => sdk::HostError::BadPath,
+        HostError::TooLarge(what) => sdk::HostError::TooLarge(what),
+        HostError::Other(code) => sdk::HostError::Other(code.to_owned()),
     }
 }

@@ -8,6 +8,7 @@ mod backups;
 mod bad_input;
 mod bugs;
 mod calls;
+mod capabilities;
 mod certificates;
 mod changing_maps;
 mod cluster;

@@ -1,4 +1,7 @@
-//! Ways to exceed the limits of a call, which the hostile plugins in `examples` share.
+//! Ways to exceed the limits of a call, which the hostile plugins in `examples` share, and a recipe
+//! that the simulator runs too.
+
+pub mod gate;
 
 use std::hint::black_box;
 

@@ -7,6 +7,8 @@
 //! the native code.
 
 mod ledger;
+pub(crate) mod stocks;
+pub(crate) mod strains;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +53,8 @@ pub(crate) enum Known {
     Latch,
     RateLimit,
     Ledger,
+    /// Only scenarios mount it, so [`Known::ALL`] lacks it.
+    Gate,
 }
 
 impl Known {
@@ -78,6 +82,7 @@ impl Known {
             Self::Latch => b"the latch recipe, natively",
             Self::RateLimit => b"the rate limit recipe, natively",
             Self::Ledger => b"the ledger recipe, natively",
+            Self::Gate => b"the gate recipe, natively",
         }
     }
 
@@ -93,6 +98,7 @@ impl Known {
             Self::Latch => "/latches",
             Self::RateLimit => "/rate-limits",
             Self::Ledger => "/ledger",
+            Self::Gate => "/gate",
         }
     }
 
@@ -128,11 +134,12 @@ impl Known {
     }
 
     fn is_standard(self) -> bool {
-        self != Self::Ledger
+        !matches!(self, Self::Ledger | Self::Gate)
     }
 
     fn of(digest: Digest) -> Option<Self> {
-        let known = Self::ALL.into_iter().find(|known| known.digest() == digest);
+        let mut all = Self::ALL.into_iter().chain([Self::Gate]);
+        let known = all.find(|known| known.digest() == digest);
         let known = known.or_else(|| relative_of_lock(digest).map(|_| Self::Lock));
         known.or_else(|| Spare::passes(digest).then_some(Self::Ledger))
     }
@@ -148,6 +155,7 @@ impl Known {
             Self::Latch => Instance::of::<folkmoot_latch::Latch>(),
             Self::RateLimit => Instance::of::<folkmoot_rate_limit::RateLimit>(),
             Self::Ledger => Instance::of::<ledger::Ledger>(),
+            Self::Gate => Instance::of::<folkmoot_hostile::gate::Gate>(),
         }
     }
 }
@@ -181,6 +189,9 @@ pub(crate) fn examine(digest: Digest) -> Result<String, String> {
     if let Some(description) = relative_of_lock(digest) {
         return Ok(description.to_owned());
     }
+    if let Some(stock) = stocks::Stock::find(digest) {
+        return Ok(stock.description());
+    }
     if let Some(world) = WITH_SCHEMA
         .iter()
         .find(|it| Digest::sha256(it.as_bytes()) == digest)
@@ -201,6 +212,8 @@ pub(crate) enum Failing {
     No,
     Events,
     Calls,
+    /// The first attempt of each call runs out of memory, after it has written.
+    WornInstances,
 }
 
 #[derive(Debug)]
@@ -220,6 +233,8 @@ pub(crate) struct NativeRuntime {
     pub(crate) faulted: u64,
     pub(crate) discarded: u64,
     pub(crate) resyncs: u64,
+    /// The migrations of [`stocks`].
+    pub(crate) migrations: u64,
     /// A call in which a warm instance differed from a fresh one, or Wasm from native code (rule
     /// R14).
     pub(crate) difference: Option<String>,
@@ -251,6 +266,7 @@ impl NativeRuntime {
             faulted: 0,
             discarded: 0,
             resyncs: 0,
+            migrations: 0,
             difference: None,
             guests: guests.map(|make| Guests(make())),
         }
@@ -291,7 +307,7 @@ impl NativeRuntime {
 
     fn fails(&mut self, is_event: bool) -> bool {
         let fails = match self.failing {
-            Failing::No => false,
+            Failing::No | Failing::WornInstances => false,
             Failing::Events => is_event,
             Failing::Calls => true,
         };
@@ -334,6 +350,13 @@ impl PluginRuntime for NativeRuntime {
         call: GuestCall,
         mut view: TxnView,
     ) -> (TxnView, CallResult) {
+        if let Some(stock) = stocks::Stock::find(key.digest) {
+            let migrations = u64::from(call.is_migration());
+            self.migrations += migrations;
+            self.last_call_micros = migrations * stocks::MIGRATION_MS * 1000;
+            let result = stock.call(call, &mut view);
+            return (view, Ok(result));
+        }
         let Some(known) = Known::of(key.digest) else {
             return (view, Err(fault(FaultKind::Contract, "no such component")));
         };
@@ -349,6 +372,15 @@ impl PluginRuntime for NativeRuntime {
         if call.is_migration() && relative_of_lock(key.digest) == Some(ENDLESS) {
             self.last_call_micros = folkmoot_core::plugin::MIGRATION_MILLIS_MAX * 1000;
             return (view, Err(fault(FaultKind::Timeout, "simulated")));
+        }
+        if matches!(&call, GuestCall::Invoke { operation, .. } if operation == strains::BATCH) {
+            let result;
+            (self.last_call_micros, result) = strains::batch(&view, &mut self.dice);
+            return (view, result);
+        }
+        if self.failing == Failing::WornInstances {
+            self.warm.remove(&key);
+            return strains::on_worn_instance(known, config, &call, view);
         }
         let is_event = matches!(call, GuestCall::OnEvent { .. });
         let traps = matches!(&call, GuestCall::Invoke { operation, .. } if operation == TRAP);
@@ -405,7 +437,7 @@ impl PluginRuntime for NativeRuntime {
         CallCost {
             nanos: self.last_call_micros * 1000,
             cpu_nanos: self.last_call_micros * 1000,
-            fuel: 0,
+            ..CallCost::default()
         }
     }
 

@@ -6,8 +6,10 @@ mod archives;
 mod audit;
 mod auto;
 mod bad_values;
+mod budgets;
 mod bugs;
 mod calls;
+mod capabilities;
 mod client;
 mod components;
 mod configurations;
@@ -51,6 +53,7 @@ mod team_sessions;
 mod transfers;
 mod transitions;
 mod watches;
+mod way_back;
 
 use self::sick_members::{copies, ranges, replicas, waits};
 
@@ -152,6 +155,9 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R12" => plugins::a_skipped_event_leaves_no_free_lock_with_waiters,
     "R12" => plugins::a_plugin_is_notified_of_events_that_it_missed,
     "R14" => plugins::instances_are_discarded_with_the_overlay,
+    "R82" => budgets::a_call_outlives_its_worn_instance,
+    "R82" => budgets::work_within_the_budget_is_not_throttled,
+    "R82" => budgets::a_shadow_stops_where_the_recipe_does,
     "R15" => sessions::requests_of_an_older_attachment_are_dropped,
     "R15" => sessions::a_client_without_zxids_is_attached_after_a_quorum_round,
     "R15" => sessions::only_a_committed_entry_ends_a_session,
@@ -386,6 +392,11 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R70" => replacements::a_replacement_needs_the_expected_version,
     "R70" => replacements::a_creation_never_replaces_a_mount,
     "R70" => replacements::endless_migrations_leave_time_for_others,
+    "R83" => way_back::an_upgrade_needs_a_way_back_that_works,
+    "R83" => way_back::a_trial_rests_between_its_steps_and_ignores_later_writes,
+    "R83" => way_back::trials_never_delay_a_rollback,
+    "R83" => way_back::no_plugin_gets_a_newer_layout,
+    "R83" => way_back::a_migration_ends_grants_only_with_consent,
     "R58" => relay::a_relay_behind_its_client_holds_the_heartbeat,
     "R58" => slow_disks::owners_over_http_keep_their_partitions,
     "R15" => client::an_opening_client_stays_at_a_fit_server,
@@ -394,6 +405,15 @@ pub const SHORT: &[Scenario] = scenarios! {
     "R15" => sessions::a_moving_client_renews_its_lease_through_a_quorum,
     "R53" => sessions::no_former_silence_ends_a_later_lease,
     "R9" => sessions::only_a_pending_deadline_records_the_clock,
+    "R49" => capabilities::a_holder_that_ignores_a_recipe_loses_its_session,
+    "R84" => capabilities::a_recipe_has_only_the_capabilities_of_its_mount,
+    "R84" => capabilities::a_rollback_restores_capabilities_that_the_team_has_lost,
+    "R84" => capabilities::a_mount_is_allowed_only_what_its_team_may_read,
+    "R84" => capabilities::a_recipe_learns_nothing_after_its_team_has_lost_a_permission,
+    "R84" => capabilities::changes_outside_queue_one_event,
+    "R84" => capabilities::a_change_outside_outlasts_its_leader,
+    "R84" => capabilities::mounts_that_read_each_other_come_to_rest,
+    "R84" => capabilities::a_chain_of_reactions_serves_all_its_waiters,
     "R62" => bugs::a_wrong_usage_is_recounted,
     "R63" => bugs::a_request_that_panics_leaves_only_its_reply,
     "R63" => bugs::no_later_leader_repeats_an_expiry_that_panics,

@@ -183,6 +183,10 @@ fn describe(line: &Line) -> String {
             add(format_args!(", which {} has", loss.holder));
         }
     }
+    for grant in &line.revoked {
+        let (path, session) = (&grant.path, grant.session);
+        add(format_args!("; revokes {path} of session {session}"));
+    }
     for wait in &line.waits {
         let (zxid, result) = (wait.zxid, &wait.result);
         add(format_args!("; the wait of {zxid} ends: {result}"));

@@ -1,12 +1,16 @@
 //! `folkmoot mount show`: prints the nodes of a mount as tables.
 
+use std::collections::BTreeSet;
+
 use folkmoot_admin::inspect::mounts::{Extent, MountedName, nothing_mounted};
 use folkmoot_admin::inspect::tables::{ShownMount, ShownRow, ShownTable};
-use folkmoot_client::{Refusal, Session};
+use folkmoot_client::{Capability, Refusal, Session};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::Format;
 use crate::commands::session::{shortened, time};
+use crate::components::capabilities::listed;
 use crate::components::standard;
 use crate::failure::{Code, Failure};
 use crate::ui::Output;
@@ -62,14 +66,33 @@ pub(crate) async fn show(
     let place = find(session, path).await?;
     let shown = ShownMount::read(session, &place, &Extent::first(limit)).await?;
     let plugin = shortened(&shown.plugin, 255);
-    match (out.format, shown.tables.as_slice()) {
-        (Format::Json, _) => out.print("", &shown),
-        (Format::Text, []) => out.text([format!("{path}: {plugin}, nothing held or stored")]),
-        (Format::Text, tables) => {
-            out.text([format!("{path}: {plugin}")])?;
-            tables.iter().try_for_each(|table| print_table(table, out))
-        }
+    let capabilities = session.capabilities(place.mount.id).await?.allowed;
+    if matches!(out.format, Format::Json) {
+        return out.print(
+            "",
+            &Shown {
+                shown,
+                capabilities,
+            },
+        );
     }
+    out.text([match shown.tables.is_empty() {
+        true => format!("{path}: {plugin}, nothing held or stored"),
+        false => format!("{path}: {plugin}"),
+    }])?;
+    if !capabilities.is_empty() {
+        out.text([format!("capabilities: {}", listed(&capabilities))])?;
+    }
+    let mut tables = shown.tables.iter();
+    tables.try_for_each(|table| print_table(table, out))
+}
+
+#[derive(Serialize)]
+struct Shown {
+    #[serde(flatten)]
+    shown: ShownMount,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    capabilities: BTreeSet<Capability>,
 }
 
 fn print_table(table: &ShownTable, out: Output) -> Result<(), Failure> {

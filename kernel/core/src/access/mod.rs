@@ -7,12 +7,14 @@
 //! - `writes`: checked by the leader, on its overlay.
 //! - `reads`: checked by each server when it serves them, and watches again after each change.
 //! - `control`: checked by the listeners, on the applied document.
+//! - `capabilities`: what the recipe of a mount may do and read.
 //! - `joins`: the few requests of join tokens.
 //! - `peers`: the revoked keys of servers.
 //! - `sessions`: who can attach a session, and when a document cuts one off.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+pub(crate) mod capabilities;
 pub mod control;
 pub mod joins;
 pub mod peers;

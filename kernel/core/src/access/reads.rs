@@ -9,6 +9,7 @@ use folkmoot_proto::access::{
     AccessQuery, CLIENT, ClusterPart, Credential, Denial, Right, Rights, Target, is_join_identity,
     shown_identity,
 };
+use folkmoot_proto::capability::CAPABILITIES;
 use folkmoot_proto::client::{
     ClientFrame, MapRefusal, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, TtlQuery, Watch,
     WatchEnd, WatchScope, log_target,
@@ -29,7 +30,16 @@ use crate::state::kernel_nodes::{MOUNTS, ROOT};
 use crate::state::{PathKey, View, is_within};
 
 /// The kernel's nodes whose children belong to different teams.
-const SHARED_DIRECTORIES: [&str; 7] = ["/", ROOT, DETECTORS, GROUPS, MOUNTS, PREVIOUS, REVOCATIONS];
+const SHARED_DIRECTORIES: [&str; 8] = [
+    "/",
+    ROOT,
+    CAPABILITIES,
+    DETECTORS,
+    GROUPS,
+    MOUNTS,
+    PREVIOUS,
+    REVOCATIONS,
+];
 
 /// The part of its result that a permitted read shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +121,7 @@ impl<'a, V: View> Reader<'a, V> {
         let has = |path: &str| self.rights.has(Right::Read, Target::Path(path));
         has(path)
             || match split_last(path) {
-                Some((MOUNTS, id)) => {
+                Some((MOUNTS | CAPABILITIES, id)) => {
                     let id = id
                         .parse()
                         .ok()

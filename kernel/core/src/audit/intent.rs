@@ -5,6 +5,7 @@ use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMod
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::partition::{EnsureMap, MapOperation, on_loss_path, range_limits_path};
+use folkmoot_proto::replacement::{ChangePlugin, Replacement};
 use folkmoot_proto::reply::{Outcome, Reply, TreeOutcome};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::WriteOperation;
@@ -117,17 +118,10 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
         }
         KernelOperation::SkipEvent(skip) => set(call, &skip.event, Some(&skip.mount)),
         KernelOperation::ReplacePlugin(it) => {
-            let operation = if it.replacement.dry_run {
-                "check-mount"
-            } else {
-                "mount"
-            };
-            set(
-                operation,
-                &it.replacement.digest.to_string(),
-                Some(&it.mount),
-            );
+            let digest = it.replacement.digest.to_string();
+            set(name_replacement(&it.replacement), &digest, Some(&it.mount));
         }
+        KernelOperation::ChangePlugin(it) => describe_change(it, intent),
         KernelOperation::SetAccess { .. } => {
             set(call, "", Some(&Target::Cluster(ClusterPart::Access).text()));
         }
@@ -171,6 +165,26 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
             set("call", call, Some(KERNEL))
         }
     }
+}
+
+const fn name_replacement(replacement: &Replacement) -> &'static str {
+    match replacement.dry_run {
+        true => "check-mount",
+        false => "mount",
+    }
+}
+
+/// The capabilities are targets, so that a refused attempt to change them shows too.
+fn describe_change(call: &ChangePlugin, intent: &mut Intent) {
+    let allowed = call.allow.iter().map(|text| format!("allow:{text}"));
+    let withdrawn = call.withdraw.iter().map(|text| format!("withdraw:{text}"));
+    let capabilities = Vec::from_iter(allowed.chain(withdrawn));
+    let targets = [&call.mount].into_iter().chain(&capabilities);
+    intent.set(
+        name_replacement(&call.replacement),
+        &call.replacement.digest.to_string(),
+        targets.map(String::as_str),
+    );
 }
 
 /// The limits and the action on loss are targets, so that a refused attempt to change them shows too.

@@ -59,6 +59,9 @@ pub struct Line {
     /// Since feature level 4.
     #[serde(default)]
     pub losses: Vec<Loss>,
+    /// The grants that a recipe revokes. Since feature level 5.
+    #[serde(default)]
+    pub revoked: Vec<RevokedGrant>,
 }
 
 impl Line {
@@ -106,6 +109,15 @@ pub struct Loss {
     pub holder: String,
     /// Whether an operator has accepted the loss.
     pub accepted: bool,
+}
+
+/// A grant whose holder must release it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RevokedGrant {
+    pub path: String,
+    pub token: Zxid,
+    pub session: SessionId,
 }
 
 /// Appends the line of a transaction. The auditor has the zxid of the previous one.
@@ -161,6 +173,10 @@ pub(super) fn write(
     let losses = summary::losses(auditor, &txn.effects);
     if !losses.is_empty() {
         put(out, b",\"losses\":", &losses);
+    }
+    let revoked = summary::revoked(&txn.effects);
+    if !revoked.is_empty() {
+        put(out, b",\"revoked\":", &revoked);
     }
     out.extend_from_slice(b"}\n");
 }

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::document::{Piece, StoredDocument, UnreadableDocument};
 use self::line::PlainWrites;
-pub use self::line::{Change, EndedWait, Line, Loss, time_text};
+pub use self::line::{Change, EndedWait, Line, Loss, RevokedGrant, time_text};
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_AUDITED_RIGHTS, State, View};
 

@@ -12,7 +12,7 @@ use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::zookeeper::Written;
 use folkmoot_proto::{MapId, SessionId, Zxid, split_last};
 
-use super::{Auditor, Change, Loss};
+use super::{Auditor, Change, Loss, RevokedGrant};
 
 /// The facts of a transaction that do not depend on earlier ones.
 #[derive(Default)]
@@ -179,6 +179,23 @@ pub(super) fn losses(auditor: &Auditor, effects: &[Effect]) -> Vec<Loss> {
         _ => None,
     };
     effects.iter().filter_map(loss).collect()
+}
+
+/// Returns the grants that a recipe revokes with these effects.
+pub(super) fn revoked(effects: &[Effect]) -> Vec<RevokedGrant> {
+    let grant = |effect: &Effect| match effect {
+        Effect::ExplainRevocation {
+            path,
+            token,
+            session,
+        } => Some(RevokedGrant {
+            path: path.clone(),
+            token: *token,
+            session: *session,
+        }),
+        _ => None,
+    };
+    effects.iter().filter_map(grant).collect()
 }
 
 /// Returns the changes of nodes, in order.

@@ -6,7 +6,7 @@ use folkmoot_proto::reply::{Outcome, Reply};
 use serde_json::{Value, json};
 
 use super::mark_difference;
-use crate::plugin::{CallCost, CallResult, Called, GuestCall, GuestOutcome};
+use crate::plugin::{BudgetAnswers, CallCost, CallResult, Called, GuestCall, GuestOutcome};
 use crate::state::kernel_nodes::is_reserved;
 use crate::transaction::TransactionBuilder;
 
@@ -20,6 +20,8 @@ pub(crate) struct Done {
     pub(super) effects: Vec<Effect>,
     pub(super) completions: Vec<Completion>,
     pub(super) cost: CallCost,
+    /// A recording has these in an item of their own, before the call.
+    pub(super) budget: BudgetAnswers,
     /// Whether the call was made on nodes that were converted to another state version.
     pub(super) is_migrated: bool,
 }
@@ -43,6 +45,7 @@ impl Done {
             effects: own_effects(builder).cloned().collect(),
             completions: builder.written().1.to_vec(),
             cost: called.cost,
+            budget: called.budget.clone(),
             is_migrated: false,
         }
     }
@@ -138,8 +141,8 @@ fn own_effects(builder: &TransactionBuilder) -> impl Iterator<Item = &Effect> {
     })
 }
 
-/// Removes the parts of a described call that depend on the layout of the nodes: the changes, the
-/// memo of a wait, and the paths of guards.
+/// Removes the parts of a described call that depend on the layout of the nodes: the changes except
+/// revocations, the memo of a wait, and the paths of guards.
 fn remove_layout(described: &mut Value, keeps_changes: bool) {
     let remove_guard = |reply: Option<&mut Value>| {
         if let Some(Value::Object(reply)) = reply
@@ -161,7 +164,8 @@ fn remove_layout(described: &mut Value, keeps_changes: bool) {
     if let Some(Value::Array(changes)) = described.get_mut("changes")
         && !keeps_changes
     {
-        changes.clear();
+        // The path of a grant depends on the layout, but its holder does not.
+        changes.retain_mut(|change| change.get_mut("revoke").map(Value::take).is_some());
     }
 }
 
@@ -192,6 +196,9 @@ fn describe_effect(effect: &Effect) -> Option<Value> {
             ..
         } => json!({ "timer": name, "due": due, "payload": payload(data) }),
         Effect::CancelTimer { name, .. } => json!({ "cancel_timer": name }),
+        Effect::ExplainRevocation { path, session, .. } => {
+            json!({ "revoke": path, "holder": session })
+        }
         Effect::EndWait { .. } | Effect::DequeueEvents { .. } => return None,
         other => json!(format!("{other:?}")),
     })

@@ -2,6 +2,7 @@
 //!
 //! - `shadow` and `policy_shadow`: a candidate that runs beside a recipe or a policy.
 //! - `recorder`: the calls of a mount, for a client that records them. `recording`: their format.
+//! - `outside`: the part of a recording that the mount's capabilities add.
 //! - [`replay()`]: the same calls with another component, without a cluster.
 //! - `done`: the result and the effects of a call, which all of them compare.
 //! - `migration`: the nodes for a candidate of another state version. `parts`: the fields that differ.
@@ -12,6 +13,7 @@ mod done;
 mod inspector;
 mod logs;
 mod migration;
+mod outside;
 mod parts;
 mod policy_shadow;
 mod recorder;

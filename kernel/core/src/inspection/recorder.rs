@@ -15,25 +15,23 @@ use folkmoot_proto::access::Target;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, RecordingEnd, RecordingPart};
 use folkmoot_proto::peer::{FrontendMessage, RecordingReader};
-use folkmoot_proto::{
-    ClusterId, Digest, MountId, ServerId, SessionId, Tick, Ticket, WallTime, split_last,
-};
+use folkmoot_proto::{ClusterId, Digest, MountId, ServerId, SessionId, Tick, Ticket, WallTime};
 
 use super::Done;
 use super::inspector::Inspector;
+use super::outside::{Outside, STEP_BYTES_MAX, STEP_RECORDS_MAX, next_node};
 use super::recording::{Item, RecordedCall, frame, head};
-use crate::plugin::{Call, Caller, FaultKind};
+use crate::plugin::{BudgetAnswers, Call, Caller, FaultKind};
 use crate::state::{Key, Mount, NodeLayout, PathKey, Speculative, View, encode_recorded};
 use crate::transaction::TransactionBuilder;
+use crate::transaction::components::needed_level;
 
+/// The feature level that a recipe needs if it imports the interface `budget`.
+const LEVEL_OF_BUDGET: u64 = 5;
 /// Bytes that can wait for the client. Beyond this, the recording ends.
 const UNREAD_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// Bytes of one reply to the client.
 const PART_BYTES_MAX: usize = 512 * 1024;
-/// Records of the initial state that are read in one step. This takes about 1 ms.
-const STEP_RECORDS_MAX: usize = 1024;
-/// Bytes of these records after which the step ends.
-const STEP_BYTES_MAX: usize = 256 * 1024;
 /// Time after which a client that has not read is considered gone, in milliseconds.
 const IDLE_MS: u64 = 10_000;
 
@@ -73,6 +71,7 @@ struct Recording {
     /// The component of the last recorded call.
     recipe: Option<Digest>,
     progress: Progress,
+    outside: Outside,
     /// Whether the cluster has an access document. Without one, all sessions are recorded.
     has_document: bool,
     /// The open sessions that the recipe has met.
@@ -224,6 +223,10 @@ impl Recorder {
             return;
         }
         let (mount, recipe) = (call.mount.id, call.mount.digest);
+        let has_asked = done.budget != BudgetAnswers::default();
+        let budget = has_asked.then(|| Item::Budget {
+            answers: done.budget.clone(),
+        });
         let call = Box::new(RecordedCall {
             zxid: builder.stamp().zxid,
             log_time: builder.stamp().log_time,
@@ -238,6 +241,12 @@ impl Recorder {
             if recording.recipe.replace(recipe) != Some(recipe) {
                 let layout = NodeLayout::installed(builder.view(), recipe);
                 recording.push(&Item::Layout { layout });
+            }
+            if let Some(budget) = &budget {
+                recording.push(budget);
+            }
+            if let Some(clock) = recording.outside.clock(builder.stamp().wall_time) {
+                recording.push(&clock);
             }
             recording.calls += 1;
             recording.push(&item);
@@ -281,6 +290,11 @@ impl Recording {
             grants_from: None,
         };
         let root = Key::Node(PathKey::new(&mount.path));
+        let mut outside = Outside::new(mount);
+        let capabilities = outside.update(view);
+        let recipe = view.component(mount.digest);
+        let may_ask_budget =
+            recipe.is_some_and(|it| needed_level(&it.description) >= LEVEL_OF_BUDGET);
         let mut recording = Self {
             team,
             reader,
@@ -288,9 +302,10 @@ impl Recording {
             path: mount.path.clone(),
             recipe: None,
             progress: Progress::UpTo(root.clone()),
+            outside,
             has_document: view.access().is_some(),
             callers: BTreeSet::new(),
-            unread: BytesMut::from(&head()[..]),
+            unread: BytesMut::from(&head(capabilities.is_some() || may_ask_budget)[..]),
             confirmed: 0,
             overflowed: false,
             calls: 0,
@@ -302,6 +317,9 @@ impl Recording {
         });
         recording.push_records(vec![encode_recorded(view, &root)]);
         recording.push_callers(view, Vec::new());
+        if let Some(capabilities) = capabilities {
+            recording.push(&capabilities);
+        }
         recording
     }
 
@@ -312,7 +330,9 @@ impl Recording {
 
     /// Calls are recorded once the initial state is complete, so that they can be replayed on it.
     fn records_calls(&self, mount: MountId) -> bool {
-        self.mount == mount && matches!(self.progress, Progress::Everything) && !self.overflowed
+        let is_complete =
+            matches!(self.progress, Progress::Everything) && self.outside.is_complete();
+        self.mount == mount && is_complete && !self.overflowed
     }
 
     /// Returns the bytes after `position`, and forgets those before it.
@@ -364,6 +384,11 @@ impl Recording {
         }
         self.push_records(records);
         self.meet(view, sessions);
+        if matches!(self.progress, Progress::Everything)
+            && let Some(nodes) = self.outside.read_nodes(view)
+        {
+            self.push(&nodes);
+        }
     }
 
     /// Records the changes of the last transaction.
@@ -372,6 +397,9 @@ impl Recording {
             return;
         }
         self.update_callers(view);
+        if let Some(changes) = self.outside.committed(view) {
+            self.push(&changes);
+        }
         let keys = view.last_written().filter_map(|key| match key {
             // Each request changes its session. A recipe can only see whether the session is open,
             // and what it owns.
@@ -539,20 +567,4 @@ fn record_key(key: &Key) -> Key {
         Key::FollowedBy(mount, session) => Key::Follow(session, mount),
         _ => key.clone(),
     }
-}
-
-/// Returns the node after `path` in the order of [`PathKey`], if it is below `top`.
-fn next_node(view: &Speculative, top: &str, path: &str) -> Option<PathKey> {
-    let child = |parent: &str, after: Option<&str>| {
-        let names = view.children(parent, after, 1);
-        names.first().map(|name| PathKey::child(parent, name))
-    };
-    let mut next = child(path, None);
-    let mut at = path;
-    while next.is_none() && at != top {
-        let (parent, name) = split_last(at)?;
-        next = child(parent, Some(name));
-        at = parent;
-    }
-    next
 }

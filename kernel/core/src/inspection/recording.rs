@@ -10,18 +10,25 @@
 //! little-endian), and the item in the compact encoding. The last frame can be incomplete, because
 //! the recording was interrupted. All frames before it are valid then.
 
+use folkmoot_proto::capability::Capability;
 use folkmoot_proto::codec::{Compact, DecodeError, Input};
-use folkmoot_proto::{LogTime, MountId, SessionId, Zxid};
+use folkmoot_proto::{LogTime, MountId, SessionId, WallTime, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Done;
-use crate::plugin::{CallCost, Caller, FaultKind, GuestCall, GuestOutcome, PluginFault, Rejection};
+use crate::access::capabilities::Allowed;
+use crate::plugin::{
+    BudgetAnswers, CallCost, Caller, FaultKind, GuestCall, GuestOutcome, PluginFault, Rejection,
+};
 use crate::state::{Directory, NodeLayout};
 
 const MAGIC: &[u8] = b"folkmoot recording\n";
 /// The version of the format. A release that changes an item increments it. Format 2 adds
-/// the event about changed nodes, the identities of callers, and the recipe's state version.
-const FORMAT: u32 = 2;
+/// the event about changed nodes, the identities of callers, and the recipe's state version. Format 3
+/// adds the capabilities of a mount, and the budget of a call.
+const FORMAT: u32 = 3;
+/// The format for a mount that has neither, so that earlier releases can replay its calls.
+const FORMAT_WITHOUT_CAPABILITIES: u32 = 2;
 
 /// The reason why a recording cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,6 +76,16 @@ pub(super) enum Item {
     },
     /// The layout of the recipe that makes the following calls.
     Layout { layout: NodeLayout },
+    /// The mount's capabilities from now on. All earlier nodes outside the mount are void.
+    Capabilities { allowed: Vec<Allowed> },
+    /// The same as `Records`, for nodes outside the mount.
+    OutsideNodes {
+        records: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    },
+    /// The time on the wall clock for the following calls.
+    Clock { time: WallTime },
+    /// The answers that the next call has received, if it has asked about its budget.
+    Budget { answers: BudgetAnswers },
 }
 
 #[derive(Debug)]
@@ -82,8 +99,12 @@ pub(super) struct RecordedCall {
 }
 
 /// Returns the first bytes of a recording.
-pub(super) fn head() -> Vec<u8> {
-    [MAGIC, &FORMAT.to_le_bytes()].concat()
+pub(super) fn head(needs_latest_format: bool) -> Vec<u8> {
+    let format = match needs_latest_format {
+        true => FORMAT,
+        false => FORMAT_WITHOUT_CAPABILITIES,
+    };
+    [MAGIC, &format.to_le_bytes()].concat()
 }
 
 /// Returns the frame of an item.
@@ -153,6 +174,32 @@ folkmoot_proto::compact_enum!(Item {
     4 = Directories { directories },
     5 = Callers { has_document, callers },
     6 = Layout { layout },
+    7 = Budget { answers },
+    8 = Capabilities { allowed },
+    9 = OutsideNodes { records },
+    10 = Clock { time },
+});
+
+impl Compact for Allowed {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.capability.to_string().encode(out);
+        self.denial.encode(out);
+    }
+
+    fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+        let what = "a capability";
+        let capability = Capability::parse(&String::decode(input)?);
+        Ok(Self {
+            capability: capability.or(Err(DecodeError::Contradiction { what }))?,
+            denial: Compact::decode(input)?,
+        })
+    }
+}
+
+folkmoot_proto::compact_struct!(BudgetAnswers {
+    not_low,
+    became_low,
+    fuel_left,
 });
 
 folkmoot_proto::compact_struct!(NodeLayout {
@@ -257,6 +304,7 @@ impl Compact for Done {
                 fuel: Compact::decode(input)?,
                 ..CallCost::default()
             },
+            budget: BudgetAnswers::default(),
             is_migrated: false,
         })
     }

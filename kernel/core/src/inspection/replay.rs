@@ -3,6 +3,7 @@
 //! Each call is made alone, on the state that the recorded recipe had left. So a first difference
 //! does not make all later calls differ.
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use serde_json::json;
 use super::done::{Done, Likeness};
 use super::migration::{Migrations, Upgrade};
 use super::recording::{BadRecording, Item, Items, RecordedCall};
-use crate::plugin::{Call, GuestCall, PluginRuntime, RecordedCallers};
+use crate::plugin::{BudgetAnswers, Call, GuestCall, PluginRuntime, RecordedCallers};
 use crate::state::{
     Key, Lender, Mount, NodeLayout, PathKey, Speculative, Stamp, State, Value, View,
     decode_recorded,
@@ -69,6 +70,9 @@ fn compare(
     let mut known = Arc::new(RecordedCallers::default());
     let mut layout = recorded.map(|recorded| recorded.layout);
     let mut migrations = Migrations::default();
+    let mut outside_nodes = BTreeSet::new();
+    let mut wall_time = WallTime::ZERO;
+    let mut next_budget = BudgetAnswers::default();
     loop {
         let damaged = items.damaged();
         match items.next()? {
@@ -98,6 +102,22 @@ fn compare(
                 known.by_session.extend(callers);
             }
             Some(Item::Layout { layout: next }) => layout = Some(next),
+            Some(Item::Capabilities { allowed }) => {
+                Arc::make_mut(&mut known).allowed = allowed;
+                for key in core::mem::take(&mut outside_nodes) {
+                    state.restore(key, None);
+                }
+            }
+            Some(Item::OutsideNodes { records }) => {
+                for (key, value) in records {
+                    let record = decode_recorded(&key, value.as_deref());
+                    let (key, value) = record.map_err(|_| damaged)?;
+                    outside_nodes.insert(key.clone());
+                    state.restore(key, value);
+                }
+            }
+            Some(Item::Clock { time }) => wall_time = time,
+            Some(Item::Budget { answers }) => next_budget = answers,
             Some(Item::Call { call }) => {
                 state.move_to(Zxid(call.zxid.0.saturating_sub(1)), call.log_time);
                 let active = state.mount(mount).ok_or(damaged)?;
@@ -114,10 +134,12 @@ fn compare(
                     operator: SessionId::ZERO,
                 };
                 let mount = with(candidate);
-                let trial =
-                    |builder, call: Call<'_>| migrations.trial(builder, &upgrade, call, plugins);
+                let budget = std::mem::take(&mut next_budget);
+                let trial = |builder, call: Call<'_>| {
+                    migrations.trial(builder, &upgrade, call, &budget, plugins)
+                };
                 let done;
-                (state, done) = repeat(state, &mount, &known, &call, trial);
+                (state, done) = repeat(state, &mount, &known, &call, wall_time, trial);
                 let Some(done) = done else { continue };
                 compared += 1;
                 fuel = [fuel[0] + call.done.cost.fuel, fuel[1] + done.cost.fuel];
@@ -148,13 +170,13 @@ fn repeat(
     mount: &Mount,
     callers: &Arc<RecordedCallers>,
     recorded: &RecordedCall,
+    wall_time: WallTime,
     trial: impl FnOnce(TransactionBuilder, Call<'_>) -> (TransactionBuilder, Option<Done>),
 ) -> (Box<Speculative>, Option<Done>) {
     let stamp = Stamp {
         zxid: recorded.zxid,
         log_time: recorded.log_time,
-        // Recipes cannot see it.
-        wall_time: WallTime::ZERO,
+        wall_time,
     };
     let mut builder = TransactionBuilder::new(Lender::default().lend(state), stamp, stamp.log_time);
     let mark = builder.mark();

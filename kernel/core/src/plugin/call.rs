@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use folkmoot_proto::{NodePath, SessionId, Term};
 
+use super::budget::{Budget, BudgetAnswers};
 use super::sessions::{RecordedCallers, Sessions};
 use super::view::Scope;
+use super::view::capabilities::Capabilities;
 use super::{
     CallContext, CallCost, CallResult, FaultKind, GuestCall, InstanceKey, PluginFault,
     PluginRuntime, Rejection, TxnView,
@@ -31,6 +33,7 @@ pub(crate) struct Called {
     pub(crate) result: CallResult,
     pub(crate) cost: CallCost,
     pub(crate) host_calls: u32,
+    pub(crate) budget: BudgetAnswers,
     /// See [`TxnView::wrote`].
     pub(crate) wrote: bool,
     /// The lines that the recipe has logged.
@@ -45,6 +48,16 @@ impl Call<'_> {
     /// Calls the recipe. A call whose writes do not fit into the transaction is a fault.
     pub(crate) fn make(
         self,
+        builder: TransactionBuilder,
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Called) {
+        self.make_like(BudgetAnswers::default(), builder, plugins)
+    }
+
+    /// Does the same for a candidate, which gets the answers of the call that it is compared with.
+    pub(crate) fn make_like(
+        self,
+        model: BudgetAnswers,
         builder: TransactionBuilder,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Called) {
@@ -68,11 +81,13 @@ impl Call<'_> {
         // Another call of this transaction can have completed waits, when a mount is changed.
         let ended_before = builder.written().1.len();
         let sessions = Sessions::new(builder.view(), &self, scope.root.clone());
-        let view = TxnView::new(builder, scope, sessions);
+        let mut view = TxnView::new(builder, scope, sessions, Capabilities::new(&self));
+        view.set_budget(Budget::new(self.function.is_migration(), model));
         let (view, result) = plugins.call(key, &mount.config, self.function, view);
         let (wrote, host_calls) = (view.wrote(), view.host_calls());
         let ended_waits = view.written().1.len() > ended_before;
         let dropped_lines = view.dropped_lines();
+        let budget = view.budget_answers();
         let (builder, lines, seen) = view.into_parts();
         let fault = |kind, message| Err(PluginFault { kind, message });
         let result = match result {
@@ -87,6 +102,7 @@ impl Call<'_> {
             result,
             cost: plugins.last_call(),
             host_calls,
+            budget,
             wrote,
             lines,
             dropped_lines,

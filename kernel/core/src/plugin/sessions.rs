@@ -13,6 +13,7 @@ use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{MountId, NodePath, SessionId};
 
 use super::{Call, GuestCall};
+use crate::access::capabilities::Allowed;
 use crate::access::{identity_of, rights_of};
 use crate::state::{Key, PathKey, View};
 
@@ -40,6 +41,8 @@ impl Caller {
 pub(crate) struct RecordedCallers {
     pub(crate) has_document: bool,
     pub(crate) by_session: BTreeMap<SessionId, Caller>,
+    /// The mount's capabilities, as the document has limited them.
+    pub(crate) allowed: Vec<Allowed>,
 }
 
 impl Call<'_> {
@@ -64,7 +67,7 @@ pub(super) struct Sessions {
     /// See [`Call::subject`].
     subject: Option<SessionId>,
     /// The sessions whose nodes or waits the call has ended. A lock does that before its grant.
-    dismissed: BTreeSet<SessionId>,
+    pub(super) dismissed: BTreeSet<SessionId>,
     /// The sessions that the recipe has seen, and that a recording would otherwise lack.
     seen: RefCell<BTreeSet<SessionId>>,
 }

@@ -1,5 +1,8 @@
 //! The access of a recipe to its transaction.
 
+pub(super) mod capabilities;
+
+use core::cell::RefCell;
 use std::collections::BTreeSet;
 
 use folkmoot_proto::batch::Completion;
@@ -10,12 +13,14 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{ErrorKind, LogTime, MountId, NodePath, SessionId, Ticket, Zxid, released};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::capabilities::Capabilities;
+use super::budget::{Budget, BudgetAnswers, Spent};
 use super::sessions::Sessions;
 use super::{CallContext, Rejection};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
-use crate::transaction::TransactionBuilder;
 use crate::transaction::tree;
+use crate::transaction::{Mark, TransactionBuilder};
 
 /// The largest number of names that [`TxnView::children`] returns.
 pub const CHILDREN_MAX: u32 = 1000;
@@ -36,11 +41,24 @@ struct TxnViewInner {
     builder: TransactionBuilder,
     scope: Scope,
     sessions: Sessions,
+    capabilities: Capabilities,
     randoms: u64,
     log: Vec<String>,
     dropped_lines: u32,
     wrote: bool,
     host_calls: u32,
+    budget: RefCell<Budget>,
+}
+
+/// A point in a call, to which everything that the call does can be undone.
+pub(super) struct ViewMark {
+    transaction: Mark,
+    dismissed: BTreeSet<SessionId>,
+    randoms: u64,
+    lines: usize,
+    dropped_lines: u32,
+    wrote: bool,
+    budget: Budget,
 }
 
 /// The parameters of a view.
@@ -55,16 +73,23 @@ pub(super) struct Scope {
 }
 
 impl TxnView {
-    pub(super) fn new(builder: TransactionBuilder, scope: Scope, sessions: Sessions) -> Self {
+    pub(super) fn new(
+        builder: TransactionBuilder,
+        scope: Scope,
+        sessions: Sessions,
+        capabilities: Capabilities,
+    ) -> Self {
         Self(Box::new(TxnViewInner {
             builder,
             scope,
             sessions,
+            capabilities,
             randoms: 0,
             log: Vec::new(),
             dropped_lines: 0,
             wrote: false,
             host_calls: 0,
+            budget: RefCell::default(),
         }))
     }
 
@@ -102,13 +127,53 @@ impl TxnView {
     /// Makes a call and undoes all of its effects, so that the real call can follow. A runtime can
     /// use this to check that a warm instance behaves like a new one (rule R14).
     pub fn dry_run<R>(&mut self, call: impl FnOnce(&mut Self) -> R) -> R {
-        let mark = self.0.builder.mark();
-        let (randoms, lines, wrote) = (self.0.randoms, self.0.log.len(), self.0.wrote);
+        let mark = self.mark();
         let result = call(self);
-        self.0.builder.roll_back(mark);
-        self.0.log.truncate(lines);
-        (self.0.randoms, self.0.wrote) = (randoms, wrote);
+        self.undo(mark);
         result
+    }
+
+    pub(super) fn mark(&mut self) -> ViewMark {
+        ViewMark {
+            transaction: self.0.builder.mark(),
+            dismissed: self.0.sessions.dismissed.clone(),
+            randoms: self.0.randoms,
+            lines: self.0.log.len(),
+            dropped_lines: self.0.dropped_lines,
+            wrote: self.0.wrote,
+            budget: self.0.budget.get_mut().clone(),
+        }
+    }
+
+    pub(super) fn undo(&mut self, mark: ViewMark) {
+        self.0.builder.roll_back(mark.transaction);
+        self.0.sessions.dismissed = mark.dismissed;
+        self.0.randoms = mark.randoms;
+        self.0.log.truncate(mark.lines);
+        self.0.dropped_lines = mark.dropped_lines;
+        self.0.wrote = mark.wrote;
+        self.set_budget(mark.budget);
+    }
+
+    pub(super) fn set_budget(&mut self, budget: Budget) {
+        *self.0.budget.get_mut() = budget;
+    }
+
+    pub(super) fn budget_answers(&self) -> BudgetAnswers {
+        self.0.budget.borrow().answers()
+    }
+
+    /// Returns whether a call that has `spent` this much should leave further work to a timer.
+    #[must_use]
+    pub fn is_low(&self, spent: Spent) -> bool {
+        self.0.budget.borrow_mut().is_low(spent, &self.0.builder)
+    }
+
+    /// Returns the remaining fuel that the guest gets to see. This differs from the `actual` one only
+    /// for the candidate of a comparison.
+    #[must_use]
+    pub fn fuel_left(&self, actual: u64) -> u64 {
+        self.0.budget.borrow_mut().fuel_left(actual)
     }
 
     /// Returns the value and the stat of a node.

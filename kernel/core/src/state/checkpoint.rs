@@ -66,6 +66,8 @@ pub(crate) const LEVEL_OF_UNMOUNTED: u32 = 4;
 pub const LEVEL_OF_CLUSTER_RECORD: u32 = 4;
 /// The feature level from which heartbeats over HTTP can say what their client has seen (rule R58).
 pub(crate) const LEVEL_OF_SEEN: u32 = 4;
+/// The feature level that adds the capabilities of mounts, and the event about changes outside.
+pub(crate) const LEVEL_OF_CAPABILITIES: u32 = 5;
 
 impl State {
     /// Returns the state's position and hash.

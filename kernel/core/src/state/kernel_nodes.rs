@@ -9,6 +9,7 @@ mod list;
 mod node;
 
 use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::capability::CAPABILITIES;
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::{GROUPS, GroupConfig};
@@ -120,6 +121,9 @@ pub fn bad_settings(view: &impl View) -> Vec<BadNode> {
     }
     for digest in view.children(PLUGINS, None, usize::MAX) {
         found.extend(installations(digest).read(view).err());
+    }
+    for id in view.children(CAPABILITIES, None, usize::MAX) {
+        found.extend(capabilities(id).read(view).err());
     }
     found
 }

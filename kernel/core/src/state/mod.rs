@@ -40,12 +40,12 @@ pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
 pub use checkpoint::LEVEL_OF_CLUSTER_RECORD;
 pub(crate) use checkpoint::{
-    LEVEL_OF_ACCESS, LEVEL_OF_AUDITED_RIGHTS, LEVEL_OF_CEILINGS, LEVEL_OF_FAILURES,
-    LEVEL_OF_GATEWAY_NAMES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_HIDDEN_MAPS, LEVEL_OF_IMPORT_RECORDS,
-    LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MOVE_REASONS, LEVEL_OF_NODE_WRITES,
-    LEVEL_OF_PLUGIN_HISTORY, LEVEL_OF_PLUGIN_LOGS, LEVEL_OF_RANGES, LEVEL_OF_REMOVALS,
-    LEVEL_OF_REPLICA_STATES, LEVEL_OF_REVOCATIONS, LEVEL_OF_SAMPLES, LEVEL_OF_SEEN,
-    LEVEL_OF_SHARING, LEVEL_OF_SUSPENSIONS, LEVEL_OF_TRANSFERS, LEVEL_OF_UNMOUNTED,
+    LEVEL_OF_ACCESS, LEVEL_OF_AUDITED_RIGHTS, LEVEL_OF_CAPABILITIES, LEVEL_OF_CEILINGS,
+    LEVEL_OF_FAILURES, LEVEL_OF_GATEWAY_NAMES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_HIDDEN_MAPS,
+    LEVEL_OF_IMPORT_RECORDS, LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MOVE_REASONS,
+    LEVEL_OF_NODE_WRITES, LEVEL_OF_PLUGIN_HISTORY, LEVEL_OF_PLUGIN_LOGS, LEVEL_OF_RANGES,
+    LEVEL_OF_REMOVALS, LEVEL_OF_REPLICA_STATES, LEVEL_OF_REVOCATIONS, LEVEL_OF_SAMPLES,
+    LEVEL_OF_SEEN, LEVEL_OF_SHARING, LEVEL_OF_SUSPENSIONS, LEVEL_OF_TRANSFERS, LEVEL_OF_UNMOUNTED,
 };
 pub use committed::{Position, State};
 pub use delta::{Delta, UnsortedDelta};
@@ -59,7 +59,8 @@ pub(crate) use recorded::{decode_recorded, encode_recorded};
 pub use recount::Miscount;
 pub(crate) use recount::Recount;
 pub use size::copied_bytes;
-pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES, PARTITION_RECORD_BYTES};
+pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES, PARTITION_RECORD_BYTES, record_bytes};
+pub(crate) use speculative::Records;
 pub use speculative::{Savepoint, Speculative};
 pub use value::{
     Component, Counters, Directory, EventQueue, Mount, Node, NodeFixed, NodeRecord, SealedUpload,

@@ -400,7 +400,7 @@ pub fn event_bytes(event: &MountEvent) -> u64 {
         }
         MountEvent::WaitEnded { memo, .. } => memo.len(),
         MountEvent::Timer { name, payload, .. } => name.len() + payload.len(),
-        MountEvent::Resync | MountEvent::ConfigurationChanged => 0,
+        MountEvent::Resync | MountEvent::ConfigurationChanged | MountEvent::OutsideChanged => 0,
     };
     bytes as u64
 }

@@ -20,14 +20,14 @@ use crate::fairness::share;
 use crate::mutation::planted::{self, Site};
 use crate::mutation::{self, Mutation};
 use crate::state::{
-    Loan, Savepoint, Space, Speculative, Stamp, View, Wait, event_bytes, reply_bytes,
+    Loan, Node, Records, Savepoint, Space, Speculative, Stamp, View, Wait, event_bytes, reply_bytes,
 };
 
 /// Upper bound of the tag, lengths and numbers of an encoded effect or completion.
 const ENVELOPE_BYTES: usize = 48;
 /// Maximum size of a wait's memo, so that all waits of a session can end in one transaction (rule
 /// R32).
-const MEMO_BYTES_MAX: usize = 1024;
+pub const MEMO_BYTES_MAX: usize = 1024;
 /// Maximum size of the memo of a kernel wait: a policy's configuration and a group. It can be
 /// larger, because no plugin event repeats it.
 const KERNEL_MEMO_BYTES_MAX: usize = POLICY_CONFIG_BYTES_MAX + 1024;
@@ -149,6 +149,47 @@ impl TransactionBuilder {
         self.completions.truncate(mark.completions);
         self.bytes = mark.bytes;
         self.overflowed = false;
+    }
+
+    /// Runs `other` on the transaction as it was at `mark`, and then restores all later effects.
+    /// `other` must leave none of its own.
+    pub(crate) fn as_before<R>(
+        mut self,
+        mark: Mark,
+        other: impl FnOnce(Self) -> (Self, R),
+    ) -> (Self, R) {
+        let length = mark.effects + mark.completions;
+        let effects = self.effects.split_off(mark.effects);
+        let completions = self.completions.split_off(mark.completions);
+        let (bytes, overflowed) = (self.bytes, self.overflowed);
+        self.roll_back(mark);
+        let (mut builder, result) = other(self);
+        assert_eq!(builder.len(), length, "the other work has left effects");
+        for effect in &effects {
+            let applied = builder.speculative.apply_effect(builder.stamp, effect);
+            assert!(applied.is_ok(), "cannot restore {effect:?}: {applied:?}");
+        }
+        builder.effects.extend(effects);
+        builder.completions.extend(completions);
+        builder.bytes = bytes;
+        builder.overflowed = overflowed;
+        (builder, result)
+    }
+
+    /// Returns the nodes that were written since the mark, as they were at that point.
+    pub(crate) fn nodes_at(&self, mark: &Mark) -> BTreeMap<&str, Option<Node<'_>>> {
+        self.speculative.nodes_at(&mark.savepoint)
+    }
+
+    /// Returns the records that were written since the mark.
+    pub(crate) fn records_since(&self, mark: &Mark) -> Records {
+        self.speculative.records_since(&mark.savepoint)
+    }
+
+    /// Gives records these values, without effects. The caller must roll back to an earlier mark.
+    pub(crate) fn assume(&mut self, records: Records) {
+        let assumed = self.speculative.assume(self.stamp, records);
+        assert!(assumed.is_ok(), "cannot assume records: {assumed:?}");
     }
 
     /// Returns whether an effect did not fit, so that the transaction is incomplete.
@@ -459,6 +500,7 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::NameComponent { .. }
         | Effect::MoveUpload { .. }
         | Effect::ExplainMoves { .. }
+        | Effect::ExplainRevocation { .. }
         | Effect::LoseData { .. } => compact_bytes(effect),
         Effect::CreateMap { record, layout } => compact_bytes(record) + compact_bytes(layout),
         Effect::ReserveMap { hidden } => compact_bytes(hidden),

@@ -9,6 +9,7 @@
 //! - [`group_pool`]: the creation and the removal of groups.
 //! - `kernel_nodes`: the writes of the kernel's JSON nodes, and the deletion of a bad one.
 //! - [`succession`]: the recipes that can take over a mount.
+//! - [`capabilities`]: what an operator allows the recipe of a mount.
 //! - `ttl`: writes with a time to live.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
 //! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree. [`import`]: copies of its nodes.
@@ -19,6 +20,7 @@ pub(crate) mod access;
 pub(crate) mod below_mounts;
 mod bounds;
 mod builder;
+pub(crate) mod capabilities;
 pub(crate) mod cluster;
 mod component_names;
 pub(crate) mod component_pool;
@@ -43,4 +45,5 @@ pub(crate) mod tree;
 mod ttl;
 pub(crate) mod zookeeper;
 
-pub(crate) use self::builder::{KERNEL_MOUNT, TransactionBuilder};
+pub use self::builder::MEMO_BYTES_MAX;
+pub(crate) use self::builder::{KERNEL_MOUNT, Mark, TransactionBuilder};

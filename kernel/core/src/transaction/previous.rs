@@ -5,8 +5,8 @@ use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::plugin_history::{PREVIOUS, PluginUser, PreviousPlugin};
 use folkmoot_proto::reply::Refusal;
 
-use super::TransactionBuilder;
 use super::tree::{delete_unchecked, put};
+use super::{TransactionBuilder, capabilities};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes;
 use crate::state::{LEVEL_OF_PLUGIN_HISTORY, Mount, View};
@@ -20,7 +20,29 @@ pub(crate) fn remember_mount(
         return Ok(());
     };
     let change = [present, next].map(|it| PreviousPlugin::new(it.digest, &it.config));
-    remember(builder, PluginUser::Mount(next.id), change)
+    let has_other_change = capabilities::have_changed(builder, next.id);
+    remember(
+        builder,
+        PluginUser::Mount(next.id),
+        change,
+        has_other_change,
+    )
+}
+
+/// Returns whether these are the previous plugin and configuration of the mount at `path`. No configuration
+/// stands for the present one.
+pub(crate) fn restores(
+    view: &impl View,
+    path: &str,
+    digest: Digest,
+    config: Option<&[u8]>,
+) -> bool {
+    view.mount_at(path).is_some_and(|mount| {
+        let record = view.node(&PluginUser::Mount(mount.id).previous_path());
+        let record = record.filter(|it| PreviousPlugin::digest_in(it.data) == Some(digest));
+        let config = config.unwrap_or(&mount.config);
+        record.is_some_and(|it| PreviousPlugin::decode(it.data).configuration == config)
+    })
 }
 
 /// Records the policy that a map or a detector replaces.
@@ -34,15 +56,19 @@ pub(crate) fn remember_policy(
         builder,
         user,
         [present, next].map(PreviousPlugin::from_policy),
+        false,
     )
 }
 
+/// Records `present`, unless the request changes nothing, not even the capabilities of a mount.
 fn remember(
     builder: &mut TransactionBuilder,
     user: PluginUser<'_>,
     [present, next]: [PreviousPlugin; 2],
+    has_other_change: bool,
 ) -> Result<(), Refusal> {
-    let is_repeated = present == next && !mutation::is_on(Mutation::RepeatErasesPrevious);
+    let is_repeated =
+        present == next && !has_other_change && !mutation::is_on(Mutation::RepeatErasesPrevious);
     if is_repeated || builder.view().feature_level() < LEVEL_OF_PLUGIN_HISTORY {
         return Ok(());
     }

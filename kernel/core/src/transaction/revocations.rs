@@ -1,4 +1,4 @@
-//! Operators take grants away and end sessions (rule R49).
+//! Operators and recipes take grants away, and operators end sessions (rule R49).
 //!
 //! A revocation deletes nothing. It notifies the holder, and later keeps the leader from accepting
 //! the holder's heartbeats. So the grant ends in one of the two ways that are safe for every client:
@@ -15,7 +15,7 @@ use super::tree::{check_guards, check_value, delete_unchecked, put, writable};
 use super::{TransactionBuilder, below_mounts};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::{self, BadNode};
-use crate::state::{LEVEL_OF_REVOCATIONS, State, View};
+use crate::state::{LEVEL_OF_REVOCATIONS, Session, State, View};
 
 /// Returns the reply that names the session which an operation concerns.
 fn concerning(session: SessionId) -> Outcome {
@@ -27,16 +27,7 @@ pub(crate) fn revoke(
     builder: &mut TransactionBuilder,
     Revoke { path, token }: Revoke,
 ) -> Result<Outcome, Refusal> {
-    writable(&path)?;
-    let guard = Guard { path, token };
-    check_guards(builder, core::slice::from_ref(&guard))?;
-    let path = guard.path;
-    below_mounts::check_not_waiting(builder.view(), &path)?;
-    let node = builder.view().node(&path);
-    let owner = node.and_then(|node| node.stat.ephemeral_owner);
-    let Some(holder) = owner.and_then(|owner| builder.view().session(owner)) else {
-        return Err(KernelRefusal::NotAGrant { path }.into());
-    };
+    let holder = holder(builder, &path, token)?;
     let session = holder.id;
     let due = builder.clock().plus_millis(u64::from(holder.timeout_ms));
     let mut revocations = read_demands(builder.view(), session)?;
@@ -46,6 +37,25 @@ pub(crate) fn revoke(
         store(builder, session, &revocations)?;
     }
     Ok(concerning(session))
+}
+
+/// Returns the holder of a grant. The node of a waiting request is no grant.
+pub(crate) fn holder<'a>(
+    builder: &'a TransactionBuilder,
+    path: &str,
+    token: Zxid,
+) -> Result<&'a Session, Refusal> {
+    writable(path)?;
+    let guard = Guard {
+        path: path.to_owned(),
+        token,
+    };
+    check_guards(builder, core::slice::from_ref(&guard))?;
+    below_mounts::check_not_waiting(builder.view(), path)?;
+    let node = builder.view().node(path);
+    let owner = node.and_then(|node| node.stat.ephemeral_owner);
+    let holder = owner.and_then(|owner| builder.view().session(owner));
+    holder.ok_or_else(|| KernelRefusal::NotAGrant { path: guard.path }.into())
 }
 
 pub(crate) fn expire(

@@ -64,6 +64,8 @@ pub enum Work {
     /// The comparisons of plugins.
     Inspection,
     Suspensions,
+    /// The events about changes outside mounts.
+    OutsideChanges,
 }
 
 impl Work {

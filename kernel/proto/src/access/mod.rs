@@ -9,6 +9,7 @@ mod difference;
 mod document;
 mod dry_run;
 mod gateway;
+mod mount_team;
 mod patterns;
 mod revocations;
 mod rights;

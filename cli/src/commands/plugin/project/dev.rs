@@ -15,6 +15,7 @@ use super::sources::Sources;
 use crate::args::{self, Global};
 use crate::commands::partition;
 use crate::commands::server::dev;
+use crate::components::capabilities::Amendment;
 use crate::components::mounting::Place;
 use crate::components::{latest, with_digest};
 use crate::connect::{self, Interrupts, with_session_of};
@@ -31,6 +32,8 @@ pub(crate) struct Dev {
     /// Configuration of the plugin. [default: that of the existing mount, or empty]
     #[arg(long, value_parser = args::plugin_text)]
     config: Option<String>,
+    #[command(flatten)]
+    capabilities: Amendment,
     #[command(flatten, next_help_heading = "Options of the server, if none runs")]
     server: dev::Dev,
 }
@@ -183,7 +186,15 @@ async fn mount(session: &Session, plugin: &PluginInfo, arguments: &Dev) -> Resul
     };
     let place = Place::read(session, &path).await?;
     let config = arguments.config.clone();
-    place.mount(session, plugin.digest, config, false).await?;
+    place
+        .mount(
+            session,
+            plugin.digest,
+            config,
+            &arguments.capabilities,
+            false,
+        )
+        .await?;
     Ok(format!(
         "is mounted at {path}: call it with `folkmoot call {path} OPERATION ARGUMENTS`"
     ))

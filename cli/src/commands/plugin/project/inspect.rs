@@ -21,6 +21,8 @@ struct Inspected<'a> {
     state_version: Option<u64>,
     migrates_back_to: Option<u64>,
     succeeds: &'a [Value],
+    /// Those that the recipe declares.
+    capabilities: &'a [Value],
     configuration: Option<&'a Value>,
     operations: &'a [Value],
     imports: Vec<&'a str>,
@@ -42,6 +44,7 @@ pub(super) fn run(file: &Path, out: Output) -> Result<(), Failure> {
         state_version: (manifest.world == World::Recipe).then_some(manifest.state_version),
         migrates_back_to: number("migrates_back_to"),
         succeeds: list(&described, "succeeds"),
+        capabilities: list(&described, "capabilities"),
         configuration: described.get("configuration"),
         operations: list(&described, "operations"),
         imports: examine::imports(&component.bytes).map_err(|error| component.refused(error))?,
@@ -59,6 +62,7 @@ impl Inspected<'_> {
         lines.extend(rows("state version", self.state_version));
         lines.extend(rows("migrates back to", self.migrates_back_to));
         lines.extend(rows("succeeds", texts(self.succeeds)));
+        lines.extend(rows("capabilities", texts(self.capabilities)));
         lines.extend(rows("configuration", self.configuration.map(shape)));
         lines.extend(rows("feature level", [self.needs_feature_level]));
         lines.extend(rows("imports", &self.imports));

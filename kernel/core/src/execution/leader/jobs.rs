@@ -8,6 +8,7 @@ pub(super) mod due;
 pub(super) mod hidden_maps;
 mod inspection;
 mod node_expiry;
+mod outside_changes;
 mod partitions;
 mod policy_requests;
 mod questions;
@@ -119,6 +120,7 @@ jobs! {
     pub(super) shadow: crate::inspection::Shadow,
     recording_reads: inspection::RecordingReads,
     questions: questions::PolicyQuestions,
+    pub(super) outside_changes: outside_changes::OutsideChanges,
     calls: calls::RequestsAndEvents,
     clock: clock::ClockRecord,
 }

@@ -1,6 +1,6 @@
 //! The actions that a testbed leaves to the test: questions to policies, and reports of bugs.
 
-use folkmoot_proto::ServerId;
+use folkmoot_proto::{ServerId, SessionId};
 
 use super::{Plugins, Testbed};
 use crate::execution::{Bug, ExecutionAction};
@@ -20,6 +20,22 @@ impl<P: Plugins> Testbed<P> {
     pub fn answer(&mut self, at: ServerId, id: PolicyCallId, answer: PolicyAnswer) {
         let now = self.now();
         self.server(at).execution.handle_policy(now, id, answer);
+    }
+
+    /// Has an idle leader mark the member of a group as suspect, or remove the mark, as it does for a
+    /// failure detector. The mark stays as long as no detector is chosen and the leader does not change.
+    pub fn mark_suspect(
+        &mut self,
+        at: ServerId,
+        member: (&str, &str),
+        session: SessionId,
+        suspect: bool,
+    ) {
+        let execution = &mut self.server(at).execution;
+        let Some(leader) = &mut execution.leader else {
+            panic!("server {at} does not lead");
+        };
+        leader.mark_suspect(&mut execution.cx, member, session, suspect);
     }
 
     /// Takes the bugs that the servers have reported.

@@ -216,6 +216,14 @@ impl<P: Plugins> Testbed<P> {
         self.now = self.now.plus_millis(millis);
     }
 
+    /// Lets the wall clock jump to this time. The other clock stays.
+    pub fn set_wall_time(&mut self, wall: WallTime) {
+        self.start = Now {
+            tick: self.now,
+            wall,
+        };
+    }
+
     /// Lets time pass, in steps that are too short to look like a stall.
     pub fn pass_ms(&mut self, millis: u64) {
         let end = self.now.plus_millis(millis);

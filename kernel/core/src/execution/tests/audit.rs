@@ -32,7 +32,7 @@ fn text(cluster: &Cluster) -> String {
     String::from_utf8(out).unwrap()
 }
 
-fn lines(cluster: &Cluster) -> Vec<Line> {
+pub(super) fn lines(cluster: &Cluster) -> Vec<Line> {
     let decode = |line| serde_json::from_str(line).unwrap();
     text(cluster).lines().map(decode).collect()
 }

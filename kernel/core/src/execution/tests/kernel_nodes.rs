@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use folkmoot_proto::capability::MountCapabilities;
 use folkmoot_proto::group::GroupConfig;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::partition::{self, OnLoss};
 use folkmoot_proto::plugin_history::{PluginUser, installations_path};
-use folkmoot_proto::{Digest, SessionId, cluster, detector, group, limits, session};
+use folkmoot_proto::{Digest, MountId, SessionId, cluster, detector, group, limits, session};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -182,6 +183,12 @@ fn pin_others(pins: &mut Pins) {
         "/folkmoot/unmounted/ab",
         4,
         r#"{"name":"lock","state_version":1}"#,
+    );
+    pins.pin(
+        &nodes::capabilities(7),
+        &MountCapabilities::path(MountId(7)),
+        5,
+        r#"{"allowed":["revoke","clock","read:/a","group:g"],"previous":["clock"],"for_team":true}"#,
     );
     let choice = format!(r#"{{"digest":"{digest}","configuration":"c"}}"#);
     pins.pin(

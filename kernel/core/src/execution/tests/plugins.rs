@@ -11,7 +11,7 @@ use crate::plugin::{
     PluginRuntime, Rejection, TxnView,
 };
 
-/// Runs the recipes. The bytes of a component are the name of its recipe: `lock`, `census`, `probe`,
+/// Runs the recipes. The bytes of a component are the name of its recipe: `lock`, `census`, `paced`, `probe`,
 /// `tally`, `memory` or `hostile`, the last three with a state version such as `-2`.
 #[derive(Default)]
 pub struct TestPlugins {
@@ -56,6 +56,10 @@ impl PluginRuntime for TestPlugins {
         }
         let result = match self.kinds[&key.digest].as_str() {
             "lock" => lock(&mut view, call),
+            "paced" => super::budgets::paced(&view, &call, self.micros),
+            name if name.starts_with("capable") => {
+                super::capabilities::capable(name, &mut view, call)
+            }
             "probe" => super::plugin_rights::probe(&mut view, call),
             "census" => super::recordings::census(&mut view, config, call),
             name if name.starts_with("tally") => super::migrations::tally(name, &mut view, call),
@@ -73,6 +77,7 @@ impl PluginRuntime for TestPlugins {
             nanos: self.micros * 1000,
             cpu_nanos: self.micros * 1000,
             fuel: 7,
+            is_interpreted: false,
         }
     }
 

@@ -403,10 +403,10 @@ fn an_interrupted_recording_is_valid_up_to_its_last_item() {
     let error = replay_with(&damaged, "memory");
     assert_matches!(error, Err(BadRecording::Damaged { .. }));
     let mut later = recording;
-    later[19] += 1;
+    later[19] = 4;
     assert_eq!(
         replay_with(&later, "memory"),
-        Err(BadRecording::Format { has: 3 })
+        Err(BadRecording::Format { has: 4 })
     );
 }
 

@@ -214,6 +214,7 @@ fn apply_strictly<S: Store>(
         | Effect::ExplainExpiry { .. }
         | Effect::ExplainRefusal { .. }
         | Effect::ExplainMoves { .. }
+        | Effect::ExplainRevocation { .. }
         | Effect::LoseData { .. } => Ok(()),
         Effect::BeginSessionEnd { session, end } => sessions::begin_end(store, *session, *end),
     }

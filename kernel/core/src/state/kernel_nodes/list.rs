@@ -4,6 +4,7 @@
 use core::fmt::Display;
 use std::collections::BTreeMap;
 
+use folkmoot_proto::capability::MountCapabilities;
 use folkmoot_proto::cluster::ClusterRecord;
 use folkmoot_proto::group::{GroupConfig, MemberRecord, MemberSpec};
 use folkmoot_proto::import::{Record, Transfer};
@@ -20,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use super::node::Repair::{Delete, Derived, Needless, Replace};
 use super::node::{KernelNode, Kind};
 use crate::state::checkpoint::{
-    LEVEL_OF_CLUSTER_RECORD, LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_IMPORT_RECORDS,
-    LEVEL_OF_PLUGIN_HISTORY, LEVEL_OF_RANGES, LEVEL_OF_REPLICA_STATES, LEVEL_OF_REVOCATIONS,
-    LEVEL_OF_SUSPENSIONS, LEVEL_OF_TRANSFERS, LEVEL_OF_UNMOUNTED,
+    LEVEL_OF_CAPABILITIES, LEVEL_OF_CLUSTER_RECORD, LEVEL_OF_FAILURES, LEVEL_OF_GROUP_CHANGES,
+    LEVEL_OF_IMPORT_RECORDS, LEVEL_OF_PLUGIN_HISTORY, LEVEL_OF_RANGES, LEVEL_OF_REPLICA_STATES,
+    LEVEL_OF_REVOCATIONS, LEVEL_OF_SUSPENSIONS, LEVEL_OF_TRANSFERS, LEVEL_OF_UNMOUNTED,
 };
 
 /// The zxid and the time at which a subtree was closed. The time tells clusters apart.
@@ -79,6 +80,7 @@ kernel_nodes! {
         Replace("wait for the session to expire, which ends all its grants");
 
     mount(id): IgnoredAny = "/folkmoot/mounts/{id}", FIRST_FEATURE_LEVEL, Derived;
+    capabilities(id): MountCapabilities = "/folkmoot/capabilities/{id}", LEVEL_OF_CAPABILITIES, Delete;
     component(digest): IgnoredAny = "/folkmoot/plugins/{digest}", FIRST_FEATURE_LEVEL, Derived;
     installations(digest): Installations = "/folkmoot/plugins/{digest}/installations",
         LEVEL_OF_PLUGIN_HISTORY, Delete;

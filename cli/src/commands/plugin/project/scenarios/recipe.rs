@@ -1,20 +1,25 @@
 //! Scenarios of recipes: each line is a call, an event, or gives a session its identity and roles.
 
+mod surroundings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginRuntime, TxnView};
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
+use folkmoot_core::state::View as _;
 use folkmoot_host::{Components, WasmRuntime};
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::released::{Refusal, Reply};
+use folkmoot_proto::replacement::{ChangePlugin, Replacement};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{Digest, Ticket};
 use folkmoot_test_kernel::{Client, PluginHost, Server};
 
 use super::changes::{Plugin, Refused, Replaceable};
 use super::replies::{self, Replies};
+use super::uses::Handler;
 use super::{Stage, first_word};
 use crate::args::duration;
 
@@ -31,6 +36,8 @@ pub(super) struct Calls {
     waits: BTreeMap<Ticket, String>,
     replies: Replies,
     is_mounted: bool,
+    /// The capabilities that lines before the first mount have allowed.
+    early_capabilities: Vec<String>,
 }
 
 /// A session, and the reply to its last call.
@@ -42,10 +49,11 @@ struct Session {
 impl Calls {
     pub(super) fn start(plugin: &Rc<Plugin>) -> Self {
         let components = &plugin.examined.components;
-        let runtime = WasmRuntime::without_clock(Arc::clone(components));
+        let runtime = WasmRuntime::measuring(Arc::clone(components));
         let mut server = Server::start(Box::new(Host {
             components: Arc::clone(components),
             runtime,
+            built: Rc::clone(plugin),
         }));
         Self {
             admin: server.open(),
@@ -56,7 +64,20 @@ impl Calls {
             waits: BTreeMap::new(),
             replies: Replies::default(),
             is_mounted: false,
+            early_capabilities: Vec::new(),
         }
+    }
+
+    /// Returns the result of a session's last call, as far as it has one by now.
+    pub(super) fn reply(&mut self, name: &str) -> Reply {
+        let reply = self.session(name).reply.clone();
+        settled(&self.server, reply)
+    }
+
+    /// Returns the `czxid` of a node below the mount.
+    pub(super) fn czxid(&self, path: &str) -> Option<u64> {
+        let node = self.server.state().node(&format!("{MOUNT}/{path}"))?;
+        Some(node.stat.czxid.0)
     }
 
     /// Makes a call. Its arguments may violate their schema only if the recipe rejects them.
@@ -125,7 +146,8 @@ impl Calls {
                 .advance_millis(duration(time)?.as_millis() as u64),
             _ => {
                 return Err(format!(
-                    "unknown event !{event}: use !close, !wait SECONDS, !configure JSON or !upgrade [FILE]"
+                    "unknown event !{event}: use !close, !wait SECONDS, !configure JSON, !upgrade [FILE], \
+                     !allow, !withdraw, !date, !set, !delete or !member"
                 ));
             }
         }
@@ -148,18 +170,34 @@ impl Replaceable for Calls {
         self.forget_ended_waits();
         let (server, admin) = (&mut self.server, &mut self.admin);
         let component = &plugin.examined.component.bytes;
-        let digest = Digest::sha256(component);
+        let digest = plugin.digest;
         if self.installed.insert(digest) {
             server.install(admin, component).map_err(refused)?;
         }
-        let mounted = server.mount(admin, MOUNT, digest, configuration.as_bytes());
+        let mut replacement = Replacement::new(digest).config(configuration);
+        if !self.is_mounted {
+            replacement = replacement.only_new();
+        }
+        // It checks as much as `mount add`.
+        let change = ChangePlugin::new(MOUNT, replacement)
+            .try_way_back(false)
+            .end_grants(true);
+        let mounted = server.request(admin, Vec::new(), change.into());
         settled(server, mounted).map_err(refused)?;
         (self.plugin, self.is_mounted) = (Rc::clone(plugin), true);
+        for capability in std::mem::take(&mut self.early_capabilities) {
+            let allowed = self.server.allow(&mut self.admin, MOUNT, &capability);
+            allowed.map_err(refused)?;
+        }
         Ok(())
     }
 
     fn expand(&self, json: &str) -> Result<String, String> {
         self.replies.expand(json)
+    }
+
+    fn calls(&mut self) -> Option<&mut Calls> {
+        Some(self)
     }
 }
 
@@ -168,6 +206,9 @@ impl Stage for Calls {
         self.forget_ended_waits();
         if let Some(names) = line.strip_prefix('@') {
             return self.open_as(session, names);
+        }
+        if let Some(result) = self.change_surroundings(line) {
+            return result;
         }
         // Earlier lines can choose the first version, or a configuration that the recipe requires.
         if !self.is_mounted {
@@ -193,8 +234,10 @@ impl Stage for Calls {
     }
 
     fn check(&mut self, session: &str, expected: &str) -> Result<(), String> {
-        let reply = self.session(session).reply.clone();
-        match (replies::name(expected), settled(&self.server, reply)) {
+        if let Some(result) = self.check_revocation(session, expected) {
+            return result;
+        }
+        match (replies::name(expected), self.reply(session)) {
             (Some(name), Ok(Outcome::Invoked(reply))) => {
                 self.replies.keep(name, &reply);
                 Ok(())
@@ -231,7 +274,7 @@ fn settled(server: &Server, reply: Reply) -> Reply {
 }
 
 /// Returns the result of a call: its reply, `waits`, or an error code and its message.
-fn result(reply: Reply) -> (String, String) {
+pub(super) fn result(reply: Reply) -> (String, String) {
     let text = |bytes: &[u8]| (String::from_utf8_lossy(bytes).into_owned(), String::new());
     match reply {
         Ok(Outcome::Invoked(bytes)) => text(&bytes),
@@ -265,6 +308,8 @@ pub(super) fn check(expected: &str, (actual, message): &(String, String)) -> Res
 struct Host {
     components: Arc<Components>,
     runtime: WasmRuntime,
+    /// The project's own component, whose calls are measured.
+    built: Rc<Plugin>,
 }
 
 impl PluginHost for Host {
@@ -296,7 +341,13 @@ impl PluginRuntime for Host {
         call: GuestCall,
         view: TxnView,
     ) -> (TxnView, CallResult) {
-        self.runtime.call(key, config, call, view)
+        let handler = Handler::new(&call);
+        let called = self.runtime.call(key, config, call, view);
+        let uses = self.runtime.take_uses();
+        if key.digest == self.built.digest {
+            self.built.uses.borrow_mut().add(handler, uses);
+        }
+        called
     }
 
     fn discard(&mut self, which: Discard) {

@@ -1,5 +1,6 @@
 //! Asks the failure detectors about silent sessions, and records their suspicions.
 
+use folkmoot_proto::SessionId;
 use folkmoot_proto::entry::Entry;
 
 use super::Job;
@@ -9,7 +10,23 @@ use crate::execution::leader::Leader;
 use crate::execution::leader::executor::LeaderTurn;
 use crate::plugin::PluginRuntime;
 use crate::state::{AppliedTxn, Speculative, State, View};
-use crate::turn::Work;
+use crate::transaction::groups;
+use crate::turn::{Turn, Work};
+
+impl Leader {
+    /// See [`Testbed::mark_suspect`](crate::execution::testbed::Testbed::mark_suspect).
+    pub(in crate::execution) fn mark_suspect(
+        &mut self,
+        cx: &mut Context,
+        member: (&str, &str),
+        session: SessionId,
+        suspect: bool,
+    ) {
+        let why = if suspect { "suspected" } else { "recovered" };
+        self.turn(cx)
+            .transact(|builder| groups::set_suspect(builder, member, session, suspect, why));
+    }
+}
 
 impl Job for Detection {
     const WORK: Option<Work> = Some(Work::FailureDetection);

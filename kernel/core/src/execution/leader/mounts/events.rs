@@ -130,6 +130,7 @@ impl Leader {
         let mut builder = self.turn(cx).begin();
         let mark = builder.mark();
         let debt = Debt::classify(&event);
+        let reaction = self.jobs.outside_changes.reaction_to(mount.id, &event);
         let call = Call {
             term: self.term(),
             mount,
@@ -163,6 +164,9 @@ impl Leader {
                 cx.tick(),
             );
             self.mounts.failing_events.remove(&mount.id);
+            if let Some(depth) = reaction {
+                self.jobs.outside_changes.reacted(mount.id, depth, &builder);
+            }
             return self.turn(cx).commit(builder, None);
         }
         let mut cause = match result {

@@ -124,7 +124,7 @@ impl World {
         let (digest, view) = (self.digest, self.shards.view());
         let operation = match kind.name {
             "cluster" => amend(Amendment::EndWait),
-            "limits" => {
+            "limits" | "capabilities" => {
                 return kernel_nodes::bad_settings(view)
                     .pop()
                     .map(|bad| bad.to_string());
@@ -245,8 +245,15 @@ pub(in crate::execution::tests) fn r76_a_bad_value_of_any_kind_stops_only_what_n
             "{path}"
         );
         let listed = kernel_nodes::bad_settings(world.shards.view()).into_iter();
-        let is_setting =
-            ["cluster", "limits", "sides", "detector", "installations"].contains(&kind.name);
+        let is_setting = [
+            "cluster",
+            "limits",
+            "sides",
+            "detector",
+            "installations",
+            "capabilities",
+        ]
+        .contains(&kind.name);
         assert_eq!(
             Vec::from_iter(listed.map(|bad| bad.path)),
             Vec::from_iter(is_setting.then(|| path.clone()))

@@ -1,0 +1,1 @@
+folkmoot_sdk::export!(folkmoot_hostile::gate::Gate);
