@@ -1,72 +1,44 @@
 // The recipe of `src/lib.rs`, in JavaScript. Copy it into a project of `folkmoot plugin new`.
 
-import { hasRole, identity } from 'folkmoot:access/callers@0.1.0';
-import * as tree from 'folkmoot:plugin/tree@0.1.0';
+import { callers, operation, recipe, Rejection, s } from '@folkmoot/sdk';
 
+/** The node with the identity whose proposal waits for its approval. */
 const PROPOSER = 'proposer';
 
-export const guest = {
-  describe() {
-    return JSON.stringify({
-      name: 'four-eyes',
-      version: '0.1.0',
-      state_version: 1,
-      operations: [{ name: 'propose' }, { name: 'approve' }],
-    });
+export default recipe({
+  name: 'four-eyes',
+  version: '0.1.0',
+  operations: {
+    propose: operation({
+      summary: 'Makes a proposal, and replies with the caller.',
+      replies: s.string(),
+      rejects: ['pending'],
+      run(cx) {
+        if (cx.tree.exists(PROPOSER)) {
+          throw new Rejection('pending', 'another proposal waits for its approval');
+        }
+        const identity = callers.identity(cx.caller) ?? '';
+        cx.tree.create(PROPOSER, identity);
+        return identity;
+      },
+    }),
+
+    approve: operation({
+      summary: 'Approves it, and replies with the proposer.',
+      replies: s.string(),
+      rejects: ['no-approver', 'no-proposal'],
+      run(cx) {
+        const identity = callers.identity(cx.caller);
+        if (!callers.hasRole(cx.caller, 'approver')) {
+          throw new Rejection('no-approver', `${identity} needs the role approver`);
+        }
+        const proposer = cx.tree.node(PROPOSER)?.text();
+        if (proposer === undefined || proposer === identity) {
+          throw new Rejection('no-proposal', 'nobody else has made a proposal');
+        }
+        cx.tree.delete(PROPOSER);
+        return proposer;
+      },
+    }),
   },
-
-  configure() {},
-
-  /**
-   * @param {import('folkmoot:plugin/guest@0.1.0').Context} context
-   * @param {string} operation
-   * @returns {import('folkmoot:plugin/guest@0.1.0').Outcome}
-   */
-  invoke({ session }, operation) {
-    const caller = session && identity(session);
-    if (!session || !caller) {
-      throw rejection('no-caller', 'the caller is unknown');
-    }
-    const proposer = tree.statOf(PROPOSER) ? decode(tree.get(PROPOSER).data) : null;
-    if (operation === 'propose') {
-      if (proposer) {
-        throw rejection('pending', 'another proposal waits for its approval');
-      }
-      tree.create(PROPOSER, encode(caller));
-      return { tag: 'reply', val: encode(JSON.stringify(caller)) };
-    }
-    if (operation !== 'approve') {
-      throw rejection('unknown-operation', `unknown operation ${operation}`);
-    }
-    if (!hasRole(session, 'approver')) {
-      throw rejection('no-approver', `${caller} needs the role approver`);
-    }
-    if (!proposer || proposer === caller) {
-      throw rejection('no-proposal', 'nobody else has made a proposal');
-    }
-    tree.delete(PROPOSER, undefined);
-    return { tag: 'reply', val: encode(JSON.stringify(proposer)) };
-  },
-
-  onEvent() {},
-
-  migrate() {},
-};
-
-/**
- * @param {string} code
- * @param {string} message
- */
-function rejection(code, message) {
-  return { code, message, details: [] };
-}
-
-/** @param {Uint8Array} bytes */
-function decode(bytes) {
-  return decodeURIComponent(escape(String.fromCharCode(...bytes)));
-}
-
-/** @param {string} text */
-function encode(text) {
-  return Uint8Array.from(unescape(encodeURIComponent(text)), (char) => char.charCodeAt(0));
-}
+});

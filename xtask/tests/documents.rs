@@ -116,3 +116,20 @@ fn rust_examples_in_documents_are_excerpts_of_source_files() {
     assert!(checked > 10, "only {checked} examples");
     assert_none(&unknown);
 }
+
+/// `.ci/check-typescript` checks the types of these files.
+#[test]
+fn typescript_examples_in_documents_are_excerpts_of_source_files() {
+    let sources = files("", ".ts");
+    let sources: Vec<_> = sources.iter().map(|(_, text)| normalised(text)).collect();
+    let mut unknown = Vec::new();
+    for (document, text) in files("", ".md") {
+        for example in text.split("```ts\n").skip(1) {
+            let example = normalised(example.split("```").next().unwrap_or_default());
+            if !sources.iter().any(|source| source.contains(&example)) {
+                unknown.push(format!("{document}:\n{example}"));
+            }
+        }
+    }
+    assert_none(&unknown);
+}

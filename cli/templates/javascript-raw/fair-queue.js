@@ -4,6 +4,8 @@
 // `settle` after it has released something, and `onEvent` for every event. It keeps each grant in an
 // ephemeral node that is named `NAME` or `NAME#NUMBER`, so that the end of its session serves that queue.
 
+/* global atob, btoa */
+
 import { follow } from 'folkmoot:plugin/sessions@0.1.0';
 import * as timers from 'folkmoot:plugin/timers@0.1.0';
 import * as tree from 'folkmoot:plugin/tree@0.1.0';
@@ -12,8 +14,11 @@ import { complete, isWaiting } from 'folkmoot:plugin/waits@0.1.0';
 const QUEUE = 'queue';
 // The timers that continue with all queues, one for each search. The payload is its place in them.
 const SWEEP = 'queue-sweep#';
-// The number of entries and queues that one call examines, because a call's work is limited.
-const STEPS_MAX = 25;
+// The number of entries and queues that one call examines. A timer continues with the rest. It is low
+// enough for the fuel of every release, because this file must not need the interface `budget`.
+const STEPS_MAX = 6;
+// The size of a request or a reply that costs about as much fuel as a step.
+const STEP_BYTES = 512;
 
 // The queues of a recipe, for the length of one call.
 export class FairQueue {
@@ -118,6 +123,7 @@ export class FairQueue {
         return true;
       }
       const { data, stat } = tree.get(path);
+      this.steps += Math.floor(data.length / STEP_BYTES);
       const entry = JSON.parse(decode(data));
       const ticket = BigInt(entry.ticket);
       // Its client may have given up, before the event for that has come.
@@ -128,7 +134,9 @@ export class FairQueue {
             return true;
           }
           follow(stat.owner);
-          complete(ticket, { tag: 'ok', val: encode(JSON.stringify(reply)) });
+          const val = encode(JSON.stringify(reply));
+          this.steps += Math.floor(val.length / STEP_BYTES);
+          complete(ticket, { tag: 'ok', val });
         } catch (/** @type {any} */ error) {
           const val = error.details ? error : rejection('not-granted', String(error));
           complete(ticket, { tag: 'err', val });
@@ -163,10 +171,12 @@ function first(name) {
 /** @type {(code: string, message: string) => import('folkmoot:plugin/types@0.1.0').Rejection} */
 export const rejection = (code, message) => ({ code, message, details: [] });
 
-// These two convert between text and its bytes in UTF-8. There is no `TextDecoder`.
-/** @type {(bytes: Uint8Array) => string} */
-export const decode = (bytes) => decodeURIComponent(escape(String.fromCharCode(...bytes)));
+// These two convert between text and its bytes in UTF-8. There is no `TextDecoder`, and a loop would
+// use ten times the fuel of these native functions.
+/** @type {(bytes: any) => string} */
+export const decode = (bytes) =>
+  decodeURIComponent(escape(atob(/** @type {any} */ (new Uint8Array(bytes)).toBase64())));
 
 /** @type {(text: string) => Uint8Array} */
 export const encode = (text) =>
-  Uint8Array.from(unescape(encodeURIComponent(text)), (char) => char.charCodeAt(0));
+  /** @type {any} */ (Uint8Array).fromBase64(btoa(unescape(encodeURIComponent(text))));

@@ -1,0 +1,44 @@
+// Converts between text and UTF-8.
+//
+// QuickJS has no `TextEncoder`, and a loop in JavaScript costs 2,000 units of fuel for each byte. So
+// these functions only chain native ones, through a string with one character for each byte.
+
+interface Base64 {
+  toBase64(this: Uint8Array): string;
+  fromBase64(text: string): Uint8Array;
+}
+
+declare function atob(text: string): string;
+declare function btoa(text: string): string;
+
+// Node.js 20 lacks these two.
+const { toBase64 } = Uint8Array.prototype as Partial<Base64>;
+const { fromBase64 } = Uint8Array as Partial<Base64>;
+
+const EMPTY = new Uint8Array();
+
+/** Returns the bytes of a text. Half of a surrogate pair becomes U+FFFD. */
+export function encode(text: string): Uint8Array {
+  if (text === '') {
+    return EMPTY;
+  }
+  const characters = unescape(encodeURIComponent(text.toWellFormed()));
+  return fromBase64
+    ? fromBase64(btoa(characters))
+    : Uint8Array.from(characters, (character) => character.charCodeAt(0));
+}
+
+/** Returns the text in some bytes, or undefined if they are not UTF-8. */
+export function decode(bytes: Uint8Array): string | undefined {
+  const characters = toBase64
+    ? atob(toBase64.call(bytes))
+    : Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');
+  try {
+    return decodeURIComponent(escape(characters));
+  } catch (error) {
+    if (error instanceof URIError) {
+      return undefined;
+    }
+    throw error;
+  }
+}
