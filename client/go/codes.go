@@ -210,7 +210,7 @@ const (
 	ErrImportLoses Code = "import-loses"
 	// The copy differs from ZooKeeper: import again.
 	ErrTreesDiffer Code = "trees-differ"
-	// The mount's upgrade cannot be undone: add `--no-way-back`. Or `rollback` finds no previous plugin.
+	// The mount's upgrade cannot be undone: correct the plugin, or add `--no-way-back`. Or `rollback` finds no previous plugin.
 	ErrNoWayBack Code = "no-way-back"
 	// The policy produced no plan: see the message.
 	ErrNoPlan Code = "no-plan"
@@ -328,6 +328,8 @@ const (
 	ErrMountInUse Code = "mount-in-use"
 	// Somebody else has changed the mount: look at it again.
 	ErrMountChanged Code = "mount-changed"
+	// The mount's migration would end grants: wait until they are released, or add `--end-grants`.
+	ErrEndsGrants Code = "ends-grants"
 )
 
 // cure is what lets an error pass that is not retryable.

@@ -82,6 +82,7 @@ pub use error::{
 pub use folkmoot_client_core::{
     CLOCK_DRIFT_PERMILLE, DataState, Grant, SessionState, Source, WatchError,
 };
+pub use folkmoot_proto::capability::{BadCapability, Capability, MountCapabilities};
 pub use folkmoot_proto::client::{
     AttachRefused, CalledPlugin, Change, ChangeKind, DetectorStatus, Guard, ListedServer, NodeKind,
     PeerStatus, PluginLine, PluginLineKind, PluginUsage, RecordingEnd, ServerStatus, SnapshotNode,
@@ -98,7 +99,9 @@ pub use folkmoot_proto::partition::{
 };
 pub use folkmoot_proto::plugin_history::{Installation, PluginUser, PreviousPlugin};
 pub use folkmoot_proto::released::{ReadRefusal, Refusal, WatchEnd};
-pub use folkmoot_proto::replacement::{BudgetUse, Replaced, Replacement};
+pub use folkmoot_proto::replacement::{
+    BudgetUse, ChangePlugin, PathSample, PluginChanged, Replaced, Replacement, TriedRollback,
+};
 pub use folkmoot_proto::reply::{NodeChanges, TreeOutcome};
 pub use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 pub use folkmoot_proto::session::{ClientProcess, SessionInfo};

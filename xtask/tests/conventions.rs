@@ -147,9 +147,10 @@ fn modules_import_in_one_direction() {
 /// A second decoder would bring a second answer to a bad value (rule R76).
 #[test]
 fn only_kernel_node_decodes_the_values_of_nodes() {
-    // The last two decode a plugin's reply and a client's request.
+    // The last three decode a plugin's own nodes, a plugin's reply and a client's request.
     let decoders = [
         "state/kernel_nodes/",
+        "mounts/round_trip.rs",
         "inspection/done.rs",
         "transaction/access.rs",
     ];

@@ -431,6 +431,16 @@ impl Session {
             .await
     }
 
+    /// Does the same with another timeout, for a rare request that takes long.
+    pub(crate) async fn request_within(
+        &self,
+        operation: Operation,
+        timeout: Option<Duration>,
+    ) -> RequestResult {
+        let mut handle = self.submit(operation, self.guards.followed_by(Vec::new()))?;
+        handle.reply(timeout).await
+    }
+
     /// Submits any write with exactly these guards, and waits for its reply or the end of its wait.
     #[doc(hidden)]
     pub async fn request_with(&self, operation: Operation, guards: Vec<Guard>) -> RequestResult {

@@ -330,7 +330,7 @@ kinds! {
     TreesDiffer "trees-differ"                        Never      [5]           []         []     TOOLS
         "The copy differs from ZooKeeper: import again."
     NoWayBack "no-way-back"                           Never      [1]           []         []     TOOLS
-        "The mount's upgrade cannot be undone: add `--no-way-back`. Or `rollback` finds no previous plugin."
+        "The mount's upgrade cannot be undone: correct the plugin, or add `--no-way-back`. Or `rollback` finds no previous plugin."
     NoPlan "no-plan"                                  Never      [1]           []         []     TOOLS
         "The policy produced no plan: see the message."
     BadPlan "bad-plan"                                Never      [1]           []         []     TOOLS
@@ -447,4 +447,6 @@ kinds! {
         "The mount has holders or waiters, and the recipe is unrelated: wait, or add `--force`."
     MountChanged "mount-changed"                      Never      [1]           [409]      [-8]   FURTHER
         "Somebody else has changed the mount: look at it again."
+    EndsGrants "ends-grants"                          Never      [1]           [409]      [-8]   FURTHER
+        "The mount's migration would end grants: wait until they are released, or add `--end-grants`."
 }

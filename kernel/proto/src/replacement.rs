@@ -1,7 +1,12 @@
-//! The request that replaces the plugin of a mount, and its reply (rule R70).
+//! The requests that replace the plugin of a mount, and their replies (rule R70).
+//!
+//! [`ChangePlugin`] is the present form. [`ReplacePlugin`] is that of protocol 5, which checks less.
+
+mod change;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::change::{ChangePlugin, DeclaredLayout, PathSample, PluginChanged, TriedRollback};
 use crate::client::{KernelOperation, Operation};
 use crate::reply::{KernelRefusal, NodeChanges, Refusal};
 use crate::{Digest, Zxid};
@@ -100,6 +105,25 @@ impl Replacement {
         self.dry_run = dry_run;
         self
     }
+
+    /// Checks the conditions against the version of the mount, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// The mount is missing, or has another version.
+    #[doc(hidden)]
+    pub fn check(&self, mount: &str, version: Option<Zxid>) -> Result<(), Refusal> {
+        match (version, self.if_version) {
+            (Some(Zxid(version)), Some(Zxid(expected))) if version != expected => {
+                Err(KernelRefusal::MountChanged { version, expected }.into())
+            }
+            (None, _) if self.is_only_new() => Ok(()),
+            (None, expected) if expected.is_some() || !self.force => Err(Refusal::UnknownMount {
+                mount: mount.to_owned(),
+            }),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl From<ReplacePlugin> for Operation {
@@ -113,26 +137,6 @@ impl ReplacePlugin {
     pub fn new(mount: &str, replacement: Replacement) -> Self {
         let mount = mount.to_owned();
         Self { mount, replacement }
-    }
-
-    /// Checks the conditions against the version of the mount, if there is one.
-    ///
-    /// # Errors
-    ///
-    /// The mount is missing, or has another version.
-    pub fn check(&self, version: Option<Zxid>) -> Result<(), Refusal> {
-        match (version, self.replacement.if_version) {
-            (Some(Zxid(version)), Some(Zxid(expected))) if version != expected => {
-                Err(KernelRefusal::MountChanged { version, expected }.into())
-            }
-            (None, _) if self.replacement.is_only_new() => Ok(()),
-            (None, expected) if expected.is_some() || !self.replacement.force => {
-                Err(Refusal::UnknownMount {
-                    mount: self.mount.clone(),
-                })
-            }
-            _ => Ok(()),
-        }
     }
 }
 

@@ -1,9 +1,10 @@
 //! Upgrades of a mount, and the way back.
 
+use folkmoot_client::{Client, NodeKind};
 use folkmoot_e2e::{Process, Signal, guest};
 use serde_json::json;
 
-use crate::support::{cluster_with, words};
+use crate::support::{client_config, cluster_with, runtime, words};
 
 #[test]
 fn a_mount_is_upgraded_and_goes_back() {
@@ -103,6 +104,90 @@ fn an_upgrade_without_a_way_back_needs_a_flag() {
         .failed(1, "no-way-back", "add --no-way-back to upgrade anyway");
     let upgraded = cli.ask(&[&upgrade[..], &["--no-way-back"]].concat());
     assert_eq!(upgraded["way_back"], false);
+
+    let previous = upgraded["from"]["digest"].as_str().expect("a digest");
+    for back in [
+        "rollback /counter".to_owned(),
+        format!("add /counter {previous}"),
+    ] {
+        cli.run(&words(&format!("mount {back} --force"))).failed(
+            1,
+            "no-migration",
+            "declares no conversion back to 1",
+        );
+    }
+}
+
+#[test]
+fn r83_an_upgrade_is_refused_if_its_way_back_loses_data() {
+    let cluster = cluster_with(&[("counter", "/counter")]);
+    let cli = cluster.cli();
+    let add = || cli.ask(&words(r#"call /counter add {"amount":5}"#));
+    add();
+    let next = guest("for-tests/next-counter");
+    let next = &*next.to_string_lossy();
+    let upgrade = |options: &'static str| {
+        [vec!["mount", "upgrade", "/counter", next], words(options)].concat()
+    };
+
+    let tried = cli.ask(&upgrade("--config forgets --dry-run"));
+    assert_eq!(tried["way_back"], false, "{tried}");
+    cli.run(&upgrade("--config forgets"))
+        .failed(1, "no-way-back", "the data of /counter/total");
+    assert_eq!(add(), json!({"total": 10}));
+
+    let tried = cli.text(&upgrade("--config keeps --dry-run"));
+    for line in [
+        "operations that go: read",
+        "a rollback fits until the mount grows to about",
+    ] {
+        assert!(tried.contains(line), "{tried}");
+    }
+    let upgraded = cli.ask(&upgrade("--config keeps"));
+    assert!(
+        upgraded["rollback"]["growth_factor"].as_f64() > Some(1.0),
+        "{upgraded}"
+    );
+    assert_eq!(add(), 15);
+    cli.run_ok(&words("mount rollback /counter"));
+    assert_eq!(add(), json!({"total": 20}));
+
+    let untried = cli.ask(&upgrade("--config forgets --no-way-back"));
+    assert_eq!(untried["unchecked"], json!(["way_back"]));
+}
+
+#[test]
+fn r83_ending_grants_needs_its_own_flag_and_mount_add_only_warns() {
+    let cluster = cluster_with(&[("counter", "/counter"), ("counter", "/other")]);
+    let cli = cluster.cli();
+    cli.run_ok(&words(r#"call /counter add {"amount":5}"#));
+    let runtime = runtime();
+    let client = runtime
+        .block_on(Client::connect(client_config(&cluster)))
+        .unwrap();
+    let session = runtime.block_on(client.open_session()).unwrap();
+    let hold = session.create("/counter/total/job", "", NodeKind::EPHEMERAL);
+    runtime.block_on(hold).unwrap();
+    let next = guest("for-tests/next-counter");
+    let next = &*next.to_string_lossy();
+    let upgrade = |option| ["mount", "upgrade", "/counter", next, option];
+
+    let tried = cli.ask(&upgrade("--dry-run"));
+    let job = json!({"count": 1, "paths": ["/counter/total/job"]});
+    assert_eq!(tried["ended_grants"], job);
+    cli.run(&upgrade("--force"))
+        .failed(1, "ends-grants", "/counter/total/job");
+    assert_eq!(cli.children("/counter/total"), ["job"]);
+    assert_eq!(cli.ask(&upgrade("--end-grants"))["ended_grants"], job);
+
+    let add = words("mount add /other counter@99.0.0");
+    let replaced = cli.run(&add).succeeded();
+    assert!(
+        replaced.stderr.contains("use `folkmoot mount upgrade`"),
+        "{replaced}"
+    );
+    let repeated = cli.run(&add).succeeded();
+    assert!(!repeated.stderr.contains("warning"), "{repeated}");
 }
 
 #[test]

@@ -10,7 +10,10 @@ const NOW: &str = "sum";
 
 /// A counter.
 #[derive(Debug, Default)]
-pub struct NextCounter;
+pub struct NextCounter {
+    /// Whether the conversion back loses the total. The configuration `forgets` chooses that.
+    forgets: bool,
+}
 
 impl Recipe for NextCounter {
     fn describe() -> Description {
@@ -18,6 +21,11 @@ impl Recipe for NextCounter {
             .state_version(2)
             .migrates_back_to(1)
             .operation("add", "Adds `amount` and replies with the new total.")
+    }
+
+    fn configure(&mut self, configuration: &[u8]) -> Result<(), Rejection> {
+        self.forgets = configuration == b"forgets";
+        Ok(())
     }
 
     fn invoke(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
@@ -31,6 +39,9 @@ impl Recipe for NextCounter {
     }
 
     fn migrate_back(&self, cx: &mut Context) -> Result<(), Rejection> {
+        if self.forgets {
+            cx.tree_mut().write_i64(NOW, 0)?;
+        }
         rename(cx, NOW, BEFORE)
     }
 }

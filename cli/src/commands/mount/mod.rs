@@ -1,5 +1,8 @@
 //! `folkmoot mount`.
 
+mod change;
+mod consequences;
+mod interface;
 pub(crate) mod operations;
 mod rollback;
 mod show;
@@ -9,19 +12,20 @@ use clap::Subcommand;
 use folkmoot_client::{Digest, Session};
 
 use crate::args::{Global, plugin_text};
+use crate::components::capabilities::Amendment;
 use crate::components::mounting::Place;
 use crate::components::{find_or_install, label, with_digest};
 use crate::connect::{Interrupts, with_session_or_stale};
 use crate::failure::Failure;
-use crate::ui::{Changed, Output};
+use crate::ui::{Changed, Output, note};
 use upgrade::{Upgrade, upgrade};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Mount {
-    /// Mount a plugin, or change the plugin or configuration of a mount.
+    /// Mount a plugin, or change the plugin, configuration or capabilities of a mount.
     ///
     /// The nodes of an existing mount are migrated in the same transaction. If the migration fails,
-    /// nothing changes. To go back, use `mount rollback`.
+    /// nothing changes. For another plugin, prefer `mount upgrade`, which checks the consequences.
     Add {
         /// Path of the mount.
         path: String,
@@ -33,13 +37,15 @@ pub(crate) enum Mount {
         /// Accept an unrelated recipe although the mount has holders or waiters.
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        capabilities: Amendment,
     },
-    /// Replace the plugin of a mount, and keep the configuration.
+    /// Replace the plugin of a mount, if there is a way back.
     ///
-    /// The nodes are migrated in the same transaction. If the migration fails, nothing changes. To
-    /// go back, use `mount rollback`.
+    /// The leader first migrates the nodes forth and back, without keeping the result. The real
+    /// migration and the upgrade are then one transaction. To go back, use `mount rollback`.
     Upgrade(Upgrade),
-    /// Return a mount to its previous plugin and configuration.
+    /// Return a mount to its previous plugin, configuration and capabilities.
     ///
     /// The nodes are migrated in the same transaction. A second rollback undoes the first.
     Rollback(rollback::Rollback),
@@ -89,10 +95,20 @@ pub(crate) async fn run(global: &Global, command: Mount) -> Result<(), Failure> 
             plugin,
             config,
             force,
+            capabilities,
         } => {
             let place = Place::read(session, &path).await?;
-            let digest = choose(session, &place, &plugin, config.is_some()).await?;
-            let zxid = place.mount(session, digest, config, force).await?;
+            let configures = config.is_some() || !capabilities.is_empty();
+            let digest = choose(session, &place, &plugin, configures).await?;
+            let zxid = place
+                .mount(session, digest, config, &capabilities, force)
+                .await?;
+            if place.present.is_some_and(|mount| mount.digest != digest) {
+                note(format!(
+                    "warning: this has replaced the plugin at {path}, without a check of the way back \
+                     or of its grants: next time, use `folkmoot mount upgrade`"
+                ));
+            }
             let (text, path) = (format!("mounted {plugin} at {path}"), &path);
             out.print_at(&text, zxid, Changed::Mount { path, digest })
         }

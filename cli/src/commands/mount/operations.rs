@@ -106,12 +106,12 @@ fn form(schema: &Value, depth: usize) -> String {
     }
 }
 
-fn name(operation: &Value) -> &str {
+pub(super) fn name(operation: &Value) -> &str {
     let name = operation.get("name").unwrap_or(operation);
     name.as_str().unwrap_or_default()
 }
 
-fn list<'a>(object: &'a Value, key: &str) -> &'a [Value] {
+pub(super) fn list<'a>(object: &'a Value, key: &str) -> &'a [Value] {
     let items = object.get(key).and_then(Value::as_array);
     items.map_or(&[], Vec::as_slice)
 }

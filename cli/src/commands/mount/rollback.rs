@@ -2,7 +2,8 @@
 
 use folkmoot_client::{PluginUser, Session};
 
-use super::upgrade::{How, Verb, replace};
+use super::change::{How, Verb, replace};
+use crate::components::capabilities::Amendment;
 use crate::components::previous;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -20,6 +21,9 @@ pub(crate) struct Rollback {
     /// Roll back even if the previous plugin cannot convert its nodes back for the present one.
     #[arg(long)]
     no_way_back: bool,
+    /// Accept a migration that ends grants. Their holders lose them without notice.
+    #[arg(long)]
+    end_grants: bool,
 }
 
 pub(super) async fn run(
@@ -37,9 +41,14 @@ pub(super) async fn run(
     let subject = format!("the mount at {path}");
     let (choice, _) = previous::find(session, PluginUser::Mount(mount.id), &subject).await?;
     let choice = choice.ok_or_else(|| previous::unrecorded(&subject))?;
+    let capabilities = Amendment::restoring(&session.linearizable().capabilities(mount.id).await?);
     if choice.digest == mount.digest {
+        let what = match capabilities.is_empty() {
+            true => "the configuration goes back, because it",
+            false => "the capabilities and the configuration go back, because they",
+        };
         note(format!(
-            "only the configuration goes back, because it changed last: for an earlier plugin, run \
+            "only {what} changed last: for an earlier plugin, run \
              `folkmoot mount upgrade {path} NAME@VERSION`"
         ));
     }
@@ -48,6 +57,8 @@ pub(super) async fn run(
         dry_run: arguments.dry_run,
         force: arguments.force,
         no_way_back: arguments.no_way_back,
+        end_grants: arguments.end_grants,
+        capabilities,
     };
     replace(
         session,

@@ -165,6 +165,7 @@ REVOKED: Final = "revoked"
 RELEASED: Final = "released"
 MOUNT_IN_USE: Final = "mount-in-use"
 MOUNT_CHANGED: Final = "mount-changed"
+ENDS_GRANTS: Final = "ends-grants"
 
 # What lets an error pass that is not retryable.
 _cures: Final[dict[str, str]] = {

@@ -360,6 +360,7 @@ impl<V: View> Writer<'_, V> {
             }
             KernelOperation::SkipEvent(SkipEvent { mount, event: _ }) => on(Right::Manage, mount),
             KernelOperation::ReplacePlugin(call) => on(Right::Manage, &call.mount),
+            KernelOperation::ChangePlugin(call) => on(Right::Manage, &call.mount),
             KernelOperation::ImportAdvance(_) => manage(Target::Cluster(ClusterPart::Servers)),
             KernelOperation::ImportApply(call) => {
                 manage(Target::Cluster(ClusterPart::Servers))?;

@@ -190,7 +190,7 @@ fn classify_kernel(operation: &KernelOperation) -> Properties<'_> {
                 .adds(layout.map_or(0, |it| it.count()))
                 .replans(&call.group)
         }
-        KernelOperation::ReplacePlugin(_) => TRIES_PLUGIN,
+        KernelOperation::ReplacePlugin(_) | KernelOperation::ChangePlugin(_) => TRIES_PLUGIN,
         KernelOperation::ImportCopy(_)
         | KernelOperation::ImportApply(_)
         | KernelOperation::ConfigureGroup(_) => WRITES,

@@ -1,9 +1,10 @@
 //! A candidate that runs beside the recipe of a mount, without effect, to compare the two. For
 //! policies, see `policy_shadow`.
 //!
-//! The leader makes each call with the candidate first, undoes its effects, and then makes the real
-//! call at the same place in the order of transactions. A recipe can only see its transaction, so a
-//! candidate that does the same as the recipe has the same result and the same effects.
+//! The leader makes the real call first. It then sets the effects aside, makes the call with the
+//! candidate, and undoes that. A recipe can only see its transaction, and the candidate gets the real
+//! call's answers about the budget. So a candidate that does the same as the recipe has the same result
+//! and the same effects.
 
 use std::collections::BTreeSet;
 
@@ -145,12 +146,18 @@ impl Shadow {
         self.0.retain(|comparison| comparison.ticket.0 <= base.0);
     }
 
+    /// Returns whether a candidate runs beside the recipe of this mount.
+    pub(crate) fn is_beside(&self, mount: MountId) -> bool {
+        self.0.iter().any(|comparison| comparison.is_beside(mount))
+    }
+
     /// Makes a call with each candidate of the mount that has time left, and undoes its effects.
     pub(crate) fn call_candidates(
         &mut self,
         now: Tick,
         mut builder: TransactionBuilder,
         call: &Call<'_>,
+        active: &Done,
         time: &mut MigrationTime,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Vec<(Ticket, Done)>) {
@@ -186,11 +193,13 @@ impl Shadow {
                 ..call.clone()
             };
             let done;
-            (builder, done) = comparison
-                .migrations
-                .trial(builder, &upgrade, call, plugins);
+            (builder, done) =
+                comparison
+                    .migrations
+                    .trial(builder, &upgrade, call, &active.budget, plugins);
             if let Some(cost) = comparison.migrations.unpaid.take() {
                 time.charge(builder.view(), path, now, cost);
+                time.rest_after(now, cost);
             }
             candidates.extend(done.map(|done| (comparison.ticket, done)));
         }

@@ -2,6 +2,7 @@
 //! because descriptions of earlier releases lack some of them.
 
 use folkmoot_proto::Digest;
+use folkmoot_proto::replacement::DeclaredLayout;
 use serde::Deserialize;
 
 use super::{Component, View};
@@ -26,6 +27,12 @@ impl NodeLayout {
     pub(crate) fn installed(view: &impl View, digest: Digest) -> Self {
         let component = view.component(digest);
         component.map_or_else(Self::default, Component::layout)
+    }
+}
+
+impl From<NodeLayout> for DeclaredLayout {
+    fn from(layout: NodeLayout) -> Self {
+        Self::new(layout.state_version, layout.migrates_back_to)
     }
 }
 

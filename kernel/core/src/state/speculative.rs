@@ -1,6 +1,8 @@
 //! The state that a leader executes on: the committed state, and an overlay with the transactions
 //! that were executed and not yet applied.
 
+mod past;
+
 use core::cell::Cell;
 use core::ops::{Bound, ControlFlow};
 use std::collections::{BTreeMap, VecDeque};
@@ -16,6 +18,7 @@ use folkmoot_proto::{LogTime, Zxid};
 
 use crate::mutation::{self, Mutation};
 
+pub(crate) use self::past::Records;
 use super::apply::{ApplyError, Stamp, apply_effect, finish_txn};
 use super::committed::State;
 use super::key::{Key, PathKey};
@@ -273,6 +276,16 @@ impl Speculative {
     /// Changes a record outside of a transaction, after [`Speculative::move_to`]. The committed
     /// state must not have the record.
     pub(crate) fn restore(&mut self, key: Key, value: Option<Value>) {
+        self.put_record(key, value);
+        // Nothing is undone, and no slot has to hide a committed record.
+        let overlay = &mut self.overlay;
+        for Write { key, .. } in overlay.writes.drain(..) {
+            overlay.slots.remove_if(&key, |slot| slot.value.is_none());
+        }
+    }
+
+    /// Writes a record with its indexes, and checks nothing.
+    fn put_record(&mut self, key: Key, value: Option<Value>) {
         if let Key::Node(path) = &key {
             let former = self.node(path.as_str());
             if let Some(owner) = former.and_then(|node| node.stat.ephemeral_owner) {
@@ -293,11 +306,6 @@ impl Speculative {
             self.write_slot(key, value, counters, Listing::Listed);
         } else {
             write(self, key, value);
-        }
-        // Nothing is undone, and no slot has to hide a committed record.
-        let overlay = &mut self.overlay;
-        for Write { key, .. } in overlay.writes.drain(..) {
-            overlay.slots.remove_if(&key, |slot| slot.value.is_none());
         }
     }
 

@@ -19,7 +19,7 @@ use crate::group_call::{
 use crate::handshake::Version;
 use crate::import::{Apply, CopiedNode, ITEMS_MAX, Transfer};
 use crate::partition::{EnsureMap, Layout, OnLoss, PartitionId, RangeLimits};
-use crate::replacement::ReplacePlugin;
+use crate::replacement::{ChangePlugin, ReplacePlugin};
 use crate::reply::{KernelRefusal, Refusal};
 use crate::session::{Expire, KERNEL, RemoveName, Revoke, SkipEvent};
 use crate::{Digest, SessionId, Zxid};
@@ -162,6 +162,11 @@ kernel_operations! {
         #[row(name = "transfer-subtree", arguments = json, protocol = V5, level = 4,
             sample = Box::new(samples::transfer()))]
         TransferSubtree(Box<Transfer>) = 26,
+
+        /// Replaces `ReplacePlugin`. Replies with a [`PluginChanged`](crate::replacement::PluginChanged).
+        #[row(name = "change-plugin", arguments = json, protocol = V6, level = 1,
+            sample = Box::new(samples::change_plugin()))]
+        ChangePlugin(Box<ChangePlugin>) = 27,
     }
 }
 
@@ -209,6 +214,9 @@ impl KernelOperation {
             Self::DeclinePartitions(_) | Self::CordonMember(_) | Self::RemoveGroup(_) => call(),
             Self::LimitRanges(_) | Self::MergeRanges(_) | Self::SetOnLoss(_) => call(),
             Self::ReplacePlugin(_) => call(),
+            Self::ChangePlugin(it) => {
+                call() + size_of::<ChangePlugin>() + text * (it.allow.len() + it.withdraw.len())
+            }
             Self::AmendCluster(_) => call() + size_of::<Amendment>(),
             Self::EnsureMap(map) => match &map.layout {
                 Some(Layout::Names(names)) => call() + text * names.len(),

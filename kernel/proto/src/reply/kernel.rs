@@ -193,5 +193,29 @@ kernel_refusals! {
              again"
         )]
         MountChanged { version: u64, expected: u64 },
+
+        /// A rollback is not declared, has failed in its trial, or has lost data there (rule R83).
+        #[row(kind = NoWayBack, protocol = V6, level = 1, sample = { obstacle: "it fails".into() })]
+        #[error(
+            "there is no way back from this upgrade, because {obstacle}: add --no-way-back to upgrade \
+             anyway"
+        )]
+        NoWayBack { obstacle: String },
+
+        /// A plugin would get nodes of a higher state version than its own (rule R83).
+        #[row(kind = NoMigration, protocol = V6, level = 1, sample = { from: 2, to: 1 })]
+        #[error(
+            "the nodes have state version {from}, and the present plugin declares no conversion back to \
+             {to}: first upgrade to a version that declares it, or correct the present version"
+        )]
+        NewerLayout { from: u64, to: u64 },
+
+        /// A migration deletes ephemeral nodes (rule R83).
+        #[row(kind = EndsGrants, protocol = V6, level = 1, sample = { paths: "/a/b".into() })]
+        #[error(
+            "the migration would end grants, because it deletes {paths}: wait until they are released, or \
+             add --end-grants"
+        )]
+        EndsGrants { paths: String },
     }
 }

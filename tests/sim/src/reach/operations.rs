@@ -73,6 +73,7 @@ kinds!(KernelKind of KernelOperation {
     RemoveName = KernelOperation::RemoveName { .. },
     SkipEvent = KernelOperation::SkipEvent { .. },
     ReplacePlugin = KernelOperation::ReplacePlugin { .. },
+    ChangePlugin = KernelOperation::ChangePlugin { .. },
     SetAccess = KernelOperation::SetAccess { .. },
     AddPartitions = KernelOperation::AddPartitions { .. },
     DropPartitions = KernelOperation::DropPartitions { .. },

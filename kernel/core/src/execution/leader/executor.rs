@@ -7,6 +7,7 @@ use folkmoot_proto::{LogIndex, LogTime, Term, Tick, Zxid};
 use folkmoot_replication::clock::ActiveClock;
 
 use super::batch::{Batches, Unproposable};
+use super::mounts::trials::Trials;
 use super::suspensions::Suspensions;
 use crate::execution::clock::{Health, LogClock};
 use crate::execution::context::Context;
@@ -45,6 +46,8 @@ pub(in crate::execution) struct Executor {
     jumped_from: Option<Zxid>,
     /// The recording of a mount's calls, which every transaction can add to.
     pub(super) recorder: Recorder,
+    /// The trials of upgrades, which keep what each transaction replaces.
+    pub(super) trials: Trials,
     /// The overlay before the present transaction, while there is one.
     unfinished: Option<Savepoint>,
     pub(super) suspensions: Suspensions,
@@ -69,6 +72,7 @@ impl Executor {
             batches: Batches::new(term, batches_in_flight_max),
             jumped_from: None,
             recorder: Recorder::default(),
+            trials: Trials::default(),
             unfinished: None,
             suspensions: Suspensions::default(),
             policy_scheduler: PolicyScheduler::default(),
@@ -192,6 +196,7 @@ impl Executor {
     pub(super) fn drop_batches(&mut self) {
         self.batches.drop_all();
         self.recorder.overlay_dropped();
+        self.trials = Trials::default();
         self.suspensions.review_soon();
         self.dropped = true;
     }
@@ -288,6 +293,8 @@ impl<'a> LeaderTurn<'a> {
         let now = self.cx.tick();
         self.cx.return_overlay(speculative);
         self.executor.recorder.committed(now, self.cx.overlay());
+        let active = self.executor.active();
+        self.executor.trials.committed(active, self.cx.overlay());
         let jumped_from = self.executor.jumped_from.take();
         let base = jumped_from.unwrap_or(Zxid(stamp.zxid.0 - 1));
         let due = now.plus_millis(self.cx.config.batch_linger_ms);

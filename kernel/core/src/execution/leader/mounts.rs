@@ -6,7 +6,10 @@ pub(super) mod examinations;
 mod handler_writes;
 mod health;
 mod replacement;
+mod round_trip;
+pub(super) mod trials;
 mod usage;
+mod way_back;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

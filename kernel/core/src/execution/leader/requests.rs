@@ -297,7 +297,7 @@ impl Leader {
             RequestCheck::Paused => refuse(cx, sender, request.id, NotAdmitted::Overloaded),
             RequestCheck::Execute
                 if awaits_compiler(cx.overlay(), session, &request, plugins)
-                    || self.awaits_rest(cx, session, &request)
+                    || self.awaits_turn(cx, session, &request)
                     || self.jobs.hidden_maps.competes(session, &request) =>
             {
                 refuse(cx, sender, request.id, NotAdmitted::Overloaded);

@@ -4,7 +4,7 @@
 use crate::group_call::{Decline, DeclineKind, DeclinePartitions};
 use crate::import::{Apply, CopiedNode, Original, Record, Seen, Side, Step, Transfer};
 use crate::partition::{EnsureMap, Layout, MapSettings, OnLoss, PartitionId, PolicyConfig};
-use crate::replacement::{ReplacePlugin, Replacement};
+use crate::replacement::{ChangePlugin, ReplacePlugin, Replacement};
 use crate::zookeeper::Life;
 use crate::{Digest, WallTime, Zxid};
 
@@ -95,6 +95,11 @@ pub(super) fn replace_plugin() -> ReplacePlugin {
         mount: "/a".into(),
         replacement,
     }
+}
+
+pub(super) fn change_plugin() -> ChangePlugin {
+    let ReplacePlugin { mount, replacement } = replace_plugin();
+    ChangePlugin::new(&mount, replacement)
 }
 
 pub(super) fn ensure_map() -> EnsureMap {

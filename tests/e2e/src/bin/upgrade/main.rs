@@ -127,6 +127,8 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
         old.insist(&["call", "/counter", "read"]);
         old.insist(&["lock", "/locks/jobs", "--", "true"]);
     }
+    // The new command must do without the request that checks an upgrade.
+    new.ask(&["mount", "upgrade", "/counter", "counter"])?;
     report("Starting old and new clients, which write, lock and watch");
     let load = Load::start([old, new], cluster)?;
     rights::apply(old, &folder)?;

@@ -11,7 +11,7 @@ use folkmoot_proto::group_call::{
 };
 use folkmoot_proto::import::ZXID_MAX;
 use folkmoot_proto::limits::UPLOAD_CHUNK_BYTES_MIN;
-use folkmoot_proto::replacement::{ReplacePlugin, Replacement};
+use folkmoot_proto::replacement::{ChangePlugin, ReplacePlugin, Replacement};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::Call;
 use folkmoot_proto::{Digest, RequestId, Ticket, Zxid};
@@ -218,6 +218,8 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
         KernelKind::ImportCopy => 8,
         // It shares the draws of `ImportCompare`, so that recorded seeds keep their worlds.
         KernelKind::AmendCluster => 0,
+        // It shares the draws of `ReplacePlugin`.
+        KernelKind::ChangePlugin => 0,
         KernelKind::RemoveName | KernelKind::SkipEvent => 4,
         KernelKind::SetAccess
         | KernelKind::Revoke
@@ -249,11 +251,14 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             let skip = json!({"mount": SPARE, "event": MountEvent::Resync.id()});
             ("skip-event", skip.to_string().into_bytes())
         }
-        KernelKind::ReplacePlugin => {
+        KernelKind::ReplacePlugin | KernelKind::ChangePlugin => {
             let (path, digest, _) = mount(dice);
             let mut replacement = Replacement::new(digest).dry_run(dice.chance(300));
             replacement.if_version = dice.chance(200).then_some(oracle.zxid);
-            return Some(ReplacePlugin::new(&path, replacement).into());
+            return Some(match oracle.zxid.0 % 2 {
+                0 => ReplacePlugin::new(&path, replacement).into(),
+                _ => ChangePlugin::new(&path, replacement).into(),
+            });
         }
         KernelKind::SetAccess => ("set-access", same_document(oracle)),
         KernelKind::AddPartitions => {

@@ -238,6 +238,7 @@ fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Op
             | KernelOperation::Unknown { .. } => has(Right::Manage, "cluster:access"),
             KernelOperation::RemoveName(one) => has(Right::Manage, &format!("plugin:{}", one.name)),
             KernelOperation::ReplacePlugin(call) => has(Right::Manage, &call.mount),
+            KernelOperation::ChangePlugin(call) => has(Right::Manage, &call.mount),
             KernelOperation::SkipEvent(skip) => has(Right::Manage, &skip.mount),
             KernelOperation::ImportAdvance(_) => has(Right::Manage, "cluster:servers"),
             KernelOperation::TransferSubtree(call) => {

@@ -7,8 +7,8 @@ use folkmoot_proto::{Digest, ErrorKind};
 
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
-use crate::state::View;
-use crate::transaction::{TransactionBuilder, detectors};
+use crate::state::{Mount, View};
+use crate::transaction::{TransactionBuilder, detectors, previous};
 
 /// The keys that take as long as a step of a check.
 const KEYS_PER_CHECK_STEP: usize = 4;
@@ -25,14 +25,16 @@ fn chosen<'a>(view: &'a impl View, operation: &'a Operation) -> Option<(Digest, 
             call.policy.as_ref()?
         }
         Operation::Kernel(operation) => {
-            let KernelOperation::ReplacePlugin(call) = &**operation else {
-                return None;
+            let (mount, replacement) = match &**operation {
+                KernelOperation::ReplacePlugin(call) => (&call.mount, &call.replacement),
+                KernelOperation::ChangePlugin(call) => (&call.mount, &call.replacement),
+                _ => return None,
             };
-            let config = match &call.replacement.config {
+            let config = match &replacement.config {
                 Some(config) => config.as_bytes(),
-                None => view.mount_at(&call.mount)?.config.as_slice(),
+                None => view.mount_at(mount)?.config.as_slice(),
             };
-            return Some((call.replacement.digest, config));
+            return Some((replacement.digest, config));
         }
         Operation::CheckPolicy { choice } => choice,
         Operation::SetDetector { choice, .. } => choice.as_ref()?,
@@ -96,6 +98,15 @@ fn is_unchanged(view: &impl View, operation: &Operation) -> bool {
         Operation::Kernel(call) if let KernelOperation::EnsureMap(call) = &**call => view
             .map_of(&call.group)
             .is_some_and(|(_, it)| it.config.policy == call.policy),
+        // A rollback repeats the previous ones. Its check would wait for those of trials (rule R83).
+        Operation::Kernel(call) if let KernelOperation::ChangePlugin(call) = &**call => {
+            let digest = call.replacement.digest;
+            let config = call.replacement.config.as_deref().map(str::as_bytes);
+            let is_present =
+                |it: &Mount| it.digest == digest && config.is_none_or(|new| it.config == new);
+            view.mount_at(&call.mount).is_some_and(is_present)
+                || previous::restores(view, &call.mount, digest, config)
+        }
         _ => false,
     }
 }

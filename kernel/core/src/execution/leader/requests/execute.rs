@@ -39,8 +39,8 @@ struct Executing {
 
 impl Leader {
     /// Executes a request in a transaction of its own. Whatever the reply, the request consumes its
-    /// id and is logged (rule R1), unless it waits for a hidden map (rule R68). Returns whether
-    /// it called a guest.
+    /// id and is logged (rule R1), unless it waits for a hidden map (rule R68), or for the next
+    /// step of its trial (rule R83). Returns whether it called a guest.
     pub(super) fn execute(
         &mut self,
         cx: &mut Context,
@@ -68,6 +68,17 @@ impl Leader {
             .and_then(|it| configurations::check(&builder, &it.operation, plugins).map(|()| it));
         let mut reply = match admitted {
             Err(refusal) => Err(refusal),
+            Ok(request) if self.needs_trial(builder.view(), session, &request) => {
+                let reply;
+                (builder, reply) = self.advance_trial(cx, builder, session, &request, plugins);
+                executing.has_called_guest = true;
+                let Some(reply) = reply else {
+                    self.turn(cx).abandon(builder);
+                    refuse(cx, sender, executing.id, NotAdmitted::Overloaded);
+                    return true;
+                };
+                reply
+            }
             Ok(request) if properties(&request.operation).calls_guest => {
                 let reply;
                 (builder, reply) = self.call_and_charge(cx, builder, session, request, plugins);

@@ -16,8 +16,8 @@ use crate::state::View;
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
-    TransactionBuilder, access, below_mounts, cluster, components, detectors, groups, import,
-    policies, previous, revocations, succession, zookeeper,
+    TransactionBuilder, access, below_mounts, capabilities, cluster, components, detectors, groups,
+    import, policies, previous, revocations, succession, zookeeper,
 };
 
 /// Executes an operation that needs no guest, and whose guards hold, and whose feature level the cluster has.
@@ -109,7 +109,9 @@ fn kernel_operation(
         KernelOperation::RemoveName(name) => components::remove_name(builder, session, &name),
         KernelOperation::SkipEvent(skip) => skip_event(builder, &skip),
         KernelOperation::AmendCluster(amendment) => cluster::amend(builder, *amendment),
-        KernelOperation::ReplacePlugin(call) => panic!("{call:?} is not a native operation"),
+        KernelOperation::ReplacePlugin(_) | KernelOperation::ChangePlugin(_) => {
+            panic!("{operation:?} is not a native operation")
+        }
         KernelOperation::SetAccess { json } => access::set(builder, session, &json),
         KernelOperation::AddPartitions(add) => {
             change_group(builder, &add.group.clone(), |builder| {
@@ -257,6 +259,7 @@ fn unmount(builder: &mut TransactionBuilder, path: &str) -> Result<Outcome, Refu
         }
     }
     previous::forget(builder, PluginUser::Mount(mount))?;
+    capabilities::forget(builder, mount)?;
     succession::record_removal(builder, path)?;
     builder.effect(Effect::RemoveMount { mount })?;
     Ok(Outcome::Unmounted)
