@@ -1,4 +1,5 @@
-//! Packs into the binary: the crates that plugins need, and the templates of `folkmoot plugin new`.
+//! Packs into the binary: the crates and SDKs that plugins need, and the templates of
+//! `folkmoot plugin new`.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,26 @@ const CRATES: [(&str, &str); 9] = [
     ("folkmoot-io", "kernel/io"),
     ("folkmoot-client", "client"),
     ("folkmoot-client-core", "client/core"),
+];
+
+/// The packed parts of the SDKs for Python and TypeScript, in the directory `sdk-guest`.
+const SDKS: [&str; 3] = [
+    "python/folkmoot_sdk",
+    "python/requirements.txt",
+    "typescript",
+];
+
+/// The tests of the SDK for TypeScript.
+const TYPESCRIPT_TESTS: &str = "typescript/test";
+
+/// The files and directories that tools leave beside the sources.
+const LEFT_BY_TOOLS: [&str; 6] = [
+    "node_modules",
+    "package-lock.json",
+    "__pycache__",
+    ".mypy_cache",
+    ".pytest_cache",
+    ".ruff_cache",
 ];
 
 fn main() -> ExitCode {
@@ -49,7 +70,14 @@ fn pack() -> io::Result<()> {
         let inside = path.strip_prefix("templates").unwrap_or(path);
         inside.display().to_string()
     })?;
-    let packed = listing("CRATES", &crates) + &listing("TEMPLATES", &templates);
+    let mut sdks = Vec::new();
+    for part in SDKS {
+        add(&mut sdks, &root.join("sdk-guest"), part.as_ref(), &|path| {
+            path.display().to_string()
+        })?;
+    }
+    let packed =
+        listing("CRATES", &crates) + &listing("SDKS", &sdks) + &listing("TEMPLATES", &templates);
     let output = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
     fs::write(output.join("packed.rs"), packed)
 }
@@ -73,9 +101,10 @@ fn add(
     for entry in entries {
         let inside = path.join(entry.file_name());
         // Crates compile their own tests only in this repository.
-        let is_test = path.components().any(|part| part.as_os_str() == "src")
+        let is_rust_test = path.components().any(|part| part.as_os_str() == "src")
             && inside.file_stem().is_some_and(|stem| stem == "tests");
-        if !is_test {
+        let is_test = is_rust_test || inside == Path::new(TYPESCRIPT_TESTS);
+        if !is_test && !LEFT_BY_TOOLS.iter().any(|name| inside.ends_with(name)) {
             add(files, root, &inside, name)?;
         }
     }

@@ -1,61 +1,25 @@
-"""Suspects sessions that have been silent for a share of their timeout."""
+"""A failure detector: it decides which silent sessions are suspect."""
 
-import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Annotated
 
-from wit_world import exports
-from wit_world.imports.tables import Data_F64s, Data_Strings, Data_U32s, Data_U64s, Table
-
-from policy import read, set_all, with_traceback, write
-
-# The columns of the result.
-VERDICTS = {
-    "key": Data_U64s,
-    "touch": Data_U64s,
-    "suspicion": Data_F64s,
-    "suspect": Data_U32s,
-    "hold-ms": Data_U64s,
-    "why": Data_Strings,
-}
+from folkmoot_sdk import Bounds
+from folkmoot_sdk.detector import FailureDetector, Observer, Subject, Verdict
 
 
-# The configuration: the percentage of its timeout after which a silent session is suspected.
-settings = {"percent": 50}
+@dataclass
+class Share(FailureDetector, name="my-plugin", version="0.1.0"):
+    """Suspects sessions that have been silent for a share of their timeout."""
 
+    # The fields are the configuration.
+    percent: Annotated[int, Bounds(1, 100)] = 50
 
-class Detector(exports.Detector):
-    """The policy. It keeps nothing: each call gets a new object."""
-
-    def describe(self) -> str:
-        return json.dumps({
-            "name": "my-plugin",
-            "version": "0.1.0",
-            "summary": "Suspects sessions that have been silent for a share of their timeout.",
-            "needs": ["subjects.silent-ms"],
-            "configuration": {
-                "type": "object",
-                "properties": {"percent": {"type": "integer", "minimum": 1, "maximum": 100}},
-                "additionalProperties": False,
-            },
-        })
-
-    @with_traceback
-    def configure(self, configuration: bytes) -> None:
-        set_all(settings, configuration)
-
-    @with_traceback
-    def assess(self, tables: list[Table]) -> list[Table]:
-        subjects = read(tables)["subjects"]
-        return [write("verdicts", VERDICTS, [judge(subject) for subject in subjects])]
-
-
-def judge(subject: dict) -> dict:
-    """Returns the verdict about a session."""
-    silent, timeout = subject["silent-ms"], subject["timeout-ms"]
-    return {
-        "key": subject["key"],
-        "touch": subject["touch"],
-        "suspicion": silent / timeout,
-        "suspect": silent * 100 >= timeout * settings["percent"],
-        "hold-ms": 0,
-        "why": f"silent for {silent} ms",
-    }
+    def assess(self, subjects: list[Subject], observer: Observer) -> Iterator[Verdict]:
+        for subject in subjects:
+            yield Verdict(
+                subject,
+                suspect=subject.silent_ms * 100 >= subject.timeout_ms * self.percent,
+                suspicion=subject.silent_ms / subject.timeout_ms,
+                why=f"silent for {subject.silent_ms} ms",
+            )

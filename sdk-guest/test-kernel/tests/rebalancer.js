@@ -1,11 +1,12 @@
-// Tests the template of a rebalancer. The argument is the directory of the templates.
+// Tests the rebalancer of a raw project. The argument is the repository.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 
 // Only a project has these files in one directory, and only a component has the kernel's log.
-const source = ['policy/policy', 'rebalancer/draft', 'rebalancer/plugin']
-  .map((file) => readFileSync(`${process.argv[1]}/javascript-${file}.js`, 'utf8'))
+const support = 'cli/templates/javascript-raw';
+const source = [`${support}/policy`, `${support}/draft`, 'tests/plugins/raw/rebalancer/plugin']
+  .map((file) => readFileSync(`${process.argv[1]}/${file}.js`, 'utf8'))
   .join('')
   .replace(/^import .*/gm, '');
 const code = encodeURIComponent(`const log = console.error; ${source}`);

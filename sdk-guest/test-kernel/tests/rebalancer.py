@@ -1,4 +1,4 @@
-"""Tests the template of a rebalancer. The argument is the directory of the templates."""
+"""Tests the rebalancer of a raw project. The argument is the repository."""
 
 import sys
 from collections import namedtuple
@@ -23,7 +23,7 @@ bindings = SimpleNamespace(
 sys.modules["componentize_py_types"] = bindings
 for module in ["", ".imports", ".imports.tables", ".imports.types"]:
     sys.modules[f"wit_world{module}"] = bindings
-sys.path[:0] = [f"{sys.argv[1]}/python-{kind}" for kind in ["policy", "rebalancer"]]
+sys.path[:0] = [f"{sys.argv[1]}/cli/templates/python-raw", f"{sys.argv[1]}/tests/plugins/raw/rebalancer"]
 plugin, policy = import_module("plugin"), import_module("policy")
 
 

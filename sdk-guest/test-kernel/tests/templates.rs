@@ -1,5 +1,5 @@
 //! Compiles the Rust templates of `folkmoot plugin new`, and runs their own tests. Also runs the
-//! rebalancers of the other languages, without building a component.
+//! tests of the SDK for Python, and the rebalancers of raw projects, without building a component.
 
 #![allow(unreachable_pub, reason = "in a project, they are libraries")]
 
@@ -43,7 +43,7 @@ fn a_draft_in_javascript_takes_a_replica_away() {
     if !available(Need::Node) {
         return;
     }
-    let library = include_str!("../../../cli/templates/javascript-rebalancer/draft.js");
+    let library = include_str!("../../../cli/templates/javascript-raw/draft.js");
     let library = library.replace("import { NONE, read, write } from './policy.js';", "");
     let script = format!(
         "const NONE = -1, read = (rows) => rows;
@@ -62,7 +62,7 @@ fn a_draft_in_python_takes_a_replica_away() {
     if !available(Need::Python) {
         return;
     }
-    let library = include_str!("../../../cli/templates/python-rebalancer/draft.py");
+    let library = include_str!("../../../cli/templates/python-raw/draft.py");
     let library = library
         .replace("from wit_world.", "# ")
         .replace("from policy ", "# ");
@@ -78,7 +78,22 @@ draft.remove(partition, b); draft.remove(partition, b); show()"
     check_removal("python3", &["-c"], &script);
 }
 
-const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/templates");
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
+#[test]
+fn the_tests_of_the_sdk_for_python_pass() {
+    if !available(Need::Pytest) {
+        return;
+    }
+    let mut pytest = Command::new("python3");
+    pytest.args(["-B", "-m", "pytest", "--quiet", "-p", "no:cacheprovider"]);
+    let output = pytest
+        .arg(format!("{REPOSITORY}/sdk-guest/python"))
+        .output();
+    let output = output.unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}");
+}
 
 #[test]
 fn the_rebalancer_in_javascript_reads_facts_and_settles() {
@@ -90,7 +105,7 @@ fn the_rebalancer_in_javascript_reads_facts_and_settles() {
         "--eval",
         include_str!("rebalancer.js"),
     ];
-    check_output("node", &options, TEMPLATES, "ok\n");
+    check_output("node", &options, REPOSITORY, "ok\n");
 }
 
 #[test]
@@ -99,5 +114,5 @@ fn the_rebalancer_in_python_reads_facts_and_settles() {
         return;
     }
     let options = ["-B", "-c", include_str!("rebalancer.py")];
-    check_output("python3", &options, TEMPLATES, "ok\n");
+    check_output("python3", &options, REPOSITORY, "ok\n");
 }

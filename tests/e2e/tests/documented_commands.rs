@@ -94,6 +94,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     ("cli/templates/", "", BUILT),
     (
+        "docs/extend/python.md",
+        "folkmoot plugin test",
+        "it takes a minute, and `.ci/run long` does it",
+    ),
+    (
         "docs/operate/audit.md",
         "folkmoot audit",
         "it needs the files of three servers, which `tests/audit.rs` has",

@@ -12,7 +12,7 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::limits::Limits;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Language, execute, output_of, packed, sources, support};
+use super::{Language, execute, node, output_of, packed, python};
 use crate::components;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -28,9 +28,6 @@ const PROFILE_SETTINGS: [&str; 6] = [
     "panic='abort'",
     "strip='debuginfo'",
 ];
-
-/// The world of a recipe in Python or JavaScript that uses the interface `callers`.
-const WITH_CALLERS: &str = "folkmoot:access/recipe-with-callers@0.1.0";
 
 /// The size above which compiling a component takes more than a few seconds.
 const LARGE_BYTES: usize = 2_000_000;
@@ -48,8 +45,8 @@ pub(super) struct Component {
 pub(super) fn build(directory: &Path) -> Result<Component, Failure> {
     let (name, file) = match Language::detect(directory)? {
         Language::Rust => build_rust(directory)?,
-        Language::Python => build_python(directory)?,
-        Language::Javascript => build_javascript(directory)?,
+        Language::Python => build_script(directory, python::build)?,
+        Language::Javascript | Language::Typescript => build_script(directory, node::build)?,
     };
     let mut bytes = components::read(&file)?;
     folkmoot_host::schemas::mark(&mut bytes);
@@ -124,110 +121,20 @@ fn build_rust(directory: &Path) -> Result<(String, PathBuf), Failure> {
     Ok((package.name, file))
 }
 
-/// Returns the world of a component in Python or JavaScript, which defines the world's export as a
-/// class or a constant.
-fn world_of(source: &Path) -> Result<World, Failure> {
-    // Python can declare other encodings, so that the compiler decides what is valid.
-    let bytes = folkmoot_io::input::read(source).map_err(|error| Failure::file(source, &error))?;
-    let text =
-        text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
-    let defines = |line: &&str| line.starts_with("class ") || line.starts_with("export ");
-    let words = text.lines().filter(defines);
-    let words = words.flat_map(|line| line.split(|c: char| !c.is_alphanumeric()));
-    let words: Vec<_> = words.collect();
-    let exports = |world: &World| {
-        let export = world.export();
-        words.iter().any(|word| word.eq_ignore_ascii_case(export))
-    };
-    let world = World::ALL.into_iter().find(exports);
-    world.ok_or_else(|| {
-        Failure::configuration(format!(
-            "{} does not define a plugin: export a guest (for a recipe), a planner (for a \
-             rebalancer) or a detector (for a failure detector)",
-            source.display()
-        ))
-    })
-}
-
-/// Updates the support code beside a source file, and returns the name of the world to build.
-fn prepare(source: &Path, language: Language) -> Result<&'static str, Failure> {
-    let world = world_of(source)?;
-    let kind = match world {
-        World::Recipe => Kind::Recipe,
-        World::Rebalancer => Kind::Rebalancer,
-        World::FailureDetector => Kind::FailureDetector,
-    };
-    support::update(source.parent().unwrap_or(source), language, kind)?;
-    Ok(match world {
-        World::Recipe if mentions_callers(source) => WITH_CALLERS,
-        _ => world.name(),
-    })
-}
-
-/// Returns whether a file of the project may use the interface `callers`. The compilers import all
-/// interfaces of a world, and the servers of earlier releases refuse this one.
-fn mentions_callers(source: &Path) -> bool {
-    let files = sources::files_in(source.parent().unwrap_or(source), |_| {});
-    let files = files.keys();
-    let mut files = files.filter(|file| file.extension() == source.extension());
-    files.any(|file| {
-        let bytes = folkmoot_io::input::read(file).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).lines().any(imports_callers)
-    })
-}
-
-fn imports_callers(line: &str) -> bool {
-    let line = line.trim();
-    let is_comment = line.starts_with('#') || line.starts_with("//");
-    let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
-    // A long list of Python's imports has a line for each.
-    let is_import = line.contains("import") || line.contains('@') || line.starts_with("callers");
-    !is_comment && is_import && words.any(|word| word == "callers")
-}
-
-fn build_python(directory: &Path) -> Result<(String, PathBuf), Failure> {
-    let (name, file) = output_file(directory)?;
-    let interfaces = packed::unpack_interfaces(directory)?;
-    let mut python = Command::new("componentize-py");
-    python.arg("--wit-path").arg(interfaces);
-    let world = prepare(&directory.join("plugin.py"), Language::Python)?;
-    python.args(["--world", world]);
-    python.args(["componentize", "--stub-wasi", "plugin"]);
-    execute(
-        python
-            .arg("--python-path")
-            .arg(directory)
-            .arg("--output")
-            .arg(&file),
-    )?;
-    Ok((name, file))
-}
-
-fn build_javascript(directory: &Path) -> Result<(String, PathBuf), Failure> {
-    let (name, file) = output_file(directory)?;
-    let interfaces = packed::unpack_interfaces(directory)?;
-    let tool = directory.join("node_modules/.bin/componentize-qjs");
-    if !tool.exists() {
-        execute(Command::new("npm").arg("install").current_dir(directory))?;
-    }
-    let source = directory.join("plugin.js");
-    let mut javascript = Command::new(tool);
-    javascript.args(["--world", prepare(&source, Language::Javascript)?]);
-    javascript.arg("--js").arg(source);
-    javascript.arg("--wit").arg(interfaces);
-    javascript.args(["--stub-wasi", "--sync", "--opt-size"]);
-    execute(javascript.arg("--output").arg(&file))?;
-    Ok((name, file))
-}
-
-/// Returns the name of a plugin, which is that of its directory, and the file of its component.
-fn output_file(directory: &Path) -> Result<(String, PathBuf), Failure> {
+/// Builds a project in Python, JavaScript or TypeScript with `compile`, which takes the project and
+/// the file of the component. The plugin has the name of its directory.
+fn build_script(
+    directory: &Path,
+    compile: impl FnOnce(&Path, &Path) -> Result<(), Failure>,
+) -> Result<(String, PathBuf), Failure> {
     let failed = |error: std::io::Error| Failure::file(directory, &error);
     let directory = directory.canonicalize().map_err(failed)?;
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     let target = directory.join("target");
     std::fs::create_dir_all(&target).map_err(failed)?;
-    Ok((name.to_string(), target.join(format!("{name}.wasm"))))
+    let file = target.join(format!("{name}.wasm"));
+    compile(&directory, &file)?;
+    Ok((name.to_string(), file))
 }
 
 /// Returns whether the manifest of a workspace defines the profile of components.
@@ -367,22 +274,4 @@ struct Built<'a> {
     file: &'a Path,
     bytes: usize,
     description: serde_json::Value,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_import_of_callers_counts() {
-        let imports = [
-            "from wit_world.imports import callers, tree",
-            "from wit_world.imports.callers import identity",
-            "    callers,",
-            "} from 'folkmoot:access/callers@0.1.0';",
-        ];
-        assert!(imports.into_iter().all(imports_callers));
-        let others = ["# import callers", "import my_callers", "n = len(callers)"];
-        assert!(!others.into_iter().any(imports_callers));
-    }
 }

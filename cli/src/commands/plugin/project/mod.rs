@@ -5,12 +5,16 @@ mod component;
 mod dev;
 mod drafts;
 mod inspect;
+mod node;
 mod packed;
+mod python;
+mod raw;
 mod replay;
 mod scenarios;
 mod sources;
 mod support;
 mod template;
+mod test;
 mod unit_tests;
 
 use std::path::{Path, PathBuf};
@@ -39,10 +43,14 @@ pub(crate) enum Project {
     },
     /// Run the tests of a project.
     ///
-    /// These are `cargo test` in Rust, and the files in the directory `scenarios`. They run the
-    /// component on the kernel in memory. docs/extend/plugins.md describes them. Configurations,
-    /// arguments and replies must match the schemas that the plugin declares.
-    Test(Directory),
+    /// First come those of the language: `cargo test`, `npm test`, pytest or unittest. Then the
+    /// files in the directory `scenarios` run the component on the kernel in memory.
+    /// docs/extend/plugins.md describes them. Configurations, arguments and replies must match the
+    /// schemas that the plugin declares.
+    ///
+    /// For a recipe, the command prints the highest share of each limit that each operation has
+    /// used. It also checks that each operation which declares `grants` does what clients expect.
+    Test(test::Test),
     /// Build a plugin and run it in a local cluster, again after every change.
     ///
     /// The mount keeps its nodes and its configuration, unless --config changes it. A policy takes
@@ -106,6 +114,7 @@ pub(crate) enum Language {
     Rust,
     Python,
     Javascript,
+    Typescript,
 }
 
 impl Language {
@@ -115,13 +124,15 @@ impl Language {
             ("Cargo.toml", Self::Rust),
             ("plugin.py", Self::Python),
             ("plugin.js", Self::Javascript),
+            // It comes last, because an author's own tools can compile it to `plugin.js`.
+            ("plugin.ts", Self::Typescript),
         ];
         let mut present = sources.into_iter();
         let present = present.find(|(file, _)| directory.join(file).is_file());
         present.map(|(_, language)| language).ok_or_else(|| {
             Failure::configuration(format!(
-                "{} is not the directory of a plugin: it has no Cargo.toml, plugin.py or \
-                 plugin.js. Create a project with `folkmoot plugin new NAME`",
+                "{} is not the directory of a plugin: it has no Cargo.toml, plugin.py, \
+                 plugin.ts or plugin.js. Create a project with `folkmoot plugin new NAME`",
                 directory.display()
             ))
         })
@@ -136,7 +147,7 @@ pub(crate) async fn run(global: &Global, command: &Project, out: Output) -> Resu
             component.examine()?.print(out)
         }
         Project::Inspect { file } => inspect::run(file, out),
-        Project::Test(Directory { directory }) => test(directory, out),
+        Project::Test(options) => test::run(options, out),
         Project::Dev(arguments) => dev::run(global, arguments).await,
         Project::Replay(options) => replay::run(options, out),
         Project::Bindings(options) => bindings::run(global, options, out).await,
@@ -145,23 +156,6 @@ pub(crate) async fn run(global: &Global, command: &Project, out: Output) -> Resu
             out.print_lines(wit.trim_end().lines(), &Done::Interfaces { wit })
         }
     }
-}
-
-/// The directory of a project's scenarios.
-const SCENARIOS: &str = "scenarios";
-
-/// Runs the tests of the language, and then the scenarios.
-fn test(directory: &Path, out: Output) -> Result<(), Failure> {
-    if Language::detect(directory)? == Language::Rust {
-        packed::unpack_crates(directory)?;
-        unit_tests::run(directory)?;
-    }
-    let scenarios = directory.join(SCENARIOS);
-    let count = match scenarios.is_dir() {
-        true => scenarios::run(&scenarios, component::build(directory)?.examine()?)?,
-        false => 0,
-    };
-    out.print("all tests passed", &Done::Tested { scenarios: count })
 }
 
 /// Runs a tool that must succeed, with its output on stderr.
@@ -194,8 +188,8 @@ fn not_started(command: &Command, error: &std::io::Error) -> Failure {
     let program = command.get_program().to_string_lossy();
     let advice = match &*program {
         "cargo" | "rustc" | "rustup" => "install Rust from https://rustup.rs",
-        "componentize-py" => "install it with `pip install componentize-py`",
-        "npm" => "install Node.js from https://nodejs.org",
+        "python3" => "install Python 3.10 or later from https://www.python.org",
+        "node" | "npm" => "install Node.js from https://nodejs.org",
         _ => "install it",
     };
     let text = format!("{program} cannot be started ({error}): {advice}");
@@ -213,16 +207,5 @@ mod tests {
         lock.bytes.extend([0_u8, 0x80, 0x80, 0x80, 0x10]);
         lock.bytes.append(&mut vec![0; 32 << 20]);
         assert_eq!(lock.examine().map(drop), Ok(()));
-    }
-
-    /// `plugin test` would build the example a second time.
-    #[test]
-    fn the_scenarios_of_once_per_period_pass() {
-        let example = "examples/once-per-period";
-        let guests = xtask::build_guests(|guest| guest == example).unwrap();
-        let built = component::Component::read(&guests.join(format!("{example}.wasm")));
-        let directory = xtask::root().join(example).join(SCENARIOS);
-        let examined = built.unwrap().examine().unwrap();
-        assert_eq!(scenarios::run(&directory, examined), Ok(2));
     }
 }

@@ -1,6 +1,7 @@
-//! The files that `build.rs` has packed into this binary: the crates for plugins, and templates.
+//! The files that `build.rs` has packed into this binary: the crates and SDKs for plugins, and
+//! templates.
 //!
-//! A project contains a copy of the crates. So it needs no checkout of Folkmoot, and a plugin
+//! A project contains a copy of its SDK. So it needs no checkout of Folkmoot, and a plugin
 //! always matches the version of this command.
 
 use std::path::{Path, PathBuf};
@@ -13,35 +14,44 @@ include!(concat!(env!("OUT_DIR"), "/packed.rs"));
 
 /// The directory of the crates in a project.
 const DIRECTORY: &str = ".folkmoot/crates";
-/// The file of a project that contains the digest of its crates.
-const DIGEST: &str = ".folkmoot/crates.digest";
 /// The files of the WIT package.
-const INTERFACES: &str = "folkmoot-sdk/wit/";
+const INTERFACES: &str = "folkmoot-sdk/wit";
 /// The file with the declaration of the WIT package, which must come first.
 const PACKAGE: &str = "types.wit";
-/// The only file of the package `folkmoot:access`.
-const ACCESS: &str = "folkmoot-sdk/wit/access/callers.wit";
+/// The further packages, each of which has one file.
+const FURTHER_PACKAGES: [&str; 2] = ["access/callers.wit", "host/host.wit"];
+
+/// Returns the packed files in a directory, with their paths in it.
+fn within(
+    files: &'static [(&'static str, &'static str)],
+    directory: &str,
+) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let inside = move |path: &'static str| path.strip_prefix(directory)?.strip_prefix('/');
+    let files = files.iter();
+    files.filter_map(move |(path, text)| Some((inside(path)?, *text)))
+}
 
 /// Returns the files of a template, with their paths.
 pub(super) fn template(name: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let inside = move |path: &'static str| path.strip_prefix(name)?.strip_prefix('/');
-    let files = TEMPLATES.iter();
-    files.filter_map(move |(path, text)| Some((inside(path)?, *text)))
+    within(TEMPLATES, name)
+}
+
+/// Returns the files of the SDK `python` or `typescript`, with their paths.
+pub(super) fn sdk(name: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
+    within(SDKS, name)
 }
 
 /// Returns the WIT packages of all interfaces as one file.
 pub(super) fn interfaces() -> String {
-    let files = CRATES.iter().filter_map(|(path, text)| {
-        let file = path.strip_prefix(INTERFACES).filter(|_| *path != ACCESS)?;
-        Some((file != PACKAGE, text.trim_end()))
-    });
-    let mut files: Vec<_> = files.collect();
-    files.sort_by_key(|(is_later, _)| *is_later);
-    let files: Vec<_> = files.into_iter().map(|(_, text)| text).collect();
+    let (further, mut files): (Vec<_>, Vec<_>) =
+        within(CRATES, INTERFACES).partition(|(file, _)| FURTHER_PACKAGES.contains(file));
+    files.sort_by_key(|(file, _)| *file != PACKAGE);
+    let files = files.iter().map(|(_, text)| text.trim_end().to_owned());
     // The further packages of a file have their contents in braces.
-    let access = CRATES.iter().filter(|(path, _)| *path == ACCESS);
-    let access = access.map(|(_, text)| text.replacen(';', " {", 1) + "\n}\n");
-    files.join("\n\n") + "\n\n" + &access.collect::<String>()
+    let further = further
+        .iter()
+        .map(|(_, text)| text.replacen(';', " {", 1) + "\n}");
+    Vec::from_iter(files.chain(further)).join("\n\n") + "\n"
 }
 
 /// Puts the definition of the interfaces into a project that is not in Rust, and returns its path.
@@ -59,17 +69,7 @@ pub(super) fn unpack_crates(project: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let directory = project.join(DIRECTORY);
-    let packed: String = CRATES
-        .iter()
-        .flat_map(|(path, text)| [*path, *text])
-        .collect();
-    let digest = Digest::sha256(packed.as_bytes()).to_string();
-    let marked = project.join(DIGEST);
-    if directory.exists() && std::fs::read_to_string(&marked).ok().as_ref() != Some(&digest) {
-        // The other version can have files that this one does not replace.
-        std::fs::remove_dir_all(&directory).map_err(|e| Failure::file(&directory, &e))?;
-    }
-    write(&marked, &digest)?;
+    remove_other_version(&directory, CRATES)?;
     for (path, text) in CRATES {
         let file = directory.join(path);
         match *path {
@@ -79,6 +79,33 @@ pub(super) fn unpack_crates(project: &Path) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Puts the SDK `python` or `typescript` into a project, in place of that of another version, and
+/// returns its directory.
+pub(super) fn unpack_sdk(project: &Path, name: &str) -> Result<PathBuf, Failure> {
+    let directory = project.join(".folkmoot").join(name);
+    let files = Vec::from_iter(sdk(name));
+    remove_other_version(&directory, &files)?;
+    for (path, text) in files {
+        write(&directory.join(path), text)?;
+    }
+    Ok(directory)
+}
+
+/// Removes a directory that was unpacked from other files, because it can have some that these do
+/// not replace. A file beside the directory records their digest.
+fn remove_other_version(directory: &Path, files: &[(&str, &str)]) -> Result<(), Failure> {
+    let packed: String = files
+        .iter()
+        .flat_map(|(path, text)| [*path, *text])
+        .collect();
+    let digest = Digest::sha256(packed.as_bytes()).to_string();
+    let marked = directory.with_extension("digest");
+    if directory.exists() && std::fs::read_to_string(&marked).ok().as_ref() != Some(&digest) {
+        std::fs::remove_dir_all(directory).map_err(|e| Failure::file(directory, &e))?;
+    }
+    write(&marked, &digest)
 }
 
 /// Returns the manifest of a packed crate. Its tests and their dependencies are not packed.
@@ -159,11 +186,21 @@ mod tests {
         fs::write(&added, "").unwrap();
         unpack_crates(project).unwrap();
         assert!(added.exists(), "the version is the same");
-        fs::write(project.join(DIGEST), "another version").unwrap();
+        fs::write(project.join(".folkmoot/crates.digest"), "another version").unwrap();
         unpack_crates(project).unwrap();
         assert!(!added.exists());
         let kept = project.join(DIRECTORY).join("folkmoot-sdk/src/lib.rs");
         assert!(kept.exists());
+    }
+
+    #[test]
+    fn the_sdks_are_unpacked_without_their_tests() {
+        let project = tempfile::tempdir().unwrap();
+        let python = unpack_sdk(project.path(), "python").unwrap();
+        assert!(python.join("folkmoot_sdk/__init__.py").is_file());
+        let typescript = unpack_sdk(project.path(), "typescript").unwrap();
+        assert!(typescript.join("build.mjs").is_file());
+        assert!(!python.join("tests").exists() && !typescript.join("test").exists());
     }
 
     /// Returns the names of everything in a package, by interface and world.
@@ -190,9 +227,9 @@ mod tests {
     #[test]
     fn the_interfaces_are_one_valid_file() {
         let (mut package, mut one) = (SourceMap::default(), SourceMap::default());
-        for (path, text) in CRATES.iter().filter(|(path, _)| path.ends_with(".wit")) {
-            if *path != ACCESS {
-                package.push_str(path, *text);
+        for (path, text) in within(CRATES, INTERFACES) {
+            if !FURTHER_PACKAGES.contains(&path) {
+                package.push_str(path, text);
             }
         }
         one.push_str("folkmoot.wit", interfaces());

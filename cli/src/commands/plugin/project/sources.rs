@@ -1,4 +1,4 @@
-//! Waits for changes of a project's source files.
+//! Reads a project's source files, and waits for their changes.
 //!
 //! Events only say when to look at the files. Editors and builds create files that are gone again a
 //! moment later, and these are no change.
@@ -12,6 +12,8 @@ use std::time::{Duration, SystemTime};
 use notify::{Config, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
+
+use crate::failure::Failure;
 
 /// The time without events after which an editor or `git` has probably written all of its files.
 const QUIET: Duration = Duration::from_millis(150);
@@ -92,7 +94,9 @@ pub(super) fn files_in(
         // A file can disappear while this runs. Its event then causes another look.
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             let path = entry.path();
-            if is_left_by_tools(&path) || NOT_SOURCES.iter().any(|name| path.ends_with(name)) {
+            let is_result = NOT_SOURCES.iter().any(|name| path.ends_with(name));
+            let is_python_environment = path.join("pyvenv.cfg").exists();
+            if is_left_by_tools(&path) || is_result || is_python_environment {
                 continue;
             }
             match entry.metadata() {
@@ -103,6 +107,25 @@ pub(super) fn files_in(
         }
     }
     files
+}
+
+/// Returns the text of a source file. Python can declare other encodings, so that the compiler
+/// decides what is valid.
+pub(super) fn read(file: &Path) -> Result<String, Failure> {
+    let bytes = folkmoot_io::input::read(file).map_err(|error| Failure::file(file, &error))?;
+    let text = folkmoot_io::text::decode(&bytes);
+    Ok(text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Returns the lines of Python or JavaScript that are not only a comment.
+pub(super) fn code(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().map(str::trim);
+    lines.filter(|line| !line.starts_with('#') && !line.starts_with("//"))
+}
+
+/// Returns the names and other words in a piece of code.
+pub(super) fn words(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|c: char| !c.is_alphanumeric() && c != '_')
 }
 
 /// Returns whether a file is one of those that editors and file managers leave in a directory.

@@ -1,4 +1,4 @@
-//! Keeps the support code of projects in Python and JavaScript at the version of this binary.
+//! Keeps the support code of [raw](super::raw) projects at the version of this binary.
 //!
 //! The last line of each copy has the checksum of the others. So any release can tell whether the
 //! author has edited the copy, also in a fresh clone.
@@ -6,9 +6,11 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use folkmoot_host::World;
 use folkmoot_proto::Digest;
 
-use super::{Kind, Language, packed, template};
+use super::packed;
+use super::raw::Script;
 use crate::failure::Failure;
 use crate::ui::note;
 
@@ -32,13 +34,17 @@ const UNSTAMPED: &[&str] = &[
 ];
 
 /// Writes the support files of a project, except those that its author has edited.
-pub(super) fn update(project: &Path, language: Language, kind: Kind) -> Result<(), Failure> {
-    for (name, code) in template::files(language, kind) {
-        let comment = match name.rsplit_once('.') {
-            Some((module, "py")) if module != "plugin" => "#",
-            Some((module, "js")) if module != "plugin" => "//",
-            _ => continue,
-        };
+pub(super) fn update(project: &Path, script: Script, world: World) -> Result<(), Failure> {
+    let (template, comment) = match script {
+        Script::Python => ("python-raw", "#"),
+        Script::Javascript => ("javascript-raw", "//"),
+    };
+    let modules: &[&str] = match world {
+        World::Recipe => &["fair_queue.py", "fair-queue.js"],
+        World::Rebalancer => &["policy.py", "policy.js", "draft.py", "draft.js"],
+        World::FailureDetector => &["policy.py", "policy.js"],
+    };
+    for (name, code) in packed::template(template).filter(|(name, _)| modules.contains(name)) {
         let (file, latest) = (project.join(name), checksum(code));
         let stamp = format!("\n{comment}{STAMP}");
         let stamped = format!("{code}\n{stamp}{latest}\n");
@@ -87,11 +93,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_kind_of_project_gets_its_modules() {
+        for (script, world, expected) in [
+            (Script::Python, World::Recipe, "fair_queue.py"),
+            (Script::Python, World::Rebalancer, "draft.py policy.py"),
+            (Script::Python, World::FailureDetector, "policy.py"),
+            (Script::Javascript, World::Recipe, "fair-queue.js"),
+            (Script::Javascript, World::Rebalancer, "draft.js policy.js"),
+            (Script::Javascript, World::FailureDetector, "policy.js"),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            update(project.path(), script, world).unwrap();
+            let files = fs::read_dir(project.path()).unwrap();
+            let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+            let mut names = Vec::from_iter(names);
+            names.sort();
+            assert_eq!(names.join(" "), expected);
+        }
+    }
+
+    #[test]
     fn only_unedited_copies_are_replaced() {
         let project = tempfile::tempdir().unwrap();
         let file = project.path().join("policy.py");
         let updated = || {
-            update(project.path(), Language::Python, Kind::Rebalancer).unwrap();
+            update(project.path(), Script::Python, World::Rebalancer).unwrap();
             fs::read_to_string(&file).unwrap()
         };
         let latest = updated();

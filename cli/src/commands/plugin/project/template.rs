@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-use super::{Kind, Language, New, packed, support};
+use super::{Kind, Language, New, node, packed, python};
 use crate::failure::{Code, Failure};
 use crate::ui::Output;
 
@@ -42,9 +42,13 @@ pub(super) fn create(arguments: &New, out: Output) -> Result<(), Failure> {
     for (path, text) in files(*language, *kind) {
         packed::write(&directory.join(path), &text.replace(NAME, name))?;
     }
-    support::update(directory, *language, *kind)?;
-    if *language == Language::Rust {
-        packed::unpack_crates(directory)?;
+    // An editor needs the SDK before the first build.
+    match language {
+        Language::Rust => packed::unpack_crates(directory)?,
+        Language::Python => _ = packed::unpack_sdk(directory, python::SDK)?,
+        Language::Javascript | Language::Typescript => {
+            _ = packed::unpack_sdk(directory, node::SDK)?
+        }
     }
     let text = format!(
         "created {name}; run `folkmoot plugin dev {name}` to try it, and read {name}/README.md"
@@ -53,7 +57,7 @@ pub(super) fn create(arguments: &New, out: Output) -> Result<(), Failure> {
 }
 
 /// Returns the paths and contents of a new project's files.
-pub(super) fn files(language: Language, kind: Kind) -> Vec<(&'static str, &'static str)> {
+fn files(language: Language, kind: Kind) -> Vec<(&'static str, &'static str)> {
     let common = value_name(&language);
     let mut files = Vec::from_iter(packed::template(&common));
     files.extend(packed::template(&format!("{common}-{}", value_name(&kind))));

@@ -18,8 +18,11 @@ from wit_world.imports.types import Rejection
 QUEUE = "queue"
 # The timers that continue with all queues, one for each search. The payload is its place in them.
 SWEEP = "queue-sweep#"
-# The number of entries and queues that one call examines, because a call's work is limited.
-STEPS_MAX = 25
+# The number of entries and queues that one call examines. A timer continues with the rest. It is low
+# enough for the fuel of every release, because this file must not need the interface `budget`.
+STEPS_MAX = 10
+# The size of a request or a reply that costs about as much fuel as a step.
+STEP_BYTES = 2048
 
 # Takes a name, a session and its request. Returns the reply, or None if the request must wait. It
 # can raise a rejection before it has written anything.
@@ -89,6 +92,7 @@ class FairQueue:
                 return True
             node = tree.get(path)
             entry, session = json.loads(node.data), node.stat.owner
+            self.steps += len(node.data) // STEP_BYTES
             # Its client may have given up, before the event for that has come.
             if session is not None and waits.is_waiting(entry["ticket"]):
                 try:
@@ -96,7 +100,9 @@ class FairQueue:
                     if reply is None:
                         return True
                     sessions.follow(session)
-                    waits.complete(entry["ticket"], Ok(json.dumps(reply).encode()))
+                    data = json.dumps(reply).encode()
+                    self.steps += len(data) // STEP_BYTES
+                    waits.complete(entry["ticket"], Ok(data))
                 except Err as error:
                     waits.complete(entry["ticket"], Err(as_rejection(error.value)))
             tree.delete(path, None)
